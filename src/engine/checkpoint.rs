@@ -2,7 +2,7 @@
 
 use crate::domain::apps::AppBefore;
 use crate::domain::baseline::Baseline;
-use crate::domain::change::TemporaryChange;
+use crate::domain::change::{Change, RecordedChanges, TemporaryChange};
 use crate::domain::checklist::ExpectedComponent;
 use crate::domain::found::FoundState;
 use crate::domain::ids::{NodeName, PodKey, RunId};
@@ -45,12 +45,12 @@ impl Checkpoint {
         before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
     }
 
-    pub fn note_cordon(&mut self, node: &NodeName, is_ours: bool) {
-        if is_ours {
-            self.cordoned.insert(node.clone());
-        } else {
-            self.cordoned.remove(node);
-        }
+    /// For earlier versions, which read the same format and know of cordons by these two fields.
+    pub fn note_cordons(&mut self, changes: &RecordedChanges) {
+        let sure = changes.last_first().filter(|change| changes.is_sure(change));
+        let node =
+            |change: &Change| if let Change::Cordon(node) = change { Some(node.clone()) } else { None };
+        self.cordoned = sure.filter_map(node).collect();
         self.has_cordoned = !self.cordoned.is_empty();
     }
 }
@@ -70,10 +70,9 @@ pub struct Checkpoint {
     /// When the process that wrote this took the maintenance lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locked: Option<Stamp>,
-    pub has_cordoned: bool,
-    /// The nodes that it made unschedulable, and not schedulable again.
+    pub(super) has_cordoned: bool,
     #[serde(default)]
-    pub cordoned: BTreeSet<NodeName>,
+    pub(super) cordoned: BTreeSet<NodeName>,
     #[serde(default)]
     pub rechecked: Option<Stamp>,
     /// The boot id at the beginning of the run, or when the patch command had ended: another one before we asked is a reboot

@@ -10,7 +10,7 @@ use super::roll_context::{RollContext, RollState};
 use super::settings::Backends;
 use crate::backend::clock::now;
 use crate::backend::error::Error;
-use crate::domain::change::{Change, TemporaryChange};
+use crate::domain::change::{Change, RecordedChanges, TemporaryChange};
 use crate::domain::finding::{Weight, asks, weight};
 use crate::domain::gate::{Gate, Verdict};
 use crate::domain::guard::Permit;
@@ -18,7 +18,7 @@ use crate::domain::ids::{NodeName, RunId};
 use crate::domain::lock::LeaseRow;
 use crate::domain::plan::{Plan, Step};
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::run::{Outcome, Progress, RunChange};
+use crate::domain::run::{Outcome, Progress, RunChange, RunView};
 use crate::domain::time::{Stamp, brief};
 use futures::FutureExt as _;
 use std::collections::BTreeSet;
@@ -142,9 +142,11 @@ impl RunContext {
     }
 
     pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Report> {
+        let changes = self.events.look(RunView::changes).unwrap_or_default();
         let checkpoint = {
             let mut checkpoint = held(&self.checkpoint);
             change(&mut checkpoint);
+            checkpoint.note_cordons(&changes);
             checkpoint.clone()
         };
         self.events.record(&JournalLine::Checkpoint { at: now(), checkpoint: Box::new(checkpoint) }, true)
@@ -377,9 +379,32 @@ impl Job {
     ) -> Result<T, Error> {
         self.assure_lock().await?;
         self.announce(change).await?;
+        self.record(change, false).await;
         let answer = request.await;
         self.answered(change, &answer);
+        if answer.is_ok() {
+            self.record(change, true).await;
+        }
         answer
+    }
+
+    async fn record(&self, change: &Change, is_made: bool) {
+        if !change.is_recorded() {
+            return;
+        }
+        self.shared
+            .events
+            .emit(RunChange::Recorded { step: self.index, what: change.clone(), is_made })
+            .await;
+        // whoever aborts the run from another machine has to know of the cordon
+        if !is_made && matches!(change, Change::Cordon(_)) {
+            self.shared.copy(self.index, false).await;
+        }
+    }
+
+    /// What the run has changed and not put back.
+    pub fn changes(&self) -> RecordedChanges {
+        self.shared.events.look(RunView::changes).unwrap_or_default()
     }
 
     /// Puts something back, between its two lines in the journal: also when the run was told to stop.

@@ -37,7 +37,13 @@ pub struct Story {
 impl Story {
     /// Whether an event is written as JSON: how probes are doing, every ten seconds only.
     pub(super) fn is_due(&mut self, event: &RunEvent) -> bool {
-        !matches!(event.change, RunChange::Probed { .. }) || self.probes.is_due(event.at)
+        match &event.change {
+            RunChange::Probed { .. } => self.probes.is_due(event.at),
+            // for the views of the run only
+            RunChange::Recorded { .. } => false,
+            RunChange::Child { child, .. } => !matches!(child.change, RunChange::Recorded { .. }),
+            _ => true,
+        }
     }
 
     /// The lines for an event; none when it says nothing new.

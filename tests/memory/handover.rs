@@ -8,6 +8,7 @@ mod network;
 use crate::stage::Stage;
 use network::Network;
 use pitstop::backend::kube::Cluster;
+use pitstop::domain::change::Change;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, PermitFor, Request, grant, grant_for};
 use pitstop::domain::ids::OpId;
@@ -189,20 +190,28 @@ async fn a_reboot_is_resumed_elsewhere_from_every_step_and_its_first_process_cha
 
 #[tokio::test(start_paused = true)]
 async fn a_reboot_is_aborted_elsewhere() {
-    let stage = Stage::new("default");
-    let network = Network::default();
-    let mut ann = stage.backends.clone();
-    ann.cluster = network.cluster(&stage.sim);
-    let mut first = begin(&ann, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
-    first.until(StepKind::Residual).await;
-    network.stop();
-    let bob = bob(&stage);
-    let record = found(&bob, first.run.id.as_str()).await.expect("its copy");
-    let (view, warnings) = take_over(&bob, &record, true).await.expect("taken over").finished().await;
-    assert_eq!(view.state, RunState::Aborted, "{warnings:?} {view:#?}");
-    check_world(&stage, "worker-1", 0, "aborted").await;
-    let record = journal::find(&bob.settings.state_dir, None).expect("a journal");
-    assert!(markdown(&RunReport::new(&record)).contains("bob@laptop"));
+    // right after the cordon, the copy that follows its step is not written any more
+    for is_cordoning in [true, false] {
+        let stage = Stage::new("default");
+        let mut network = Network::default();
+        network.stops_after = is_cordoning.then_some("/nodes/");
+        let mut ann = stage.backends.clone();
+        ann.cluster = network.cluster(&stage.sim);
+        let mut first = begin(&ann, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
+        first.until(if is_cordoning { StepKind::Cordon } else { StepKind::Residual }).await;
+        while !first.view().changes().is_sure(&Change::Cordon("worker-1".into())) {
+            first.next().await.expect("it cordons");
+        }
+        network.stop();
+        let bob = bob(&stage);
+        let record = found(&bob, first.run.id.as_str()).await.expect("its copy");
+        assert_eq!(record.view.as_ref().map(|view| view.has_done(StepKind::Cordon)), Some(!is_cordoning));
+        let (view, warnings) = take_over(&bob, &record, true).await.expect("taken over").finished().await;
+        assert_eq!(view.state, RunState::Aborted, "{warnings:?} {view:#?}");
+        check_world(&stage, "worker-1", 0, "aborted").await;
+        let record = journal::find(&bob.settings.state_dir, None).expect("a journal");
+        assert!(markdown(&RunReport::new(&record)).contains("bob@laptop"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

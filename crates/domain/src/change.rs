@@ -1,8 +1,10 @@
 //! What a run asks of a cluster, a host or a disk. One type for permits, the journal, the undo, and what is left changed.
 
 mod borrowed;
+mod recorded;
 
 pub use borrowed::{BudgetSpec, MARK, ObjectKey, TemporaryChange};
+pub use recorded::RecordedChanges;
 
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
@@ -95,6 +97,20 @@ impl Change {
             Self::Restart(owner) => format!("restart the rollout of {owner}"),
             Self::Defragment(words) | Self::File(words) | Self::Earlier(words) => words.clone(),
         }
+    }
+
+    /// What takes it back. A [`TemporaryChange`] is kept with what was there before it, and has its own.
+    pub fn inverse(&self) -> Option<Self> {
+        match self {
+            Self::Cordon(node) => Some(Self::Uncordon(node.clone())),
+            Self::TakeLock => Some(Self::ReturnLock),
+            _ => None,
+        }
+    }
+
+    /// Whether it is recorded for an undo: it has an inverse, or is one.
+    pub fn is_recorded(&self) -> bool {
+        self.inverse().is_some() || matches!(self, Self::Uncordon(_) | Self::ReturnLock)
     }
 
     /// Whether it is on one of these nodes, or on none at all.

@@ -1,6 +1,6 @@
 //! Plans: what a run will do, as a list of typed steps, before anything is touched.
 
-use super::change::TemporaryChange;
+use super::change::{Change, TemporaryChange};
 use super::config::DrainOptions;
 use super::ids::{NodeName, RunId};
 use super::lock::LockChoice;
@@ -235,6 +235,17 @@ pub struct Step {
 }
 
 impl Step {
+    /// The change that it is there for, where that is one which an undo takes back or makes.
+    pub fn change(&self) -> Option<Change> {
+        match self.kind {
+            StepKind::Cordon => self.node.clone().map(Change::Cordon),
+            StepKind::Uncordon => self.node.clone().map(Change::Uncordon),
+            StepKind::Lock => Some(Change::TakeLock),
+            StepKind::Unlock => Some(Change::ReturnLock),
+            _ => None,
+        }
+    }
+
     pub fn on(kind: StepKind, node: &NodeName, what: impl Into<String>, command: impl Into<String>) -> Self {
         Self { node: Some(node.clone()), timeout: SHORT, ..Self::new(kind, what, command) }
     }

@@ -95,8 +95,6 @@ fn is_before_reboot(kind: StepKind) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::DrainOptions;
-    use crate::ids::{OpId, RunId};
     use crate::plan::Step;
     use crate::time::Stamp;
     use std::time::Duration;
@@ -134,28 +132,7 @@ mod tests {
             }
             view
         });
-        RunView {
-            op: OpId(1),
-            id: RunId::from("r"),
-            kind: Kind::Reboot,
-            nodes: vec!["cp-1".into()],
-            state: RunState::Interrupted,
-            automatic: false,
-            started: Stamp(0),
-            ended: None,
-            steps: steps.collect(),
-            left: Vec::new(),
-            open: Vec::new(),
-            held: None,
-            window: crate::window::Opening::Always,
-            borrowed: Vec::new(),
-            compared: Vec::new(),
-            drain: DrainOptions::default(),
-            resolve: None,
-            watched: crate::run::Watched::default(),
-            roll: None,
-            parent: None,
-        }
+        crate::run::sample(Kind::Reboot, steps.collect())
     }
 
     fn of(done: usize, has_asked: bool, wanted: OnResume) -> Vec<StepKind> {

@@ -6,6 +6,8 @@ mod view;
 mod watched;
 
 pub use result::{later, result, told_result};
+#[cfg(test)]
+pub(crate) use view::sample;
 pub use view::{RunView, StepState, StepView};
 pub use watched::Watched;
 
@@ -228,6 +230,12 @@ pub enum RunChange {
     /// From here on the step's irrevocable request may have arrived: told right before it is sent.
     Asked {
         step: usize,
+    },
+    /// A change that an undo takes back or makes is about to be asked for, or was made. The journal has lines of its own for that.
+    Recorded {
+        step: usize,
+        what: Change,
+        is_made: bool,
     },
     Deleted {
         step: usize,

@@ -1,8 +1,7 @@
-//! What it takes to put things back, and what stays changed: computed from a run's view alone.
+//! What it takes to put things back, and what stays changed: the changes that a run has recorded, reverted.
 //!
 //! The console shows it before an abort, the engine carries it out, and the list of past runs tells it of runs that
-//! never ended. Nothing here assumes that a step which failed had no effect: a request that was cut off may have
-//! arrived, so its undo is planned, and that undo looks before it changes anything.
+//! never ended. Each step of an undo looks before it changes anything, as a recorded change may never have arrived.
 
 mod loss;
 mod roll;
@@ -10,7 +9,6 @@ mod roll;
 use super::change::{Change, TemporaryChange};
 use super::ids::{NodeName, PodKey};
 use super::plan::{Kind, Step, StepKind};
-use super::report::FailureKind;
 use super::run::{Outcome, RunState, RunView, Skip, StepState, StepView};
 use super::text::count;
 use std::collections::BTreeSet;
@@ -45,10 +43,7 @@ impl NodeTrace<'_> {
     }
 
     fn is_cordoned_by_us(&self) -> bool {
-        // an attempt before the one that was refused may have arrived
-        let is_refused = |view: &StepView| view.attempts == 1 && is_refused(view);
-        let has_touched = self.steps(StepKind::Cordon).any(|view| may_have_acted(view) && !is_refused(view));
-        has_touched && !self.steps(StepKind::Uncordon).any(has_ended_well)
+        self.view.changes().stands(&Change::Cordon(self.node.clone()))
     }
 
     /// Asked to reboot, as far as can be known. A step that failed before it asked did nothing to the host.
@@ -103,12 +98,6 @@ fn may_have_acted(view: &StepView) -> bool {
     view.attempts > 0 && !matches!(view.state, StepState::Ended(Outcome::Skipped(_), _))
 }
 
-/// Refused for a reason of its own: another holds the lock, it may not be taken, a webhook, a policy or a missing right forbids it.
-fn is_refused(view: &StepView) -> bool {
-    let StepState::Ended(Outcome::Failed(report), _) = &view.state else { return false };
-    matches!(report.kind, FailureKind::Denied | FailureKind::Forbidden | FailureKind::Refused)
-}
-
 /// Done, or found to be needless. A step that the engineer left out did not put anything back.
 fn has_ended_well(view: &StepView) -> bool {
     let is_left_out = matches!(&view.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _));
@@ -116,9 +105,7 @@ fn has_ended_well(view: &StepView) -> bool {
 }
 
 fn is_locked(view: &RunView) -> bool {
-    let of = |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
-    of(StepKind::Lock).any(|step| may_have_acted(step) && !is_refused(step))
-        && !of(StepKind::Unlock).any(has_ended_well)
+    view.changes().stands(&Change::TakeLock)
 }
 
 /// What a run left changed, or has changed so far.
@@ -151,12 +138,13 @@ fn command_after(view: &RunView) -> Option<Step> {
     of(StepKind::After).find(|_| is_due).map(|step| step.step.clone())
 }
 
-/// What the run changed and has not put back, in the order in which it is put back.
-fn open(view: &RunView) -> impl Iterator<Item = Change> {
-    let borrowed = view.borrowed.iter().rev().cloned().map(Change::Borrow);
-    let cordoned = view.nodes.iter().filter(|node| NodeTrace { view, node }.is_cordoned_by_us());
-    let lock = is_locked(view).then_some(Change::TakeLock);
-    borrowed.chain(cordoned.cloned().map(Change::Cordon)).chain(lock)
+/// The changes that put back what the run has changed, in their order: the last one first, and all of them under the lock.
+fn inverses(view: &RunView) -> Vec<Change> {
+    let borrowed = view.borrowed.iter().rev().cloned().map(Change::Return);
+    let mut all: Vec<Change> =
+        borrowed.chain(view.changes().last_first().filter_map(Change::inverse)).collect();
+    all.sort_by_key(|change| *change == Change::ReturnLock);
+    all
 }
 
 pub fn undo(view: &RunView) -> Undo {
@@ -167,7 +155,7 @@ pub fn undo(view: &RunView) -> Undo {
     // before the node takes pods again
     let at_work = view.nodes.iter().filter(|node| NodeTrace { view, node }.is_upgrading());
     undo.steps.extend(at_work.map(await_kubeadm));
-    undo.steps.extend(open(view).filter_map(|change| revert(&change, view)));
+    undo.steps.extend(inverses(view).iter().filter_map(|change| step_for(change, view)));
     if let Some(step) = command_after(view) {
         // the lock is given back last
         let place = undo.steps.iter().position(|step| step.kind == StepKind::Unlock);
@@ -198,12 +186,12 @@ fn still_full(view: &RunView) -> Option<String> {
     is_left.then(|| "etcd is still full and takes no writes; to go on: pitstop defrag".to_owned())
 }
 
-/// The step that takes a change back; `None` = it stays, as its node is away.
-fn revert(change: &Change, view: &RunView) -> Option<Step> {
+/// `None` = it is not made, as its node is away.
+fn step_for(change: &Change, view: &RunView) -> Option<Step> {
     match change {
-        Change::Borrow(borrowed) => Some(restore(borrowed)),
-        Change::Cordon(node) => (!NodeTrace { view, node }.is_away()).then(|| uncordon(node)),
-        Change::TakeLock => Some(unlock(view)),
+        Change::Return(borrowed) => Some(restore(borrowed)),
+        Change::Uncordon(node) => (!NodeTrace { view, node }.is_away()).then(|| uncordon(node)),
+        Change::ReturnLock => Some(unlock(view)),
         _ => None,
     }
 }
@@ -228,8 +216,8 @@ pub fn brief(view: &RunView) -> String {
 
 /// Whether a node may have been cordoned by the run although no answer says so: only the cluster can tell.
 pub fn is_cordon_unsure(view: &RunView, node: &NodeName) -> bool {
-    let trace = NodeTrace { view, node };
-    trace.is_cordoned_by_us() && !trace.has_done(StepKind::Cordon)
+    let (changes, cordon) = (view.changes(), Change::Cordon(node.clone()));
+    changes.stands(&cordon) && !changes.is_sure(&cordon)
 }
 
 pub fn marked_lock(view: &RunView) -> Option<LeftChange> {

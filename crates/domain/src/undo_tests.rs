@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::change::ObjectKey;
-use crate::config::DrainOptions;
 use crate::ids::{OpId, RunId};
 use crate::report::{FailureKind, Report};
-use crate::run::{Progress, RunChange, RunEvent};
+use crate::run::{Progress, RunChange, RunEvent, sample as run};
 use crate::time::Stamp;
 
 fn step(kind: StepKind) -> Step {
@@ -21,31 +20,6 @@ fn ended(kind: StepKind, outcome: Outcome) -> StepView {
 
 fn done(kind: StepKind) -> StepView {
     ended(kind, Outcome::Done(String::new()))
-}
-
-fn run(kind: Kind, steps: Vec<StepView>) -> RunView {
-    RunView {
-        op: OpId(1),
-        id: RunId::from("r"),
-        kind,
-        nodes: vec![NodeName::from("cp-1")],
-        state: RunState::Running,
-        automatic: false,
-        started: Stamp(0),
-        ended: None,
-        steps,
-        left: Vec::new(),
-        open: Vec::new(),
-        held: None,
-        window: crate::window::Opening::Always,
-        borrowed: Vec::new(),
-        compared: Vec::new(),
-        drain: DrainOptions::default(),
-        resolve: None,
-        watched: crate::run::Watched::default(),
-        roll: None,
-        parent: None,
-    }
 }
 
 fn left(view: &RunView, end: RunState) -> Vec<String> {
@@ -224,8 +198,7 @@ fn a_reboot_counts_from_the_moment_it_was_asked_for() {
     let mut view = run(Kind::Reboot, vec![done(StepKind::Lock), done(StepKind::Cordon), failed]);
     assert_eq!(kinds(&undo(&view)), [StepKind::Uncordon, StepKind::Unlock]);
     assert!(!left(&view, RunState::Failed).iter().any(|line| line.contains("reboot")));
-    let change = RunChange::Asked { step: 2 };
-    view.apply(&RunEvent { op: OpId(1), run: RunId::from("r"), at: Stamp(0), change });
+    tell(&mut view, RunChange::Asked { step: 2 });
     assert_eq!(kinds(&undo(&view)), [StepKind::Unlock]);
     assert!(left(&view, RunState::Failed).iter().any(|line| line.contains("was asked to reboot")));
 }
@@ -244,7 +217,7 @@ fn debts_are_paid_back_first_and_the_last_one_first() {
     let raised = TemporaryChange::HpaRaised { autoscaler, before: Some(1), ours: 2 };
     let mut view = run(Kind::Drain, vec![done(StepKind::Cordon)]);
     let change = RunChange::Borrowed { borrowed: vec![scaled.clone(), raised.clone()] };
-    view.apply(&RunEvent { op: OpId(1), run: RunId::from("r"), at: Stamp(0), change });
+    tell(&mut view, change);
     let plan = undo(&view);
     assert_eq!(kinds(&plan), [StepKind::Restore, StepKind::Restore, StepKind::Uncordon]);
     assert_eq!(plan.steps[0].puts_back.as_deref(), Some(&raised));
@@ -256,7 +229,7 @@ fn debts_are_paid_back_first_and_the_last_one_first() {
         "even a run that is done owes them"
     );
     let change = RunChange::Borrowed { borrowed: Vec::new() };
-    view.apply(&RunEvent { op: OpId(1), run: RunId::from("r"), at: Stamp(0), change });
+    tell(&mut view, change);
     assert_eq!(left(&view, RunState::Done), Vec::<String>::new());
 }
 
@@ -266,4 +239,48 @@ fn the_purpose_of_a_run_is_not_left_over() {
     let left_out = ended(StepKind::Uncordon, Outcome::left_out());
     let view = run(Kind::Reboot, vec![done(StepKind::Cordon), left_out]);
     assert_eq!(left(&view, RunState::Done), ["cp-1 is cordoned by this run: pitstop uncordon cp-1"]);
+}
+
+/// A run of this version, whose cordon step is under way.
+fn cordoning() -> RunView {
+    let mut view = run(
+        Kind::Reboot,
+        [StepKind::Lock, StepKind::Cordon].map(|kind| StepView::new(step(kind), false)).to_vec(),
+    );
+    view.record(0, &Change::TakeLock, true);
+    tell(&mut view, RunChange::StepStarted { step: 1, attempt: 1 });
+    view
+}
+
+fn tell(view: &mut RunView, change: RunChange) {
+    view.apply(&RunEvent { op: OpId(1), run: RunId::from("r"), at: Stamp(0), change });
+}
+
+#[test]
+fn a_change_is_undone_from_its_announcement_until_its_inverse_is_made() {
+    let (mut view, node) = (cordoning(), NodeName::from("cp-1"));
+    assert_eq!(kinds(&undo(&view)), [StepKind::Unlock], "its step has asked for nothing yet");
+    let course = [
+        (Change::Cordon(node.clone()), false, Some(true)),
+        (Change::Cordon(node.clone()), true, Some(false)),
+        (Change::Uncordon(node.clone()), false, Some(true)),
+        (Change::Uncordon(node.clone()), true, None),
+    ];
+    for (what, is_made, is_unsure) in course {
+        tell(&mut view, RunChange::Recorded { step: 1, what, is_made });
+        let is_undone = kinds(&undo(&view)) == [StepKind::Uncordon, StepKind::Unlock];
+        assert_eq!(is_undone.then(|| is_cordon_unsure(&view, &node)), is_unsure, "{:?}", view.changes());
+    }
+}
+
+#[test]
+fn a_cordon_that_each_attempt_was_refused_is_nobodys() {
+    let mut view = cordoning();
+    for attempt in [1, 2] {
+        tell(&mut view, RunChange::StepStarted { step: 1, attempt });
+        view.record(1, &Change::Cordon("cp-1".into()), false);
+        let outcome = Outcome::Failed(Report::new(FailureKind::Forbidden, "no right"));
+        tell(&mut view, RunChange::StepEnded { step: 1, outcome, took_ms: 0 });
+        assert_eq!(kinds(&undo(&view)), [StepKind::Unlock]);
+    }
 }

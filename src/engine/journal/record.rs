@@ -294,6 +294,9 @@ fn add(record: &mut Record, line: JournalLine) {
         }
         JournalLine::Intent { at, step, change, what } => {
             let change = what.unwrap_or_else(|| earlier::change(&change));
+            if let Some(view) = record.view.as_mut().filter(|_| change.is_recorded()) {
+                view.record(step, &change, false);
+            }
             record.changes.push(Announced { step, change: change.clone(), at, answer: None });
             record.unanswered.push(change);
         }
@@ -301,6 +304,9 @@ fn add(record: &mut Record, line: JournalLine) {
             let open = |known: &&mut Announced| known.change.words() == change && known.answer.is_none();
             if let Some(known) = record.changes.iter_mut().rev().find(open) {
                 known.answer = Some((at, done, words));
+                if let Some(view) = record.view.as_mut().filter(|_| done && known.change.is_recorded()) {
+                    view.record(step, &known.change, true);
+                }
                 if let (true, Some(pod)) = (done, known.change.pod()) {
                     let uid = pod.uid.to_string();
                     count_moved(record, step, uid);

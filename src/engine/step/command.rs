@@ -240,8 +240,5 @@ fn adopt(job: &Job, row: &NodeRow) -> Result<(), Report> {
     if job.checkpoint().node_uid.as_ref() == Some(&row.uid) {
         return Ok(());
     }
-    job.save(|checkpoint| {
-        checkpoint.node_uid = Some(row.uid.clone());
-        checkpoint.note_cordon(&row.name, false);
-    })
+    job.save(|checkpoint| checkpoint.node_uid = Some(row.uid.clone()))
 }

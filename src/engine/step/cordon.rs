@@ -60,6 +60,11 @@ pub(in crate::engine) fn plan_uncordon(node: &NodeName) -> Step {
     }
 }
 
+/// Whether this run has cordoned this very node, and has not asked to uncordon it.
+pub(super) fn has_cordoned(job: &Job, row: &NodeRow) -> bool {
+    job.changes().is_sure(&Change::Cordon(row.name.clone())) && !job.checkpoint().is_new(row)
+}
+
 /// Whether the node's cordon is of this run, by the note on the node itself: the node was schedulable before.
 pub(super) fn is_ours(job: &Job, row: &NodeRow) -> bool {
     let is_of_run = |run: &RunId| *run == job.shared.run || is_of_turn(job, run);
@@ -99,9 +104,8 @@ pub(super) async fn cordon(job: &Job) -> StepEnding {
     let read = job.patiently("reading the node", || job.backends().cluster.node_object(node)).await;
     let row = read.map_err(|report| super::node_check::explain(report, node))?;
     same_node(job, &row)?;
-    if job.checkpoint().cordoned.contains(node) && !row.cordoned {
-        // trying again is the engineer's word that it shall be so once more
-        job.save(|checkpoint| checkpoint.note_cordon(node, false))?;
+    if has_cordoned(job, &row) && !row.cordoned {
+        // a conflict puts the cordon in doubt, so that a retry makes it once more
         let words = format!("{node} is schedulable: somebody uncordoned it after this run had cordoned it");
         return Err(Report::new(FailureKind::Conflict, words)
             .hint("find out who; then abort, or retry, which cordons it again"));
@@ -109,7 +113,7 @@ pub(super) async fn cordon(job: &Job) -> StepEnding {
     if job.shared.plan.drain.skip {
         // its pods stop with it, and nobody has forecast where they go
         let pods = job.patiently("reading the pods", || job.backends().cluster.pods()).await?;
-        super::aftermath::remember(job, node, pods.iter().map(|pod| &**pod)).await?;
+        super::aftermath::remember(job, node, pods.all()).await?;
     }
     let is_inherited = is_inherited(job, &row);
     if row.cordoned && !is_ours(job, &row) && !is_inherited {
@@ -132,7 +136,6 @@ pub(super) async fn cordon(job: &Job) -> StepEnding {
             format!("{node} is still schedulable after the cordon"),
         ));
     }
-    job.save(|checkpoint| checkpoint.note_cordon(node, true))?;
     let how = if is_inherited {
         "stays unschedulable, taken over from the earlier run"
     } else {
@@ -203,7 +206,8 @@ pub(super) async fn uncordon(job: &Job) -> StepEnding {
     let (uid, change) = (row.uid.clone(), Change::Uncordon(node.clone()));
     let cluster = &job.backends().cluster;
     if !row.cordoned {
-        if is_own_action || job.checkpoint().cordoned.contains(node) {
+        let is_open = job.changes().stands(&Change::Cordon(node.clone())) && !job.checkpoint().is_new(&row);
+        if is_own_action || is_open {
             // whoever uncordoned it left our notes, and what keeps autoscalers away
             let tidy = || async {
                 match cluster.node_object(node).await? {
@@ -243,7 +247,6 @@ pub(super) async fn uncordon(job: &Job) -> StepEnding {
             format!("{node} is still cordoned after the uncordon"),
         ));
     }
-    job.save(|checkpoint| checkpoint.note_cordon(node, false))?;
     let whose = if is_own_action { format!("; it was cordoned {before}") } else { String::new() };
     Ok(Outcome::Done(format!("{node} is {}{whose}", row.scheduling())))
 }

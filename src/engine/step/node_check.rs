@@ -2,9 +2,7 @@
 
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
-use crate::domain::plan::StepKind;
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::run::StepView;
 use crate::engine::job::Job;
 
 pub(super) fn gone(node: &NodeName) -> Report {
@@ -60,8 +58,7 @@ pub(super) async fn look(job: &Job) -> Result<(), Report> {
 
 /// The cordon was this run's, and is not any more.
 pub(super) fn changed_hands(job: &Job, row: &NodeRow) -> Option<String> {
-    let is_lost =
-        job.checkpoint().cordoned.contains(&row.name) && row.cordoned && !super::cordon::is_ours(job, row);
+    let is_lost = super::cordon::has_cordoned(job, row) && row.cordoned && !super::cordon::is_ours(job, row);
     is_lost.then(|| {
         format!(
             "the cordon of {} is not this run's any more: it is cordoned {}, and stays so at the end",
@@ -71,22 +68,12 @@ pub(super) fn changed_hands(job: &Job, row: &NodeRow) -> Option<String> {
     })
 }
 
-/// This run has begun to uncordon the node itself: a run that is gone on with reads the gates of the return again.
-fn has_let_go(job: &Job, node: &NodeName) -> bool {
-    job.shared.events.view().is_some_and(|view| {
-        let of_node =
-            |step: &&StepView| step.step.kind == StepKind::Uncordon && step.step.node.as_ref() == Some(node);
-        view.steps.iter().filter(of_node).any(|step| step.attempts > 0)
-    })
-}
-
 /// After the reboot: what somebody did to the node meanwhile that does not stop the run, in words.
 pub(super) fn meanwhile(job: &Job, row: &NodeRow) -> Option<String> {
     if row.cordoned {
         return changed_hands(job, row);
     }
-    let was_ours = job.checkpoint().cordoned.contains(&row.name) && !has_let_go(job, &row.name);
-    was_ours.then(|| {
+    super::cordon::has_cordoned(job, row).then(|| {
         format!("somebody uncordoned {}: pods may be placed on it before its gates have passed", row.name)
     })
 }

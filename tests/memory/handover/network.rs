@@ -13,12 +13,14 @@ pub struct Network {
     is_up: watch::Sender<bool>,
     /// Requests for paths with this in them are refused.
     pub denies: Option<&'static str>,
+    /// It stops once a path with this in it was changed.
+    pub stops_after: Option<&'static str>,
     changes: Arc<Mutex<Vec<String>>>,
 }
 
 impl Default for Network {
     fn default() -> Self {
-        Self { is_up: watch::Sender::new(true), denies: None, changes: Arc::default() }
+        Self { is_up: watch::Sender::new(true), denies: None, stops_after: None, changes: Arc::default() }
     }
 }
 
@@ -47,6 +49,9 @@ impl Network {
         // questions about rights are no changes
         if method != Method::GET && response.status().is_success() && !path.starts_with("/apis/auth") {
             self.changes.lock().unwrap().push(format!("{method} {path}"));
+            if self.stops_after.is_some_and(|part| path.contains(part)) {
+                self.stop();
+            }
         }
         Ok(response)
     }

@@ -1,7 +1,7 @@
 //! What the events of a run add up to.
 
 use super::{Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, Watched};
-use crate::change::{Change, TemporaryChange};
+use crate::change::{Change, RecordedChanges, TemporaryChange};
 use crate::config::DrainOptions;
 use crate::found::LeftDifference;
 use crate::gate::{Gate, Verdict};
@@ -72,6 +72,9 @@ pub struct RunView {
     #[serde(default)]
     #[serde(rename = "debts")]
     pub borrowed: Vec<TemporaryChange>,
+    /// `None` = stored by an earlier version; see [`changes`](Self::changes).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recorded: Option<RecordedChanges>,
     #[serde(default)]
     pub compared: Vec<LeftDifference>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,6 +118,7 @@ impl RunView {
             held: None,
             window: Opening::Always,
             borrowed: Vec::new(),
+            recorded: Some(RecordedChanges::default()),
             compared: Vec::new(),
             resolve: plan.resolve.clone(),
             watched: Watched::default(),
@@ -122,6 +126,22 @@ impl RunView {
             parent: plan.parent.clone(),
             roll: RollView::of(plan).map(Box::new),
         })
+    }
+
+    /// What it has changed and not put back.
+    pub fn changes(&self) -> RecordedChanges {
+        self.recorded.clone().unwrap_or_else(|| RecordedChanges::of_steps(&self.steps))
+    }
+
+    /// A step announces a change, or has made it.
+    pub fn record(&mut self, step: usize, change: &Change, is_made: bool) {
+        let mut changes = self.changes();
+        if is_made {
+            changes.made(change);
+        } else {
+            changes.announced(change, self.steps.get(step).map_or(0, |view| view.attempts));
+        }
+        self.recorded = Some(changes);
     }
 
     /// What was under way when its process ended is open again. Parts of an abort that did not end are planned anew, so that
@@ -188,6 +208,7 @@ impl RunView {
                 }
             }
             RunChange::Asked { step } => self.at(*step, |view| view.asked = true),
+            RunChange::Recorded { step, what, is_made } => self.record(*step, what, *is_made),
             RunChange::Deleted { step, pods } => self.at(*step, |view| view.deleted.extend(pods.clone())),
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;
@@ -199,10 +220,7 @@ impl RunView {
             RunChange::GateRead { step, gate } => {
                 self.at(*step, |view| view.read(gate));
             }
-            RunChange::StepEnded { step, outcome, took_ms } => {
-                let took = Duration::from_millis(*took_ms);
-                self.at(*step, |view| view.state = StepState::Ended(outcome.clone(), took));
-            }
+            RunChange::StepEnded { step, outcome, took_ms } => self.end_step(*step, outcome, *took_ms),
             RunChange::Borrowed { borrowed } => self.borrowed.clone_from(borrowed),
             RunChange::Probed { .. } | RunChange::Measured { .. } | RunChange::Counted { .. } => {
                 self.watched.apply(&event.change);
@@ -216,6 +234,14 @@ impl RunView {
                 self.left.clone_from(left);
                 self.open.clone_from(open);
             }
+        }
+    }
+
+    fn end_step(&mut self, step: usize, outcome: &Outcome, took_ms: u64) {
+        let Some(view) = self.steps.get_mut(step) else { return };
+        view.state = StepState::Ended(outcome.clone(), Duration::from_millis(took_ms));
+        if let Some(changes) = &mut self.recorded {
+            changes.ended(view);
         }
     }
 
@@ -300,6 +326,16 @@ impl RunView {
     pub fn has_done(&self, kind: StepKind) -> bool {
         self.steps.iter().any(|view| view.step.kind == kind && view.state.is_done())
     }
+}
+
+/// A run of `cp-1` of which only the steps are known, for tests.
+#[cfg(test)]
+pub(crate) fn sample(kind: Kind, steps: Vec<StepView>) -> RunView {
+    let known = serde_json::json!({
+        "op": 1, "id": "r", "kind": kind, "nodes": ["cp-1"], "state": "running", "automatic": false, "started": Stamp(0),
+        "steps": steps, "left": [],
+    });
+    serde_json::from_value(known).expect("a view")
 }
 
 impl StepView {
