@@ -2,7 +2,7 @@
 //!
 //! Told by what each kind of system has for it: locks that a change holds (Debian's, RPM's, ostree's), programs that are only
 //! started to change something, rpm-ostree's own word, and that of Flatcar's update engine. A daemon that waits, and a program
-//! that only reads, change nothing.
+//! that only reads, change nothing. kubeadm counts too: one that a killed run began goes on, and outlasts that run's lock.
 //!
 //! Sources: proc_locks(5), dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1), Flatcar's `update_engine_client`.
 
@@ -33,6 +33,8 @@ const LOCKS: [&str; 6] = [
 ];
 const UPDATING: [&str; 3] =
     ["UPDATE_STATUS_DOWNLOADING", "UPDATE_STATUS_VERIFYING", "UPDATE_STATUS_FINALIZING"];
+/// What kubeadm changes a host by.
+const KUBEADM: [&str; 6] = ["upgrade apply", "upgrade node", "init", "join", "reset", "certs renew"];
 const MOST: usize = 100;
 
 impl Hosts {
@@ -42,16 +44,19 @@ impl Hosts {
         as_root: bool,
     ) -> Result<Vec<HostFinding>, Error> {
         let files = [&["stat", "-L", "-c", "%D %i %n"], &LOCKS[..]].concat();
+        let running = ["pgrep", "-x", "-a", &format!("{PROGRAMS}|kubeadm")];
         let (programs, held, files, image) = tokio::join!(
-            self.ask(target, &["pgrep", "-x", "-a", PROGRAMS]),
+            self.ask(target, &running),
             self.ask(target, &["cat", "/proc/locks"]),
             self.ask(target, &files),
             self.image(target, as_root),
         );
         let (programs, held, files) = (programs?, held?, files?);
         let programs = said(&programs)?.unwrap_or_default();
+        let (kubeadms, others): (Vec<&str>, Vec<&str>) =
+            programs.lines().partition(|line| kubeadm(line).is_some());
         let mut findings: Vec<HostFinding> =
-            programs.lines().filter(|line| is_changing(line)).map(short).collect();
+            others.into_iter().filter(|line| is_changing(line)).map(short).collect();
         if findings.is_empty() {
             findings.extend(locked(said(&held)?.unwrap_or_default(), &files.stdout));
         }
@@ -60,6 +65,7 @@ impl Hosts {
             findings.extend(transaction(&self.ask(target, &["rpm-ostree", "status"]).await?));
         }
         findings.extend(image?);
+        findings.extend(kubeadms.into_iter().filter_map(kubeadm_at_work));
         Ok(findings)
     }
 
@@ -84,6 +90,20 @@ fn not_known(what: &str, output: &CommandOutput) -> HostFinding {
 
 fn short(line: &str) -> HostFinding {
     changed(&scrub(line).chars().take(MOST).collect::<String>())
+}
+
+/// The arguments in a line of `pgrep -a`, where its program is kubeadm.
+fn kubeadm(line: &str) -> Option<Vec<&str>> {
+    let mut words = line.split_whitespace().skip(1);
+    (words.next()?.rsplit('/').next()? == "kubeadm").then(|| words.collect())
+}
+
+/// Only its verbs are told: the arguments of a join are secrets.
+fn kubeadm_at_work(line: &str) -> Option<HostFinding> {
+    let words = kubeadm(line).filter(|words| !words.contains(&"--dry-run"))?;
+    let words = format!(" {} ", words.join(" "));
+    let verb = KUBEADM.iter().find(|verb| words.contains(&format!(" {verb} ")))?;
+    Some(finding("kubeadm", true, format!("kubeadm {verb} is running there: wait until it has ended")))
 }
 
 /// Whether a line of `pgrep -a` (process id, command line) is of a program at work on packages.

@@ -140,8 +140,15 @@ async fn an_abort_while_kubeadm_is_at_work_gives_the_node_back_after_it() {
     };
     roll.until(prepares).await;
     let record = left(&stage, roll).await;
+    let (hosts, row) = (
+        stage.backends.hosts.clone().expect("SSH"),
+        stage.backends.cluster.node(&"cp-2".into()).await.expect("cp-2"),
+    );
+    let in_the_way = async || hosts.readiness(&row).await.expect("asked").blocking().count();
+    assert_eq!(in_the_way().await, 1, "nobody may reboot it meanwhile");
     let abort = |permit| put_back(stage.backends.clone(), &record, permit, OpId(2), true);
     let (view, watch) = take(&stage, &record, PermitFor::PutBack, abort).end().await;
+    assert_eq!(in_the_way().await, 0);
     let turn =
         view.roll.as_ref().and_then(|roll| roll.turns[0].child.as_deref()).expect("the run of the node");
     let undone: Vec<_> = turn.steps.iter().filter(|step| step.is_undo).collect();

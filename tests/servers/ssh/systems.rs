@@ -52,6 +52,24 @@ impl Drop for Host {
 }
 
 #[tokio::test]
+async fn kubeadm_stands_in_the_way_while_it_changes_the_host() {
+    for (line, verb) in [
+        ("/usr/bin/kubeadm upgrade apply v1.34.3 --yes", Some("upgrade apply")),
+        ("kubeadm -v 5 upgrade node", Some("upgrade node")),
+        ("kubeadm join 10.0.0.1:6443 --token abcdef.0123456789abcdef", Some("join")),
+        ("kubeadm upgrade apply v1.34.3 --dry-run", None),
+        ("kubeadm upgrade plan", None),
+        ("kubeadm config images pull", None),
+    ] {
+        let host = Host::new(&[("pgrep", &format!("case $3 in *kubeadm*) echo '77 {line}' ;; esac"))]);
+        let told =
+            verb.map(|verb| (true, format!("kubeadm {verb} is running there: wait until it has ended")));
+        assert_eq!(host.found("kubeadm").await, Vec::from_iter(told), "{line}");
+        assert_eq!(host.found("package-manager").await, [], "{line}");
+    }
+}
+
+#[tokio::test]
 async fn a_transaction_under_way_is_seen_on_every_kind_of_system() {
     let paragraphs = "printf '     Who: RPM (UID 0/root, PID 77/dnf)\\n    What: idle:sleep:shutdown\\n     Why: Transaction running\\n    Mode: block\\n\\n1 inhibitors listed.\\n'";
     let table = "printf 'WHO UID USER PID COMM WHAT WHY MODE\\nRPM 0 root 77 dnf shutdown:sleep:idle Transaction running block\\n'";

@@ -117,10 +117,7 @@ impl Host {
             "systemd-inhibit" => systemd::inhibit(self, arguments),
             "reboot" => systemd::reboot(self, caller),
             "env" => self.with_environment(arguments, caller).await,
-            "pgrep" if !self.faults().upgrading => Output::line(UPGRADE_WATCHER),
-            "pgrep" => {
-                Output::line(format!("{UPGRADE_WATCHER}\n4121 /usr/bin/python3 /usr/bin/unattended-upgrade"))
-            }
+            "pgrep" => self.processes(),
             "fuser" => Output::status(u32::from(!self.faults().upgrading)),
             "journalctl" if units::is_asked(arguments) => self.inner.software.units.lines(arguments),
             "journalctl" if caller.is_root => Output::line("\"Starting kubelet\" version=v1.34.2"),
@@ -167,6 +164,16 @@ impl Host {
         ];
         let is_there = known.contains(&name) && !(name == "crictl" && self.faults().no_crictl);
         if is_there { Output::line(format!("/usr/bin/{name}")) } else { Output::status(1) }
+    }
+
+    /// `pgrep -a`, for the programs that change a host.
+    fn processes(&self) -> Output {
+        let mut all = vec![UPGRADE_WATCHER.to_owned()];
+        all.extend(
+            self.faults().upgrading.then(|| "4121 /usr/bin/python3 /usr/bin/unattended-upgrade".to_owned()),
+        );
+        all.extend(self.inner.software.units.kubeadms(self));
+        Output::text(lines(all))
     }
 
     /// Variables change nothing here.

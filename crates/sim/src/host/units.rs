@@ -25,6 +25,7 @@ impl Log {
 }
 
 struct Unit {
+    command: String,
     log: Log,
     status: Arc<Mutex<Option<u32>>>,
     invocation: String,
@@ -56,6 +57,16 @@ impl Units {
                 .any(|word| word.strip_prefix("_SYSTEMD_INVOCATION_ID=") == Some(&unit.invocation))
         };
         Output::text(known.values().find(is_meant).map(|unit| unit.log.text()).unwrap_or_default())
+    }
+
+    /// Those in which kubeadm still runs, as `pgrep -a` lists them.
+    pub fn kubeadms(&self, host: &Host) -> Vec<String> {
+        let boots = host.machine().power().borrow().boots;
+        let runs =
+            |unit: &&Unit| unit.boots == boots && unit.status.lock().is_ok_and(|status| status.is_none());
+        let known = self.known();
+        let running = known.values().filter(runs).filter(|unit| unit.command.starts_with("kubeadm "));
+        running.map(|unit| format!("5230 /usr/bin/{}", unit.command)).collect()
     }
 
     /// `systemctl show UNIT`
@@ -115,7 +126,10 @@ pub fn begin(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
         );
     }
     let invocation = format!("{:032x}", crate::world::fingerprint(&format!("{name}{}", known.len())));
-    known.insert(name, Unit { log: log.clone(), status: status.clone(), invocation, boots });
+    known.insert(
+        name,
+        Unit { command: words.join(" "), log: log.clone(), status: status.clone(), invocation, boots },
+    );
     let (host, stop) = (host.clone(), host.inner.stop.clone());
     let work = async move {
         let ended = work(&host, &words, &log).await;
