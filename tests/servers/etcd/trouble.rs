@@ -8,12 +8,13 @@ use pitstop::backend::etcd::Etcd;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::Policy;
 use pitstop::domain::etcd::{EtcdView, parse_version};
+use pitstop::domain::gate::{Gate, Verdict};
 use pitstop::domain::guard::{ConfirmLevel, GuardInput, Request, demand};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::run::RunState;
-use pitstop::engine::{PlanInput, plan, start};
+use pitstop::engine::{PlanInput, plan, start, upgrade_plan};
 use std::time::Duration;
 
 /// What the ladder says to the reboot of a node.
@@ -99,6 +100,14 @@ async fn untrue(etcd: &Etcd) -> Vec<Vec<String>> {
     stored.into_iter().map(|stored| stored.expect("read").differences(&view.members)).collect()
 }
 
+/// What the plan of an upgrade from 1.33 to 1.34 says of these members.
+async fn gate(members: &Members) -> Gate {
+    let (stage, _) =
+        paced(members, "[cluster]\nversion = \"v1.33.4\"\n[size]\ncontrol_planes = 3\nworkers = 1\n");
+    let plan = upgrade_plan(&stage.backends, &["cp-1".into()], "v1.34.3".parse().expect("a version")).await;
+    plan.expect("a plan").gates.into_iter().find(|gate| gate.name == "E2-etcd").expect("the gate")
+}
+
 #[tokio::test]
 async fn the_databases_tell_whether_removed_members_would_come_back() {
     let mut members = Members::start(3).await;
@@ -111,6 +120,7 @@ async fn the_databases_tell_whether_removed_members_would_come_back() {
     members.etcdctl(0, &["member", "remove", &format!("{gone:x}")]);
     let two = members.until(&etcd, |view| view.members.len() == 2).await;
     assert_eq!(untrue(&etcd).await, vec![Vec::<String>::new(); 2]);
+    assert_eq!(gate(&members).await.verdict, Verdict::Passed, "however old this etcd is");
 
     // restored from a snapshot, etcd 3.4 keeps the members of before
     let snapshot = members.path("two.db").display().to_string();
@@ -140,6 +150,9 @@ async fn the_databases_tell_whether_removed_members_would_come_back() {
     let keeps = version < Some((3, 5, 0));
     assert_eq!(found.len(), if keeps { 2 } else { 0 }, "{found:?}");
     assert!(found.iter().all(|words| words.contains("which is no member any more")), "{found:?}");
+    let gate = gate(&members).await;
+    assert_eq!(gate.verdict, if keeps { Verdict::Failed } else { Verdict::Passed }, "{gate:?}");
+    assert_eq!(gate.evidence.contains("may lose the quorum"), keeps, "{gate:?}");
 }
 
 #[tokio::test]

@@ -40,6 +40,25 @@ async fn packages_are_read_as_each_manager_tells_them() {
 }
 
 #[tokio::test]
+async fn a_flag_that_is_gone_is_found_in_a_drop_in_of_the_kubelet() {
+    let root = tempfile::tempdir().expect("dir");
+    let drop_ins = root.path().join("etc/systemd/system/kubelet.service.d");
+    std::fs::create_dir_all(&drop_ins).expect("made");
+    let line = "Environment=KUBELET_EXTRA_ARGS=--pod-infra-container-image=pause:3.9\n";
+    std::fs::write(drop_ins.join("20-pause.conf"), line).expect("written");
+    std::fs::write(drop_ins.join("30-before.conf"), format!("# {line}")).expect("written");
+    // the real grep, with that directory for the host's root
+    let grep = format!(
+        "cd {}; for word; do shift; case $word in /[euv]??/*) word=.$word ;; esac; set -- \"$@\" \"$word\"; done\n\
+         command -p grep \"$@\" | cut -c2-",
+        root.path().display()
+    );
+    let host = Host::new(&[("ls", "echo /usr/bin/apt-get"), ("dpkg-query", "exit 1"), ("grep", &grep)]);
+    let software = host.server.hosts().software(&node()).await.expect("software");
+    assert_eq!(software.old_flags, ["/etc/systemd/system/kubelet.service.d/20-pause.conf"]);
+}
+
+#[tokio::test]
 async fn a_host_without_packages_is_told_so() {
     let host = Host::new(&[("ls", "exit 2")]);
     let error = host.server.hosts().software(&node()).await.expect_err("no package manager");
