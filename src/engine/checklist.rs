@@ -13,9 +13,7 @@ use tokio::time::Instant;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub fn of(scene: &GateInput) -> Result<Vec<ExpectedComponent>, Report> {
-    let pods = scene.pods.as_ref().map_err(Clone::clone)?;
-    let pods: Vec<&PodRow> = pods.iter().collect();
-    let nodes = scene.nodes.as_ref().map_err(Clone::clone)?;
+    let (pods, nodes): (Vec<&PodRow>, _) = (scene.pods()?.all().collect(), scene.nodes()?);
     let daemons = scene.daemons.as_ref().map_err(Clone::clone)?;
     Ok(checklist::count(&scene.settings.components, nodes, &pods, daemons))
 }
@@ -26,7 +24,7 @@ pub async fn count(backends: &Backends) -> Result<Vec<ExpectedComponent>, Report
         futures::join!(cluster.node_objects(), system_pods::read(backends), cluster.daemons());
     let nodes = nodes?.into_iter().collect();
     let pods = pods?;
-    let pods: Vec<&PodRow> = pods.iter().map(|pod| &**pod).collect();
+    let pods: Vec<&PodRow> = pods.all().collect();
     Ok(checklist::count(&backends.settings.components, &nodes, &pods, &daemons?.0))
 }
 

@@ -71,8 +71,7 @@ pub async fn forecast_in_waves(
     let (nodes, pods, budgets, admission) =
         futures::join!(cluster.node_objects_lately(), cluster.pods(), cluster.budgets(), cluster.admission());
     let (nodes, pods, mut budgets) = (nodes?, pods?, budgets?);
-    let is_here = |pod: &&PodRow| pod.node.as_ref().is_some_and(|node| targets.contains(node));
-    let here: Vec<&PodRow> = pods.iter().map(|pod| &**pod).filter(is_here).collect();
+    let here: Vec<&PodRow> = targets.iter().flat_map(|node| pods.on(node)).map(|pod| &**pod).collect();
     if is_stale(&budgets, &here) {
         budgets = caught_up(cluster, budgets, &here).await;
     }
@@ -91,7 +90,9 @@ pub async fn forecast_in_waves(
         admission => admission?,
     };
     let lost_daemonsets = lost_daemonsets(cluster, &here).await?;
-    let mut state = ClusterState::of(nodes, pods, budgets);
+    let mut state = ClusterState::of_nodes(nodes);
+    state.put_pods(pods);
+    state.put_budgets(budgets);
     if let Some(rows) = volumes {
         let are_attached = rows.iter().any(|volume| volume.driver.is_some());
         state.see(Observation::Volumes(Delta::Reset(rows)));

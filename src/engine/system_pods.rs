@@ -3,8 +3,8 @@
 
 use super::settings::Backends;
 use crate::backend::error::Error;
+use crate::domain::cluster::Pods;
 use crate::domain::pod::PodRow;
-use crate::domain::shared::Shared;
 use std::collections::BTreeSet;
 
 fn counts(pod: &PodRow) -> bool {
@@ -15,7 +15,7 @@ fn counts(pod: &PodRow) -> bool {
 }
 
 /// At least these pods; all where that is no more work.
-pub async fn read(backends: &Backends) -> Result<Vec<Shared<PodRow>>, Error> {
+pub async fn read(backends: &Backends) -> Result<Pods, Error> {
     let configured = backends.settings.components.iter().map(|component| component.namespace.clone());
     let always: BTreeSet<String> = configured.chain(["kube-system".to_owned()]).collect();
     backends.cluster.pods_beside(counts, always).await

@@ -46,8 +46,8 @@ pub async fn check(backends: &Backends, format: Format) -> Result<Exit, Report> 
         return Err(explain(backends, error.into()).await);
     }
     let scene = GateInput::read(backends, None, ReadingPurpose::Check).await;
-    if let Err(report) = &scene.nodes {
-        return Err(explain(backends, report.clone()).await);
+    if let Err(report) = scene.nodes() {
+        return Err(explain(backends, report).await);
     }
     let mut gates = judge(&scene);
     gates.extend(version_skew(backends).await);

@@ -3,7 +3,6 @@
 use crate::domain::guard::Request;
 use crate::domain::pod::PodRow;
 use crate::domain::report::Report;
-use crate::domain::shared::Shared;
 use crate::domain::text::count;
 use crate::engine::Backends;
 use std::collections::BTreeSet;
@@ -14,11 +13,11 @@ pub(super) async fn lines(backends: &Backends, request: &Request) -> Result<Vec<
         return Ok(Vec::new());
     }
     let pods = backends.cluster.pods().await?;
-    let is_here = |pod: &&Shared<PodRow>| pod.node.as_ref().is_some_and(|node| request.nodes.contains(node));
-    let owner = |pod: &Shared<PodRow>| pod.owner.as_ref().map(|owner| owner.uid.clone());
+    let is_here = |pod: &&PodRow| pod.node.as_ref().is_some_and(|node| request.nodes.contains(node));
+    let owner = |pod: &PodRow| pod.owner.as_ref().map(|owner| owner.uid.clone());
     let elsewhere: BTreeSet<_> =
-        pods.iter().filter(|pod| !is_here(pod) && pod.ready).filter_map(owner).collect();
-    let here: Vec<_> = pods.iter().filter(is_here).filter(|pod| pod.has_to_move()).collect();
+        pods.all().filter(|pod| !is_here(pod) && pod.ready).filter_map(owner).collect();
+    let here: Vec<_> = pods.all().filter(is_here).filter(|pod| pod.has_to_move()).collect();
     let alone = here.iter().filter(|pod| owner(pod).is_none_or(|owner| !elsewhere.contains(&owner)));
     let alone: Vec<String> = alone.map(|pod| format!("  {}", pod.key)).collect();
     let mut lines = vec![format!("{} stop with the node, until it is back", count(here.len(), "pod"))];

@@ -122,7 +122,7 @@ async fn no_other_node_goes_while_an_application_is_short_of_pods() {
     assert!(told.evidence.contains("web/orders has 2 of 3 pods Ready"), "{}", told.evidence);
     let cluster = &stage.backends.cluster;
     let (nodes, pods) = (cluster.nodes().await.expect("nodes"), cluster.pods().await.expect("pods"));
-    let watched = ClusterState::of(nodes, pods, Vec::new());
+    let watched = ClusterState::of(nodes, pods.all().cloned(), Vec::new());
     let found = findings_now(&watched, &stage.backends.settings, scene.clock);
     assert!(found.iter().any(|one| one.offender.name == "orders"), "the console knows it too: {found:?}");
 }

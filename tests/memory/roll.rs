@@ -223,7 +223,7 @@ budget = {{ min_available = 1 }}
 
 async fn home_of(stage: &Stage, name: &str) -> String {
     let pods = stage.backends.cluster.pods().await.expect("pods");
-    let pod = pods.iter().find(|pod| pod.key.name.starts_with(name)).expect("the pod");
+    let pod = pods.all().find(|pod| pod.key.name.starts_with(name)).expect("the pod");
     pod.node.clone().expect("placed").0.into()
 }
 

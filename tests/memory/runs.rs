@@ -125,7 +125,7 @@ async fn a_late_key_cannot_confirm_another_step() {
 async fn automatic_stops_when_something_is_not_green() {
     let stage = Stage::new("tight-budgets");
     let pods = stage.backends.cluster.pods().await.expect("pods");
-    let pod = pods.iter().find(|pod| pod.key.name.starts_with("ledger")).expect("a blocked pod");
+    let pod = pods.all().find(|pod| pod.key.name.starts_with("ledger")).expect("a blocked pod");
     let node = pod.node.clone().expect("placed");
     let mut driven = Driven::start(&stage, Kind::Reboot, node.as_str(), true).await;
     loop {

@@ -7,11 +7,8 @@ use super::rows::{PageMeta, PageRead, Wire};
 use super::watch::ListScope;
 use crate::backend::error::Error;
 use crate::domain::report::FailureKind;
-use futures::StreamExt as _;
-use futures::stream::FuturesOrdered;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::oneshot;
-use tokio::task::JoinError;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
 pub(super) const PAGE: usize = 500;
@@ -19,6 +16,7 @@ pub(super) const PAGE: usize = 500;
 const AHEAD: usize = 4;
 
 pub(super) type ListStart<W> = (Vec<<W as Wire>::Row>, String);
+type ComingPage<W> = AbortOnDropHandle<Result<PageRead<<W as Wire>::Row>, Error>>;
 
 /// Hears which page follows, as soon as the beginning of an answer names it. That none does is known only once the page is read: a
 /// refusal that is asked again names none either.
@@ -45,44 +43,59 @@ impl NextPage {
 
 impl ClusterInner {
     pub(super) async fn list<W: Wire>(self: &Arc<Self>, scope: &ListScope) -> Result<ListStart<W>, Error> {
-        match self.pages::<W>(scope, true).await {
+        let (mut rows, version): ListStart<W> = self.list_into::<W, _>(scope).await?;
+        rows.shrink_to_fit();
+        Ok((rows, version))
+    }
+
+    /// The rows of each page are taken in while the next ones come.
+    pub(super) async fn list_into<W: Wire, Rows: Default + Extend<W::Row>>(
+        self: &Arc<Self>,
+        scope: &ListScope,
+    ) -> Result<(Rows, String), Error> {
+        let whole = scope.selected(ApiRequest::list(scope.list, scope.path.clone()));
+        match self.pages::<W, Rows>(whole.clone().query("limit", &PAGE.to_string())).await {
             // the pages took longer than the server remembers: once more, in one piece
-            Err(error) if error.kind == FailureKind::Gone => self.pages::<W>(scope, false).await,
+            Err(error) if error.kind == FailureKind::Gone => self.pages::<W, Rows>(whole).await,
             other => other,
         }
     }
 
     /// Most lists have one page, and nothing is spawned for it.
-    async fn pages<W: Wire>(
+    async fn pages<W: Wire, Rows: Default + Extend<W::Row>>(
         self: &Arc<Self>,
-        scope: &ListScope,
-        is_paged: bool,
-    ) -> Result<ListStart<W>, Error> {
-        let page = |token: &str| {
-            let ask = scope.selected(ApiRequest::list(scope.list, scope.path.clone()));
-            let ask = if is_paged { ask.query("limit", &PAGE.to_string()) } else { ask };
-            if token.is_empty() { ask } else { ask.query("continue", token) }
-        };
-        let (mut rows, mut meta) = self.clone().page::<W>(page("")).await?;
-        let mut next = Some(meta.r#continue).filter(|token| !token.is_empty());
-        let mut coming = FuturesOrdered::new();
+        first: ApiRequest,
+    ) -> Result<(Rows, String), Error> {
+        let (mut rows, op) = (Rows::default(), first.op);
+        let (mut page, mut meta) = self.clone().page::<W>(first.clone()).await?;
+        let (to, mut coming) = mpsc::channel(AHEAD);
+        let asking = self.clone().ask_for_pages::<W>(first, meta.r#continue.clone(), to);
+        let _asking = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(asking)));
         loop {
-            while coming.len() < AHEAD
-                && let Some(token) = next.take()
-            {
-                let (to, from) = oneshot::channel();
-                let heard = NextPage(Arc::new(Mutex::new(Some(to))));
-                let ask = page(&token).before(heard);
-                coming.push_back(AbortOnDropHandle::new(tokio::spawn(self.clone().page::<W>(ask))));
-                next = from.await.ok().filter(|token| !token.is_empty());
-            }
-            let Some(page) = coming.next().await else {
-                rows.shrink_to_fit();
+            rows.extend(page);
+            // only a page that names no other ends the list
+            if meta.r#continue.is_empty() {
                 return Ok((rows, meta.resource_version));
-            };
-            let (more, of_page) = page.map_err(|error| unread(scope.list, &error))??;
-            rows.extend(more);
-            meta = of_page;
+            }
+            let next = coming.recv().await.ok_or_else(|| unread(op, "a page is missing"))?;
+            (page, meta) = next.await.map_err(|error| unread(op, error))??;
+        }
+    }
+
+    async fn ask_for_pages<W: Wire>(
+        self: Arc<Self>,
+        first: ApiRequest,
+        mut token: String,
+        coming: mpsc::Sender<ComingPage<W>>,
+    ) {
+        while !token.is_empty()
+            && let Ok(place) = coming.reserve().await
+        {
+            let (to, from) = oneshot::channel();
+            let ask =
+                first.clone().query("continue", &token).before(NextPage(Arc::new(Mutex::new(Some(to)))));
+            place.send(AbortOnDropHandle::new(tokio::spawn(self.clone().page::<W>(ask))));
+            token = from.await.unwrap_or_default();
         }
     }
 
@@ -91,12 +104,12 @@ impl ClusterInner {
         let (op, next) = (ask.op, ask.next.clone());
         let read = move || W::page(&body).map_err(|error| unreadable(&ask, &error));
         let Some(next) = next else { return read() };
-        let page = tokio::task::spawn_blocking(read).await.map_err(|error| unread(op, &error))??;
+        let page = tokio::task::spawn_blocking(read).await.map_err(|error| unread(op, error))??;
         next.tell(page.1.r#continue.clone());
         Ok(page)
     }
 }
 
-fn unread(op: &'static str, error: &JoinError) -> Error {
+fn unread(op: &'static str, error: impl ToString) -> Error {
     Error::new(FailureKind::Local, op, "", "the answer was not read").because(error.to_string())
 }

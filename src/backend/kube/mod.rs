@@ -65,7 +65,7 @@ pub use survey::NotReadyCount;
 
 use crate::backend::error::Error;
 use crate::domain::budget::BudgetRow;
-use crate::domain::cluster::name_control_planes;
+use crate::domain::cluster::{Pods, name_control_planes};
 use crate::domain::feed::Delta;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::job::JobRow;
@@ -74,7 +74,6 @@ use crate::domain::node::NodeRow;
 use crate::domain::placement::{SlotRow, VolumeRow};
 use crate::domain::pod::PodRow;
 use crate::domain::report::FailureKind;
-use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
 use endpoints::{Route, Routes};
 use fault::UserName;
@@ -355,11 +354,11 @@ impl Cluster {
         Ok(row)
     }
 
-    pub async fn pods(&self) -> Result<Vec<Shared<PodRow>>, Error> {
+    pub async fn pods(&self) -> Result<Pods, Error> {
         let begun = Instant::now();
-        let (rows, version) = self.inner.list::<SharedPodWire>(&scope_of_pods()).await?;
-        self.inner.recent.keep_pods(begun, &rows, version);
-        Ok(rows)
+        let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&scope_of_pods()).await?;
+        self.inner.recent.keep_pods(begun, pods.rows(), version);
+        Ok(pods)
     }
 
     /// How many pods there were when all were last read; `None` = they never were.

@@ -3,8 +3,8 @@
 use super::Cluster;
 use super::list::PAGE;
 use crate::backend::error::Error;
+use crate::domain::cluster::Pods;
 use crate::domain::pod::PodRow;
-use crate::domain::shared::Shared;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 
@@ -17,21 +17,21 @@ impl Cluster {
         &self,
         counts: impl Fn(&PodRow) -> bool,
         always: BTreeSet<String>,
-    ) -> Result<Vec<Shared<PodRow>>, Error> {
+    ) -> Result<Pods, Error> {
         let known = self.inner.recent.namespaces().map(|known| known.into_iter().chain(always).collect());
         let known = known.filter(|known: &BTreeSet<String>| {
             known.len() < self.known_pods().unwrap_or_default().div_ceil(PAGE)
         });
         let Some(namespaces) = known else {
             let all = self.pods().await?;
-            let those = all.iter().filter(|pod| counts(pod)).map(|pod| pod.key.namespace.to_string());
+            let those = all.all().filter(|pod| counts(pod)).map(|pod| pod.key.namespace.to_string());
             self.inner.recent.keep_namespaces(those.collect());
             return Ok(all);
         };
         let lists = namespaces.into_iter().map(|namespace| async move { self.pods_in(&namespace).await });
         let lists: Vec<Vec<PodRow>> =
             futures::stream::iter(lists).buffer_unordered(TOGETHER).try_collect().await?;
-        Ok(lists.into_iter().flatten().map(Shared::from).collect())
+        Ok(lists.into_iter().flatten().collect())
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
         let mut found = [0; 2];
         for found in &mut found {
             let always = BTreeSet::from(["kube-system".to_owned()]);
-            *found = cluster.pods_beside(counts, always).await.expect("pods").len();
+            *found = cluster.pods_beside(counts, always).await.expect("pods").rows().len();
         }
         (found, journal.count("GET", "/namespaces/"))
     }

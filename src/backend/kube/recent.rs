@@ -8,6 +8,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::pod::PodRow;
 use crate::domain::shared::Shared;
+use crate::domain::table::Table;
 use crate::domain::wave::Admission;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -55,12 +56,15 @@ impl Recent {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn keep_pods(&self, at: Instant, rows: &[Shared<PodRow>], version: String) {
+    pub(super) fn keep_pods(&self, at: Instant, rows: &Table<PodRow>, version: String) {
         let mut lists = self.lists();
         lists.count = Some(rows.len());
         let is_after = lists.placed.is_none_or(|placed| at > placed);
-        lists.pods =
-            (is_after && rows.len() <= MOST).then(|| RecentRows { at, rows: rows.to_vec(), version });
+        lists.pods = (is_after && rows.len() <= MOST).then(|| RecentRows {
+            at,
+            rows: rows.shared_values().cloned().collect(),
+            version,
+        });
     }
 
     pub(super) fn keep_budgets(&self, at: Instant, rows: &[BudgetRow], version: String) {
@@ -138,14 +142,14 @@ mod tests {
         let recent = Recent::default();
         let second = Duration::from_secs(1);
         let before = Instant::now();
-        recent.keep_pods(before, &[], "1".into());
+        recent.keep_pods(before, &Table::default(), "1".into());
         tokio::time::advance(second).await;
         recent.outdate_pods();
         assert!(recent.take_pods().is_none(), "a pod may have been placed since");
-        recent.keep_pods(before, &[], "1".into());
+        recent.keep_pods(before, &Table::default(), "1".into());
         assert!(recent.take_pods().is_none(), "asked for before, answered after");
         tokio::time::advance(second).await;
-        recent.keep_pods(Instant::now(), &[], "2".into());
+        recent.keep_pods(Instant::now(), &Table::default(), "2".into());
         assert_eq!(recent.take_pods().map(|(_, version)| version).as_deref(), Some("2"));
     }
 }

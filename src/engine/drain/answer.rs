@@ -102,7 +102,7 @@ pub(super) fn at_budget(
     if error.refusal == Some(TwoBudgets) {
         clear(ledger, sent);
         let names: Vec<String> =
-            ledger.covering(pod).into_iter().map(|budget| budget.key.to_string()).collect();
+            ledger.cluster.budgets_of(pod).map(|budget| budget.key.to_string()).collect();
         let who = match &names[..] {
             [] | [_] => "more than one budget covers the pod".to_owned(),
             many => format!("budgets {} cover the same pod", many.join(" and ")),

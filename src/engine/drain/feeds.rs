@@ -31,14 +31,9 @@ fn tagged<R: Send + 'static>(feed: Feed<R>, drain: Option<usize>) -> BoxStream<'
     feed.map(move |word| (drain, word)).boxed()
 }
 
-/// Whether the pods of the whole cluster can be followed: unless they are known to be too many.
-pub(super) fn is_wide(cluster: &Cluster) -> bool {
-    cluster.known_pods().is_none_or(|count| count <= MOST_PODS)
-}
-
 impl Feeds {
-    pub(super) fn open(cluster: &Cluster, nodes: &[NodeName], is_wide: bool) -> Self {
-        let pods = if is_wide {
+    pub(super) fn open(cluster: &Cluster, nodes: &[NodeName]) -> Self {
+        let pods = if cluster.known_pods().is_none_or(|count| count <= MOST_PODS) {
             vec![tagged(cluster.watch_pods(), None)]
         } else {
             let each = nodes.iter().enumerate();

@@ -7,13 +7,12 @@
 
 use crate::backend::error::{Error, RefusalClass};
 use crate::domain::budget::{BudgetRow, UnhealthyPolicy};
-use crate::domain::cluster::budgets_in;
-use crate::domain::feed::{Delta, Row, apply};
+use crate::domain::cluster::ClusterState;
+use crate::domain::feed::{Delta, KeptTable, Row};
 use crate::domain::ids::{BudgetKey, PodKey};
 use crate::domain::operators;
 use crate::domain::pod::{PodPhase, PodRow};
 use crate::domain::remedy::Waiting;
-use crate::domain::table::Table;
 use crate::engine::reserved::{HeldBudget, ReservationPurpose, Reserved};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -102,11 +101,11 @@ struct BudgetDebt {
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    table: Table<BudgetRow>,
+    /// Its budgets, and its pods where all of them are followed.
+    pub(super) cluster: ClusterState,
     accounts: BTreeMap<BudgetKey, BudgetDebt>,
     /// Pods that were refused for a reason that does not pass: each with the time until it is asked for again.
     refused: BTreeMap<PodKey, Wait>,
-    is_known: bool,
     reserved: Reserved,
 }
 
@@ -116,14 +115,13 @@ impl Ledger {
     }
 
     pub(super) fn is_known(&self) -> bool {
-        self.is_known
+        self.cluster.has(KeptTable::Budgets)
     }
 
     /// The status of budgets changed: what we counted ourselves is in it by now, and a refusal is outdated.
     pub(super) fn apply(&mut self, delta: Delta<BudgetRow>) {
         match &delta {
             Delta::Reset(_) => {
-                self.is_known = true;
                 for account in self.accounts.values_mut() {
                     account.not_before = None;
                     account.spent.clear();
@@ -135,18 +133,14 @@ impl Ledger {
                 }
             }
         }
-        apply(&mut self.table, delta);
-    }
-
-    pub(super) fn covering(&self, pod: &PodRow) -> Vec<&BudgetRow> {
-        budgets_in(&self.table, &pod.key.namespace).filter(|budget| budget.covers(pod)).collect()
+        self.cluster.change_budgets(delta);
     }
 
     pub(super) fn turn(&self, pod: &PodRow, now: Instant) -> EvictionTurn {
         if pod.is_finished() || pod.phase == PodPhase::Pending || pod.deleting.is_some() {
             return EvictionTurn::Now(None);
         }
-        let covering = self.covering(pod);
+        let covering: Vec<&BudgetRow> = self.cluster.budgets_of(pod).collect();
         let budget = match covering.as_slice() {
             [] => return EvictionTurn::Now(None),
             [budget] => *budget,
@@ -207,7 +201,7 @@ impl Ledger {
     #[must_use]
     pub(super) fn sent(&mut self, budget: &BudgetKey, pod: &str, now: Instant) -> bool {
         let Some(hold) = self.reserved.try_hold(budget, ReservationPurpose::Eviction) else { return false };
-        let allowed = self.table.get(budget).map_or(0, |row| row.allowed);
+        let allowed = self.cluster.budgets().get(budget).map_or(0, |row| row.allowed);
         let account = self.accounts.entry(budget.clone()).or_default();
         let spent = SentEviction { pod: pod.to_owned(), room: allowed - account.unseen(now), at: now };
         account.flight = Some((hold, spent, false));
@@ -239,7 +233,7 @@ impl Ledger {
 
     /// What a pod waits for whose budget never lets one go: for the operator that keeps it, where there is one.
     fn never(&self, pod: &PodRow, budget: &BudgetKey) -> Option<Wait> {
-        let why = self.table.get(budget)?.never_allows()?;
+        let why = self.cluster.budgets().get(budget)?.never_allows()?;
         Some(match operators::awaited(pod) {
             Some(words) => Wait::at(budget, format!("refused by budget {budget}: {words}")).unsure(),
             None => Wait::at(budget, format!("blocked by budget {budget}: {why}")).blocked(),

@@ -5,9 +5,9 @@
 //! pod (uid). Pods go in waves: ordinary ones first, then by priority, cluster DNS last. A pod is done when that uid is
 //! gone. The API going away stops nothing: the watches come back, and so do the evictions.
 //!
-//! The files: `fleet` (the loop over all nodes), `feeds` (what it listens to), `drain` and `entry` (the pods of a node),
-//! `ledger` and `reserved` (the budgets), `answer` (what a refusal means), `successor` (where pods
-//! run afterwards), `estimate` and `show` (how far it is).
+//! The files: `nodes` (the loop over all nodes), `feeds` (what it listens to), `node_drain` and `pod_drain` (the pods of a
+//! node), `ledger` (the budgets), `answer` (what a refusal means), `successor` (where pods run afterwards), `estimate` and
+//! `show` (how far it is).
 
 mod answer;
 mod estimate;

@@ -333,7 +333,7 @@ impl NodeDrain {
             }
             let is_spare = entry.wave.may_be_spared()
                 && first_unsent.is_none_or(|first| first >= entry.wave)
-                && elsewhere.has_ready_sibling(&entry.row);
+                && elsewhere.has_ready_sibling(&ledger.cluster, &entry.row);
             if let Some(open) = open.filter(|open| entry.wave > *open && !is_spare) {
                 entry.state = EvictionState::Waiting(Wait::new(format!("waits for {}", open.words())));
                 continue;

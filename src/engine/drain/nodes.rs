@@ -2,7 +2,7 @@
 
 mod seen;
 
-use super::feeds::{Feeds, is_wide};
+use super::feeds::Feeds;
 use super::ledger::Ledger;
 use super::manifest;
 use super::node_drain::{AfterEviction, Daemonsets, NodeDrain};
@@ -81,9 +81,9 @@ impl<'a> Drain<'a> {
             standing: nodes.iter().map(|_| NodeState::Queued).collect(),
             cordoned: vec![None; nodes.len()],
             options,
+            elsewhere: Successors::new(nodes.clone()),
             nodes,
             ledger: Ledger::new(job.backends().reserved.clone()),
-            elsewhere: Successors::new(is_wide(&job.backends().cluster)),
             daemonsets: BTreeMap::new(),
             trouble: BTreeMap::new(),
             listed: BTreeSet::new(),
@@ -97,7 +97,7 @@ impl<'a> Drain<'a> {
     pub(super) async fn drive(mut self) -> StepEnding {
         let cluster = self.job.backends().cluster.clone();
         let mut holds = self.job.backends().reserved.changes();
-        let mut feeds = Feeds::open(&cluster, &self.nodes, is_wide(&cluster));
+        let mut feeds = Feeds::open(&cluster, &self.nodes);
         let mut flights: FuturesUnordered<PendingEviction> = FuturesUnordered::new();
         self.read_admission().await?;
         loop {
@@ -436,7 +436,7 @@ impl<'a> Drain<'a> {
             1 => words.push_str(", 1 pod stays on the node"),
             many => words.push_str(&format!(", {many} pods stay on the node")),
         }
-        match open_places(&self.drains, &self.elsewhere).as_slice() {
+        match open_places(&self.drains, &self.ledger, &self.elsewhere).as_slice() {
             [] => {}
             [one] => words.push_str(&format!("; without a Ready replacement yet: {one}")),
             [first, others @ ..] => words.push_str(&format!(

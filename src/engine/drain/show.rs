@@ -4,7 +4,7 @@ use super::estimate::{TimeLeft, rest};
 use super::ledger::Ledger;
 use super::node_drain::NodeDrain;
 use super::pod_drain::{EvictionState, PodDrain, whole};
-use super::successor::Successors;
+use super::successor::{SuccessorLine, Successors};
 use crate::backend::clock::now as wall;
 use crate::domain::run::{BudgetWait, Progress};
 use crate::domain::text::count;
@@ -76,7 +76,7 @@ pub(super) fn progress(
         moved: None,
         deadline: None,
         items: items.into_iter().map(|(_, words)| words).collect(),
-        ended: ended(drains, elsewhere),
+        ended: ended(successors(drains, ledger, elsewhere)),
         waits,
     }
 }
@@ -93,8 +93,7 @@ fn budget_wait(drain: &NodeDrain, entry: &PodDrain) -> Option<BudgetWait> {
 }
 
 /// Those whose place is not taken first, then the last of the others.
-fn ended(drains: &[NodeDrain], elsewhere: &Successors) -> Vec<String> {
-    let lines = elsewhere.lines(drains.iter().flat_map(|drain| &drain.gone));
+fn ended(lines: Vec<SuccessorLine>) -> Vec<String> {
     let (settled, open): (Vec<_>, Vec<_>) = lines.into_iter().partition(|line| line.is_settled);
     let more = settled.len().saturating_sub(SETTLED);
     let mut words: Vec<String> = open.into_iter().map(|line| line.text).collect();
@@ -105,7 +104,11 @@ fn ended(drains: &[NodeDrain], elsewhere: &Successors) -> Vec<String> {
     words
 }
 
-pub(super) fn open_places(drains: &[NodeDrain], elsewhere: &Successors) -> Vec<String> {
-    let lines = elsewhere.lines(drains.iter().flat_map(|drain| &drain.gone));
+fn successors(drains: &[NodeDrain], ledger: &Ledger, elsewhere: &Successors) -> Vec<SuccessorLine> {
+    elsewhere.lines(&ledger.cluster, &drains.iter().flat_map(|drain| &drain.gone).collect::<Vec<_>>())
+}
+
+pub(super) fn open_places(drains: &[NodeDrain], ledger: &Ledger, elsewhere: &Successors) -> Vec<String> {
+    let lines = successors(drains, ledger, elsewhere);
     lines.into_iter().filter(|line| !line.is_settled).map(|line| line.text).collect()
 }

@@ -1,10 +1,12 @@
 //! Where the pods that went run again: which new pod took the place of which, by owner, and how it is.
 
+use crate::domain::cluster::ClusterState;
 use crate::domain::feed::Delta;
 use crate::domain::ids::{NodeName, PodKey, Text};
 use crate::domain::pod::{Owner, PodPhase, PodRow};
 use crate::domain::shared::Shared;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::domain::table::Table;
+use std::collections::BTreeSet;
 
 #[derive(Debug)]
 pub(super) struct RemovedPod {
@@ -14,14 +16,12 @@ pub(super) struct RemovedPod {
     pub(super) is_for_good: bool,
 }
 
-/// Pods elsewhere whose owners have pods on the nodes that are drained.
+/// Tells the pods that came during a drain from those that were there.
 #[derive(Debug, Default)]
 pub(super) struct Successors {
-    /// All pods of the cluster are followed; else nothing is known of other nodes.
-    is_wide: bool,
-    owners: BTreeSet<Text>,
-    before: BTreeSet<PodKey>,
-    elsewhere: BTreeMap<PodKey, PodRow>,
+    drained: Vec<NodeName>,
+    /// The pods as they were first listed; `None` = not all pods are followed, and nothing is known of other nodes.
+    before: Option<Table<PodRow>>,
 }
 
 /// One pod that went, and what came in its place.
@@ -32,53 +32,34 @@ pub(super) struct SuccessorLine {
 }
 
 impl Successors {
-    pub(super) fn new(is_wide: bool) -> Self {
-        Self { is_wide, ..Self::default() }
+    pub(super) fn new(drained: Vec<NodeName>) -> Self {
+        Self { drained, before: None }
     }
 
-    /// Learns the owners and the pods elsewhere; `is_here` = on a node that is drained.
-    pub(super) fn changed(&mut self, delta: &Delta<PodRow>, is_here: impl Fn(&NodeName) -> bool) {
-        if !self.is_wide {
-            return;
-        }
-        let here = |row: &PodRow| row.node.as_ref().is_some_and(&is_here);
+    /// Takes in a change of the pods of the whole cluster.
+    pub(super) fn changed(&mut self, cluster: &mut ClusterState, delta: Delta<PodRow>) {
         match delta {
-            Delta::Reset(rows) => {
-                let is_first = self.owners.is_empty();
-                for row in rows.iter().filter(|row| here(row)) {
-                    self.owners.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
-                }
-                self.elsewhere = rows
-                    .iter()
-                    .filter(|row| !here(row) && self.is_known(row))
-                    .map(|row| (row.key.clone(), row.clone()))
-                    .collect();
-                if is_first {
-                    self.before = self.elsewhere.keys().cloned().collect();
-                }
-            }
-            Delta::Upsert(row) if here(row) => {
-                self.owners.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
-                self.elsewhere.remove(&row.key);
-            }
-            Delta::Upsert(row) if self.is_known(row) => {
-                self.elsewhere.insert(row.key.clone(), row.clone());
-            }
-            Delta::Upsert(_) => {}
-            Delta::Remove(row) => {
-                self.elsewhere.remove(&row.key);
-            }
+            Delta::Reset(rows) => cluster.put_pods(rows.into_iter().collect()),
+            Delta::Upsert(row) => cluster.change_pods(vec![Delta::Upsert(row.into())]),
+            Delta::Remove(row) => cluster.change_pods(vec![Delta::Remove(row.into())]),
         }
+        self.before.get_or_insert_with(|| cluster.pods().rows().clone());
     }
 
-    fn is_known(&self, row: &PodRow) -> bool {
-        !row.is_daemon() && row.owner.as_ref().is_some_and(|owner| self.owners.contains(&owner.uid))
+    /// The pods of a namespace that are on none of the drained nodes.
+    fn elsewhere<'c>(&self, cluster: &'c ClusterState, namespace: &Text) -> impl Iterator<Item = &'c PodRow> {
+        let is_here = |row: &PodRow| row.node.as_ref().is_some_and(|node| self.drained.contains(node));
+        cluster
+            .pods()
+            .within(namespace)
+            .map(|row| &**row)
+            .filter(move |row| !row.is_daemon() && !is_here(row))
     }
 
     /// Whether a Ready pod of the same owner runs elsewhere: the service goes on without this one.
-    pub(super) fn has_ready_sibling(&self, pod: &PodRow) -> bool {
+    pub(super) fn has_ready_sibling(&self, cluster: &ClusterState, pod: &PodRow) -> bool {
         let Some(owner) = &pod.owner else { return false };
-        self.elsewhere.values().any(|other| {
+        self.elsewhere(cluster, &pod.key.namespace).any(|other| {
             other.ready
                 && other.deleting.is_none()
                 && other.owner.as_ref().is_some_and(|known| known.uid == owner.uid)
@@ -87,11 +68,14 @@ impl Successors {
 
     /// A line for each pod that went, in the order given. Pods of one owner are paired in the order in which they went
     /// and came; a StatefulSet's by name.
-    pub(super) fn lines<'a>(&self, gone: impl IntoIterator<Item = &'a RemovedPod>) -> Vec<SuccessorLine> {
-        let mut new: Vec<&PodRow> =
-            self.elsewhere.values().filter(|row| !self.before.contains(&row.key)).collect();
+    pub(super) fn lines(&self, cluster: &ClusterState, gone: &[&RemovedPod]) -> Vec<SuccessorLine> {
+        let namespaces: BTreeSet<&Text> = gone.iter().map(|gone| &gone.key.namespace).collect();
+        let is_new =
+            |row: &&PodRow| self.before.as_ref().is_some_and(|before| !before.contains_key(&row.key));
+        let near = namespaces.into_iter().flat_map(|namespace| self.elsewhere(cluster, namespace));
+        let mut new: Vec<&PodRow> = near.filter(is_new).collect();
         new.sort_by_key(|row| (row.created, &row.key));
-        gone.into_iter().map(|gone| self.line(gone, &mut new)).collect()
+        gone.iter().map(|gone| self.line(gone, &mut new)).collect()
     }
 
     fn line(&self, gone: &RemovedPod, new: &mut Vec<&PodRow>) -> SuccessorLine {
@@ -100,7 +84,7 @@ impl Successors {
             is_settled,
         };
         let Some(owner) = &gone.owner else { return of("; it will not come back".to_owned(), true) };
-        if gone.is_for_good || !self.is_wide {
+        if gone.is_for_good || self.before.is_none() {
             return of(String::new(), true);
         }
         let is_named = owner.kind == "StatefulSet";
@@ -144,17 +128,20 @@ mod tests {
 
     #[test]
     fn each_pod_that_went_is_told_where_it_runs_now() {
-        let mut known = Successors::new(true);
-        let here = |node: &NodeName| node.as_str() == "w1";
+        let (mut known, mut cluster) = (Successors::new(vec!["w1".into()]), ClusterState::default());
         let old = [on("w1", "a"), on("w1", "b"), on("w2", "c")];
-        known.changed(&Delta::Reset(old.to_vec()), here);
-        assert!(known.has_ready_sibling(&old[0]));
-        let went: Vec<RemovedPod> = old[..2].iter().map(gone).collect();
-        let texts = |known: &Successors| -> Vec<String> {
-            known.lines(&went).into_iter().map(|line| line.text).collect()
+        known.changed(&mut cluster, Delta::Reset(old.to_vec()));
+        assert!(known.has_ready_sibling(&cluster, &old[0]));
+        let went = [&gone(&old[0]), &gone(&old[1])];
+        let texts = |known: &Successors, cluster: &ClusterState| -> Vec<String> {
+            known.lines(cluster, &went).into_iter().map(|line| line.text).collect()
         };
-        assert_eq!(texts(&known)[0], "shop/a: gone; nothing has taken its place yet", "c was there before");
-        known.changed(&Delta::Upsert(on("w2", "d")), here);
+        assert_eq!(
+            texts(&known, &cluster)[0],
+            "shop/a: gone; nothing has taken its place yet",
+            "c was there before"
+        );
+        known.changed(&mut cluster, Delta::Upsert(on("w2", "d")));
         let pending = PodRow {
             node: None,
             ready: false,
@@ -162,20 +149,20 @@ mod tests {
             waiting: Some("Unschedulable: 0/2 nodes are available".into()),
             ..sample("shop", "e")
         };
-        known.changed(&Delta::Upsert(pending), here);
+        known.changed(&mut cluster, Delta::Upsert(pending));
         assert_eq!(
-            texts(&known),
+            texts(&known, &cluster),
             [
                 "shop/a: gone; d runs on w2, Ready",
                 "shop/b: gone; e is Pending: Unschedulable: 0/2 nodes are available"
             ]
         );
-        assert!(!known.lines(&went)[1].is_settled);
+        assert!(!known.lines(&cluster, &went)[1].is_settled);
     }
 
     #[test]
     fn what_is_not_followed_is_not_claimed() {
-        let known = Successors::new(false);
-        assert_eq!(known.lines(&[gone(&on("w1", "a"))])[0].text, "shop/a: gone");
+        let lines = Successors::default().lines(&ClusterState::default(), &[&gone(&on("w1", "a"))]);
+        assert_eq!(lines[0].text, "shop/a: gone");
     }
 }

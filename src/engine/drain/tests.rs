@@ -52,15 +52,16 @@ impl Bench {
 
     fn with(options: DrainOptions, pods: Vec<PodRow>, budgets: Vec<BudgetRow>, reserved: Reserved) -> Self {
         let drain = NodeDrain::new("w1".into(), options, BTreeSet::new());
-        let mut bench = Self { drain, ledger: Ledger::new(reserved), elsewhere: Successors::new(true) };
+        let mut bench =
+            Self { drain, ledger: Ledger::new(reserved), elsewhere: Successors::new(vec!["w1".into()]) };
         bench.ledger.apply(Delta::Reset(budgets));
         bench.see(Delta::Reset(pods));
         bench
     }
 
     fn see(&mut self, delta: Delta<PodRow>) {
-        self.elsewhere.changed(&delta, |node| node.as_str() == "w1");
         self.drain.pods_changed(&delta, &BTreeMap::new(), Instant::now());
+        self.elsewhere.changed(&mut self.ledger.cluster, delta);
     }
 
     fn take(&mut self, room: usize, now: Instant) -> Vec<PodKey> {
@@ -302,7 +303,7 @@ async fn a_drain_that_cannot_list_says_so() {
     let over =
         DrainSummary { trouble: Some("connection refused"), is_listing: true, ..DrainSummary::default() };
     let drains = [NodeDrain::new("w1".into(), DrainOptions::default(), BTreeSet::new())];
-    let text = progress(&drains, &Ledger::default(), &Successors::new(true), &over, Instant::now()).text;
+    let text = progress(&drains, &Ledger::default(), &Successors::default(), &over, Instant::now()).text;
     assert!(text.starts_with("listing the pods") && text.ends_with("connection refused"), "{text}");
 }
 

@@ -14,12 +14,12 @@ pub(super) const STARTS: Duration = Duration::from_mins(2);
 
 /// Every application has as many Ready pods as it wants. Pods of the system have a gate of their own.
 pub(super) fn applications(scene: &GateInput) -> Judged {
-    let pods = scene.pods.as_ref().map_err(Clone::clone)?;
-    let mut apps: BTreeMap<Application, AppPods<'_>> = by_app(pods);
+    let pods = scene.pods()?;
+    let mut apps: BTreeMap<Application, AppPods<'_>> = by_app(pods.all());
     for size in &scene.sizes {
         apps.entry(size.app.clone()).or_default();
     }
-    for pod in pods.iter().filter(|pod| is_critical(pod)) {
+    for pod in pods.all().filter(|pod| is_critical(pod)) {
         if let Some(app) = Application::of(pod) {
             apps.remove(&app);
         }

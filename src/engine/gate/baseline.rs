@@ -7,6 +7,7 @@ use super::GateInput;
 use super::pods::{is_critical, is_off, is_unplaced, whose};
 use super::world::Flaps;
 use crate::domain::baseline::Baseline;
+use crate::domain::cluster::Pods;
 use crate::domain::ids::NodeName;
 use crate::domain::pod::PodRow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,11 +32,11 @@ pub fn baseline_of(scene: &GateInput) -> Baseline {
     let lost = scene.lost().map(|row| &row.name);
     let stays = |node: Option<&NodeName>| node.is_none() || node != lost;
     let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let off = scene.pods.iter().flatten().filter(|pod| is_out_of_order(pod));
+    let off = scene.cluster.pods().all().filter(|pod| is_out_of_order(pod));
     for pod in off.filter(|pod| stays(pod.node.as_ref())) {
         pods.entry(group(pod)).or_default().insert(pod.key.name.clone().into());
     }
-    let rows = || scene.nodes.iter().flat_map(|nodes| nodes.values());
+    let rows = || scene.cluster.nodes.values();
     let none = Flaps::new();
     let flaps = match &scene.flaps {
         Some(Ok(flaps)) => flaps,
@@ -61,7 +62,7 @@ pub fn baseline_of(scene: &GateInput) -> Baseline {
 /// Those of the pods that are not excused: the ones that were out of order themselves are, and as many others of their
 /// workload as have taken the place of one that is gone by now (`all` are the pods that there are). One that has recovered
 /// excuses no other.
-pub(super) fn blamed<'a>(baseline: &Baseline, off: &[&'a PodRow], all: &[PodRow]) -> Vec<&'a PodRow> {
+pub(super) fn blamed<'a>(baseline: &Baseline, off: &[&'a PodRow], all: &Pods) -> Vec<&'a PodRow> {
     let mut groups: BTreeMap<String, Vec<&'a PodRow>> = BTreeMap::new();
     for pod in off.iter().filter(|pod| !baseline.owners.contains(&whose(pod))) {
         groups.entry(group(pod)).or_default().push(pod);
@@ -69,7 +70,7 @@ pub(super) fn blamed<'a>(baseline: &Baseline, off: &[&'a PodRow], all: &[PodRow]
     let blamed = groups.into_iter().flat_map(|(name, pods)| {
         let known = baseline.pods.get(&name).cloned().unwrap_or_default();
         let here: BTreeSet<&str> = all
-            .iter()
+            .all()
             .filter(|pod| known.contains(pod.key.name.as_str()) && group(pod) == name)
             .map(|pod| pod.key.name.as_str())
             .collect();

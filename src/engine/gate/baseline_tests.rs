@@ -1,6 +1,6 @@
 //! What was not in order before is kept apart, and nothing else is: pods, workers, nodes that come and go.
 
-use super::tests::{NOW, back, before, only_closed, pod, set};
+use super::tests::{NOW, back, before, only_closed, pod, set, set_pods};
 use super::*;
 use crate::backend::kube::NotReadyCount;
 use crate::domain::baseline::Baseline;
@@ -24,8 +24,10 @@ fn proxy(node: &str, ready: bool) -> PodRow {
 }
 
 fn with(mut scene: GateInput, pods: Vec<PodRow>) -> GateInput {
-    scene.pods.as_mut().unwrap().retain(|pod| pod.mirror);
-    scene.pods.as_mut().unwrap().extend(pods);
+    set_pods(&mut scene, |all| {
+        all.retain(|pod| pod.mirror);
+        all.extend(pods);
+    });
     scene
 }
 
@@ -152,8 +154,10 @@ fn journals_of_before_are_still_read() {
     let old: Baseline = serde_json::from_str("[\"kube-system/ReplicaSet coredns-6f\"]").unwrap();
     let off = [dns("dns-a", false), dns("dns-b", false), proxy("cp-1", false)];
     let all: Vec<&PodRow> = off.iter().collect();
-    let names: Vec<&str> =
-        super::baseline::blamed(&old, &all, &off).iter().map(|pod| pod.key.name.as_str()).collect();
+    let names: Vec<&str> = super::baseline::blamed(&old, &all, &off.iter().cloned().collect())
+        .iter()
+        .map(|pod| pod.key.name.as_str())
+        .collect();
     assert_eq!(names, ["proxy-cp-1-false"]);
     let new = Baseline { nodes: BTreeSet::from(["w".into()]), ..Baseline::default() };
     let text = serde_json::to_string(&new).unwrap();

@@ -1,34 +1,24 @@
 //! Disruption budgets that no drain gets past.
 
-use super::scene::absent;
 use super::{GateInput, Judged, judged};
 use crate::domain::budget::{BudgetRow, UnhealthyPolicy, overlaps};
+use crate::domain::cluster::ClusterState;
+use crate::domain::feed::KeptTable;
 use crate::domain::gate::Offender;
-use crate::domain::ids::Text;
 use crate::domain::operators::{AllowsEviction, keeper};
 use crate::domain::pod::PodRow;
 use crate::domain::text::count;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// No budget forbids every disruption, none is broken already, and no pod is under two.
 ///
 /// A budget that merely has no room now (an eviction is under way, a rollout goes on) is no finding: waiting helps. One whose
 /// pod no node takes is. One that an operator keeps, and releases by itself once a node is drained, is as it should be.
 pub(super) fn budgets(scene: &GateInput) -> Judged {
-    let (budgets, pods) = match (&scene.budgets, &scene.pods) {
-        (Some(Ok(budgets)), Ok(pods)) => (budgets, pods),
-        (Some(Err(report)), _) | (_, Err(report)) => return Err(report.clone()),
-        (None, _) => return Err(absent("budgets were not asked for")),
-    };
-    let mut within: BTreeMap<&Text, Vec<&PodRow>> = BTreeMap::new();
-    for pod in pods.iter().filter(|pod| !pod.is_finished()) {
-        within.entry(&pod.key.namespace).or_default().push(pod);
-    }
-    let near =
-        |budget: &BudgetRow| within.get(&budget.key.namespace).map(|pods| &pods[..]).unwrap_or_default();
+    let (budgets, pods) = (scene.cluster.knowing(KeptTable::Budgets)?.budgets(), scene.pods()?);
     let mut offenders: Vec<Offender> =
-        budgets.iter().filter_map(|budget| blocked(budget, near(budget))).collect();
-    for overlap in overlaps(pods, budgets) {
+        budgets.values().filter_map(|budget| blocked(budget, &scene.cluster)).collect();
+    for overlap in overlaps(pods.all(), budgets.values()) {
         let names: Vec<&str> = overlap.budgets.iter().map(|key| key.name.as_str()).collect();
         let Some(first) = overlap.budgets.first() else { continue };
         let what = format!(
@@ -36,7 +26,7 @@ pub(super) fn budgets(scene: &GateInput) -> Judged {
             count(overlap.pods.len(), "pod"),
             names[1..].join(", ")
         );
-        let owners = owners(pods.iter().filter(|pod| overlap.pods.contains(&pod.key)));
+        let owners = owners(overlap.pods.iter().filter_map(|key| pods.rows().get(key)));
         offenders.push(
             Offender::new("PodDisruptionBudget", &first.name, what)
                 .within(&first.namespace)
@@ -52,10 +42,13 @@ fn owners<'a>(pods: impl Iterator<Item = &'a PodRow>) -> String {
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-fn blocked(budget: &BudgetRow, near: &[&PodRow]) -> Option<Offender> {
-    let mut covered = near.iter().copied().filter(|pod| budget.covers(pod)).peekable();
-    covered.peek()?;
-    let kept = |pod: &PodRow| keeper(pod, near.iter().copied());
+fn blocked(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
+    let covered: Vec<&PodRow> = cluster.covered(budget).collect();
+    covered.first()?;
+    let covered = covered.iter().copied();
+    let near =
+        || cluster.pods().within(&budget.key.namespace).map(|pod| &**pod).filter(|pod| !pod.is_finished());
+    let kept = |pod: &PodRow| keeper(pod, near());
     let is_released = |pod: &PodRow| {
         kept(pod).is_some_and(|one| {
             one.is_known && matches!(one.lets, AllowsEviction::ByItself | AllowsEviction::Perhaps)

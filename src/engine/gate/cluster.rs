@@ -71,20 +71,17 @@ pub(super) fn is_of_lost(scene: &GateInput, address: &str) -> bool {
 
 fn host_of<'a>(scene: &'a GateInput, address: &str) -> Option<&'a NodeRow> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    scene.nodes.as_ref().ok()?.values().find(|row| row.address.as_deref() == Some(host))
+    scene.cluster.nodes.values().find(|row| row.address.as_deref() == Some(host))
 }
 
 fn is_vouched_for(scene: &GateInput, address: &str) -> bool {
-    let (Some(row), Ok(pods)) = (host_of(scene, address), &scene.pods) else { return false };
-    scene.beats.is_ok()
+    let Some(row) = host_of(scene, address) else { return false };
+    scene.no_beats().is_none()
         && super::nodes::complaint(row, scene).is_none()
-        && pods.iter().any(|pod| {
+        && scene.cluster.pods().on(&row.name).iter().any(|pod| {
             let is_server = pod.key.name.starts_with("kube-apiserver")
                 || pod.labels.get("component").is_some_and(|component| component == "kube-apiserver");
-            (pod.mirror || pod.key.namespace == "kube-system")
-                && is_server
-                && pod.ready
-                && pod.node.as_ref() == Some(&row.name)
+            (pod.mirror || pod.key.namespace == "kube-system") && is_server && pod.ready
         })
 }
 

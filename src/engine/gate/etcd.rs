@@ -31,7 +31,7 @@ fn is_left_out(scene: &GateInput) -> bool {
     let has_masters = |nodes: &Table<NodeRow>| nodes.values().any(NodeRow::is_control_plane);
     scene.etcd.is_none()
         && matches!(scene.purpose, ReadingPurpose::Check | ReadingPurpose::Between { .. })
-        && scene.nodes.as_ref().is_ok_and(|nodes| !has_masters(nodes))
+        && scene.nodes().is_ok_and(|nodes| !has_masters(nodes))
 }
 
 /// Every member is on another node, or at an endpoint that the configuration names: the node hosts no etcd.
@@ -44,7 +44,7 @@ pub(super) fn hosts_none(scene: &GateInput, view: &EtcdView) -> bool {
 /// Known only by an address that no node answers to: it may be on a node that does not know this address of its own.
 fn is_adrift(scene: &GateInput, member: &MemberRow) -> bool {
     // the name of a node holds no colon, an address with its port does
-    let is_node = |name| scene.nodes.as_ref().is_ok_and(|nodes| nodes.contains_key(name));
+    let is_node = |name| scene.nodes().is_ok_and(|nodes| nodes.contains_key(name));
     member.node.as_ref().is_some_and(|name| name.as_str().contains(':') && !is_node(name))
 }
 

@@ -2,6 +2,7 @@
 
 use super::{GateInput, Judged, ReadingPurpose, judged};
 use crate::domain::actor::Actor;
+use crate::domain::feed::KeptTable;
 use crate::domain::gate::Offender;
 use crate::domain::ids::RunId;
 use crate::domain::lock::{LeaseRow, LockChoice};
@@ -28,13 +29,13 @@ pub(super) fn locks(scene: &GateInput) -> Judged {
         }
         _ => OwnLock::default(),
     };
-    let lease = match &scene.lease {
-        Ok(lease) => lease.as_ref(),
-        // the engineer goes on without it: what cannot be read cannot be held against the run
-        Err(_) if own.choice == LockChoice::Without => None,
-        Err(report) => return Err(report.clone()),
-    };
-    let nodes = scene.nodes.as_ref().map_err(Clone::clone)?;
+    // where the engineer goes on without it, what cannot be read cannot be held against the run
+    if let Some(report) = scene.cluster.trouble(KeptTable::Lock).filter(|_| own.choice != LockChoice::Without)
+    {
+        return Err(report.clone());
+    }
+    let lease = scene.cluster.lock.as_ref();
+    let nodes = scene.nodes()?;
     let mut offenders: Vec<Offender> = held(scene, lease, own).into_iter().collect();
     let matters = |row: &&NodeRow| {
         scene.node.as_ref().is_none_or(|node| *node == row.name)
@@ -135,7 +136,7 @@ fn seen(actor: &Actor) -> Offender {
 
 /// No node is cordoned: one that is takes no pods, and nobody may remember why.
 pub(super) fn cordons(scene: &GateInput) -> Judged {
-    let nodes = scene.nodes.as_ref().map_err(Clone::clone)?;
+    let nodes = scene.nodes()?;
     let is_known =
         |row: &NodeRow| scene.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
     let offenders = nodes.values().filter(|row| row.cordoned && !is_known(row)).map(cordoned).collect();

@@ -148,7 +148,7 @@ async fn check(backends: &Backends, row: &NodeRow) -> Option<Result<(i32, Vec<St
 }
 
 pub(super) fn node(scene: &GateInput) -> Judged {
-    scene.nodes.as_ref().map_err(Clone::clone)?;
+    scene.nodes()?;
     let (Some(row), Some(evidence)) = (scene.target(), &scene.loss) else {
         return Err(absent("there is no such node"));
     };
@@ -166,7 +166,7 @@ pub(super) fn node(scene: &GateInput) -> Judged {
     found.extend(evidence.alive(&row.name));
     let served = scene.endpoints.iter().flatten().find(|(at, said)| said.is_ok() && is_of_lost(scene, at));
     found.extend(served.map(|(address, _)| format!("its API server answers at {address}")));
-    let untold = scene.beats.as_ref().err().cloned().or_else(|| evidence.untold());
+    let untold = scene.no_beats().cloned().or_else(|| evidence.untold());
     if let Some(why) = untold.filter(|_| found.is_empty()) {
         return Err(why);
     }

@@ -2,9 +2,10 @@
 
 use super::loss::{Evidence, Presence};
 use super::scene::absent;
-use super::tests::{NOW, scene};
+use super::tests::{NOW, scene, unread};
 use super::*;
 use crate::domain::etcd::{EtcdView, MemberHealth};
+use crate::domain::feed::KeptTable;
 use crate::domain::lock::LockChoice;
 use crate::domain::node::Readiness;
 use crate::domain::power::PowerState;
@@ -36,7 +37,7 @@ fn lost() -> GateInput {
 }
 
 fn change(scene: &mut GateInput, to: impl Fn(&mut crate::domain::node::NodeRow)) {
-    to(scene.nodes.as_mut().expect("nodes").get_mut(&"cp-2".into()).expect("cp-2"));
+    to(scene.cluster.nodes.get_mut(&"cp-2".into()).expect("cp-2"));
 }
 
 fn members(scene: &mut GateInput, to: impl Fn(&mut EtcdView)) {
@@ -101,8 +102,8 @@ fn whatever_answers_closes_the_gate() {
         }
     };
     assert_eq!(verdict(&serves), Verdict::Failed, "its API server answers");
-    assert_eq!(verdict(&|scene| scene.beats = Err(absent("forbidden"))), Verdict::Unknown);
-    assert_eq!(verdict(&|scene| scene.nodes = Err(absent("no answer"))), Verdict::Unknown);
+    assert_eq!(verdict(&|scene| unread(scene, KeptTable::Heartbeats)), Verdict::Unknown);
+    assert_eq!(verdict(&|scene| unread(scene, KeptTable::Nodes)), Verdict::Unknown);
 }
 
 #[test]

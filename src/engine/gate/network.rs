@@ -2,10 +2,12 @@
 
 use super::{GateInput, Judged, judged, needless, pods};
 use crate::domain::actor::DaemonRow;
+use crate::domain::cluster::Pods;
 use crate::domain::gate::Offender;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::pod::PodRow;
+use crate::domain::shared::Shared;
 
 /// Names of DaemonSets, or of their pods' `k8s-app`, that make a node's pod network, or beginnings of them.
 const NETWORKS: [&str; 16] = [
@@ -49,12 +51,8 @@ fn networks(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
 
 /// Of the node that a run is about, or of all nodes: the pods of the network's DaemonSets are there and Ready.
 pub(super) fn network(scene: &GateInput) -> Judged {
-    let (daemons, pods, nodes) = match (&scene.daemons, &scene.pods, &scene.nodes) {
-        (Ok(daemons), Ok(pods), Ok(nodes)) => (daemons, pods, nodes),
-        (Err(report), _, _) | (_, Err(report), _) | (_, _, Err(report)) => {
-            return Err(report.clone());
-        }
-    };
+    let (daemons, pods, nodes) =
+        (scene.daemons.as_ref().map_err(Clone::clone)?, scene.pods()?, scene.nodes()?);
     let networks = networks(daemons);
     if networks.is_empty() {
         return needless("no DaemonSet of a known pod network: it is built in, or another one");
@@ -77,19 +75,16 @@ pub(super) fn network(scene: &GateInput) -> Judged {
     judged(offenders, list.join(", "))
 }
 
-fn pods_of<'a>(daemon: &'a DaemonRow, pods: &'a [PodRow]) -> impl Iterator<Item = &'a PodRow> {
-    pods.iter().filter(move |pod| {
+fn lacking(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) -> Option<Offender> {
+    let is_of = |pod: &&Shared<PodRow>| {
         pod.is_daemon()
             && pod.key.namespace == daemon.namespace
             && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
-    })
-}
-
-fn lacking(daemon: &DaemonRow, row: &NodeRow, pods: &[PodRow], nodes: usize) -> Option<Offender> {
-    let is_here = |pod: &&PodRow| pod.node.as_ref() == Some(&row.name) && pod.deleting.is_none();
-    let Some(pod) = pods_of(daemon, pods).find(is_here) else {
+    };
+    let Some(pod) = pods.on(&row.name).iter().filter(is_of).find(|pod| pod.deleting.is_none()) else {
+        let all = pods.within(&daemon.namespace.as_str().into()).filter(is_of);
         let elsewhere: std::collections::BTreeSet<&NodeName> =
-            pods_of(daemon, pods).filter_map(|pod| pod.node.as_ref()).collect();
+            all.filter_map(|pod| pod.node.as_ref()).collect();
         let what = format!("has no pod on {}, and has one on every other node", row.name);
         return (elsewhere.len() + 1 >= nodes && nodes > 1).then(|| {
             Offender::new("DaemonSet", &daemon.name, what).within(&daemon.namespace).on(Some(&row.name))
@@ -114,13 +109,13 @@ pub(super) fn dns(scene: &GateInput) -> Judged {
             .hint("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns says why"),
         );
     }
-    if let (Some(node), Ok(pods)) = (&scene.node, &scene.pods) {
-        let is_cache = |pod: &&PodRow| {
-            pod.node.as_ref() == Some(node) && pod.is_daemon() && pod.key.name.starts_with("node-local-dns")
-        };
-        offenders.extend(pods.iter().filter(is_cache).filter(|pod| !pod.ready).map(|pod| {
-            Offender::new("Pod", &pod.key.name, "is not Ready").within(&pod.key.namespace).on(Some(node))
-        }));
+    if let Some(node) = &scene.node {
+        let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
+        offenders.extend(scene.cluster.pods().on(node).iter().filter(is_cache).filter(|pod| !pod.ready).map(
+            |pod| {
+                Offender::new("Pod", &pod.key.name, "is not Ready").within(&pod.key.namespace).on(Some(node))
+            },
+        ));
     }
     judged(offenders, format!("{ready} of {all} addresses are ready"))
 }

@@ -40,7 +40,7 @@ pub(super) fn complaint(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
     if row.pressure.iter().any(|kind| kind == "Network") {
         return Some(about("has no network (NetworkUnavailable)".to_owned()));
     }
-    if scene.beats.is_err() {
+    if scene.no_beats().is_some() {
         return None;
     }
     let Some(beat) = row.heartbeat else { return Some(about("never sent a heartbeat".to_owned())) };
@@ -56,8 +56,8 @@ pub(super) fn complaint(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
 
 /// The rule's answer, which needs the kubelets' leases unless something speaks against the nodes anyway.
 fn with_beats(scene: &GateInput, offenders: Vec<Offender>, evidence: String) -> Judged {
-    match &scene.beats {
-        Err(report) if offenders.is_empty() => {
+    match scene.no_beats() {
+        Some(report) if offenders.is_empty() => {
             Err(Report::new(report.kind, format!("node leases cannot be read: {}", report.line())))
         }
         _ => judged(offenders, evidence),
@@ -65,7 +65,7 @@ fn with_beats(scene: &GateInput, offenders: Vec<Offender>, evidence: String) -> 
 }
 
 pub(super) fn target(scene: &GateInput) -> Judged {
-    scene.nodes.as_ref().map_err(Clone::clone)?;
+    scene.nodes()?;
     let row = scene.target().ok_or_else(|| absent("there is no such node"))?;
     let mut offenders: Vec<Offender> = complaint(row, scene).into_iter().collect();
     offenders.extend(changed(row, scene));
@@ -101,19 +101,14 @@ fn blamed(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
 /// Ready still, and be asked to reboot the moment after.
 fn in_turn(scene: &GateInput) -> impl Iterator<Item = Offender> {
     let is_before = matches!(scene.purpose, super::ReadingPurpose::Before { .. });
-    let etcd = scene.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
-    let is_master = move |node: &&NodeName| {
-        let row = scene.nodes.as_ref().ok().and_then(|nodes| nodes.get(*node));
-        row.is_none_or(|row| row.hosts_control_plane_or_etcd())
-            || etcd.is_some_and(|etcd| etcd.on_node(node).is_some())
-    };
+    let is_master = |node: &&NodeName| scene.cluster.hosts_control_plane_or_etcd(node);
     scene.excused.iter().filter(move |_| is_before).filter(is_master).map(|node| {
         Offender::new("Node", node.as_str(), "is in its turn of the same roll").hint("its turn ends first")
     })
 }
 
 pub(super) fn control_planes(scene: &GateInput) -> Judged {
-    let nodes = scene.nodes.as_ref().map_err(Clone::clone)?;
+    let nodes = scene.nodes()?;
     let others: Vec<&NodeRow> = nodes
         .values()
         .filter(|row| row.is_control_plane() && scene.node.as_ref() != Some(&row.name))
@@ -132,7 +127,7 @@ pub(super) fn control_planes(scene: &GateInput) -> Judged {
 }
 
 pub(super) fn workers(scene: &GateInput) -> Judged {
-    let nodes = scene.nodes.as_ref().map_err(Clone::clone)?;
+    let nodes = scene.nodes()?;
     let is_other = |row: &&NodeRow| !row.is_control_plane() && scene.node.as_ref() != Some(&row.name);
     let workers: Vec<&NodeRow> = nodes.values().filter(is_other).collect();
     if workers.is_empty() {
@@ -145,7 +140,7 @@ pub(super) fn workers(scene: &GateInput) -> Judged {
 
 /// No node comes and goes, and none is short of memory, disk or process ids.
 pub(super) fn steady(scene: &GateInput) -> Judged {
-    let nodes = scene.nodes.as_ref().map_err(Clone::clone)?;
+    let nodes = scene.nodes()?;
     let flaps = match &scene.flaps {
         Some(Ok(flaps)) => flaps,
         Some(Err(report)) => return Err(report.clone()),

@@ -3,6 +3,7 @@
 use super::{GateInput, Judged, ReadingPurpose, judged, needless};
 use crate::domain::apps::Application;
 use crate::domain::baseline::Baseline;
+use crate::domain::cluster::Pods;
 use crate::domain::gate::Offender;
 use crate::domain::node::NodeRow;
 use crate::domain::pod::PodRow;
@@ -10,8 +11,8 @@ use crate::domain::text::count;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The manifest of each static pod, by its hash: after the reboot the same ones must run.
-pub fn manifests(pods: &[PodRow]) -> BTreeMap<String, String> {
-    let hashes = pods.iter().filter(|pod| pod.mirror);
+pub fn manifests(pods: &Pods) -> BTreeMap<String, String> {
+    let hashes = pods.all().filter(|pod| pod.mirror);
     hashes.filter_map(|pod| Some((pod.key.to_string(), pod.manifest.clone()?))).collect()
 }
 
@@ -86,18 +87,12 @@ const EVERYWHERE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kub
 /// Every static pod of every control-plane node is there, Ready, of the manifest that it was of before, and has not
 /// restarted between two readings.
 pub(super) fn static_pods(scene: &GateInput) -> Judged {
-    let (pods, nodes) = match (&scene.pods, &scene.nodes) {
-        (Ok(pods), Ok(nodes)) => (pods, nodes),
-        (Err(report), _) | (_, Err(report)) => return Err(report.clone()),
-    };
+    let (pods, nodes) = (scene.pods()?, scene.nodes()?);
     let masters: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
     if masters.is_empty() {
         return needless("the control plane is managed by others");
     }
-    let mirrors = |row: &NodeRow| {
-        let name = row.name.clone();
-        pods.iter().filter(move |pod| pod.mirror && pod.node.as_ref() == Some(&name))
-    };
+    let mirrors = |row: &NodeRow| pods.on(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror);
     let total: usize = masters.iter().map(|row| mirrors(row).count()).sum();
     if total == 0 {
         return needless("the control planes run no static pods");
@@ -125,7 +120,7 @@ pub(super) fn static_pods(scene: &GateInput) -> Judged {
     }
     let mut evidence = format!("{} Ready", count(total, "static pod"));
     let is_remade = |pod: &&PodRow| remade(scene, pod).is_some() && !is_comparable(scene, pod);
-    let remade: Vec<&str> = pods.iter().filter(is_remade).map(|pod| pod.key.name.as_str()).collect();
+    let remade: Vec<&str> = pods.all().filter(is_remade).map(|pod| pod.key.name.as_str()).collect();
     if !remade.is_empty() {
         evidence.push_str(&format!(
             "; with another hash than before, as a new kubelet makes it: {}",
@@ -167,11 +162,11 @@ fn is_comparable(scene: &GateInput, pod: &PodRow) -> bool {
 pub(super) fn critical(scene: &GateInput) -> Judged {
     // on its return a node may still be on the way to being a place for them
     let with_unplaced = !matches!(scene.purpose, ReadingPurpose::Return { .. });
-    let pods = scene.pods.as_ref().map_err(Clone::clone)?;
+    let pods = scene.pods()?;
     let none = Baseline::default();
     let baseline = scene.baseline().unwrap_or(&none);
     let critical: Vec<&PodRow> = pods
-        .iter()
+        .all()
         .filter(|pod| is_critical(pod) && !pod.is_finished())
         // what is on a node in work goes and comes with it
         .filter(|pod| !pod.node.as_ref().is_some_and(|node| scene.is_beside(node)))
@@ -195,7 +190,7 @@ pub(super) fn critical(scene: &GateInput) -> Judged {
     }
     let is_unclassed = |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_off(pod);
     let unclassed: Vec<String> =
-        pods.iter().filter(is_unclassed).map(|pod| format!("{}{}", pod.key.name, why(pod))).collect();
+        pods.all().filter(is_unclassed).map(|pod| format!("{}{}", pod.key.name, why(pod))).collect();
     if !unclassed.is_empty() {
         evidence.push_str(&format!(
             "; not Ready either, without a class of the system: {}",

@@ -10,9 +10,10 @@ use crate::domain::access;
 use crate::domain::actor::{Actor, DaemonRow, Leader};
 use crate::domain::apps::AppSize;
 use crate::domain::baseline::Baseline;
-use crate::domain::budget::BudgetRow;
+use crate::domain::cluster::{ClusterState, Pods};
 use crate::domain::etcd::scheduled::ScheduledBackup;
 use crate::domain::etcd::{EtcdView, KeyspaceHash};
+use crate::domain::feed::KeptTable;
 use crate::domain::host::{HostFacts, HostReadiness};
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::lock::{LeaseRow, LockChoice};
@@ -20,7 +21,6 @@ use crate::domain::node::NodeRow;
 use crate::domain::plan::Kind;
 use crate::domain::pod::PodRow;
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::shared::Shared;
 use crate::domain::table::Table;
 use crate::domain::time::Stamp;
 use crate::engine::checkpoint::Checkpoint;
@@ -89,8 +89,8 @@ pub struct Steady {
 impl Steady {
     pub fn of(scene: &GateInput) -> Self {
         let is_watched = |pod: &&PodRow| pod.mirror || super::pods::is_critical(pod);
-        let pods = scene.pods.iter().flatten().filter(is_watched);
-        let nodes = scene.nodes.iter().flat_map(|nodes| nodes.values());
+        let pods = scene.cluster.pods().all().filter(is_watched);
+        let nodes = scene.cluster.nodes.values();
         Self {
             restarts: pods.map(|pod| (pod.key.to_string(), pod.restarts)).collect(),
             ready_since: nodes.map(|row| (row.name.clone(), row.ready_since)).collect(),
@@ -125,11 +125,9 @@ pub struct GateInput {
     pub excused: BTreeSet<NodeName>,
     pub of_run: BTreeSet<NodeName>,
     pub settings: Settings,
-    pub nodes: Result<Table<NodeRow>, Report>,
-    /// Whether the kubelets' leases could be read; without them the nodes' signs of life are too old.
-    pub beats: Result<(), Report>,
-    /// At least those that the cluster stands on; all pods for a check of the whole cluster, and before a node is removed.
-    pub pods: Result<Vec<PodRow>, Report>,
+    /// Nodes, their signs of life, the lock, and at least the pods that the cluster stands on: all of them for a check of the
+    /// whole cluster, and before a node is removed. Budgets where the whole cluster is judged.
+    pub cluster: ClusterState,
     pub endpoints: Result<Vec<Endpoint>, Report>,
     /// The addresses of the Service `kubernetes`.
     pub listed: Result<Vec<String>, Report>,
@@ -139,15 +137,12 @@ pub struct GateInput {
     pub dns: Result<Option<(usize, usize)>, Report>,
     /// Who else is at work, tool by tool; empty = not asked.
     pub actors: Vec<Result<Vec<Actor>, Report>>,
-    /// Disruption budgets; `None` = not asked.
-    pub budgets: Option<Result<Vec<BudgetRow>, Report>>,
     /// How many pods applications want; empty = not asked, or not known: then the pods that there are tell it.
     pub sizes: Vec<AppSize>,
     /// How often nodes stopped being Ready lately, and when last; `None` = not asked.
     pub flaps: Option<Result<Flaps, Report>>,
     /// What backs etcd up by itself; empty = none is known, or not asked.
     pub backups: Result<Vec<ScheduledBackup>, Report>,
-    pub lease: Result<Option<LeaseRow>, Report>,
     /// etcd; `None` = not configured.
     pub etcd: Option<Samples>,
     pub etcdctl: Option<String>,
@@ -169,13 +164,26 @@ pub struct GateInput {
 }
 
 impl GateInput {
+    pub fn nodes(&self) -> Result<&Table<NodeRow>, Report> {
+        Ok(&self.cluster.knowing(KeptTable::Nodes)?.nodes)
+    }
+
+    pub fn pods(&self) -> Result<&Pods, Report> {
+        Ok(self.cluster.knowing(KeptTable::Pods)?.pods())
+    }
+
+    /// Why the kubelets' leases could not be read; without them the nodes' signs of life are too old.
+    pub fn no_beats(&self) -> Option<&Report> {
+        self.cluster.trouble(KeptTable::Heartbeats)
+    }
+
     pub fn target(&self) -> Option<&NodeRow> {
-        self.nodes.as_ref().ok()?.get(self.node.as_ref()?)
+        self.cluster.nodes.get(self.node.as_ref()?)
     }
 
     /// The control-plane nodes; `None` = the nodes are not known.
     pub fn control_planes(&self) -> Option<Vec<&NodeRow>> {
-        Some(self.nodes.as_ref().ok()?.values().filter(|row| row.is_control_plane()).collect())
+        Some(self.nodes().ok()?.values().filter(|row| row.is_control_plane()).collect())
     }
 
     /// Compares the members' keyspaces: every member reads all of its keys for that, so it is asked for last, when nothing
@@ -252,9 +260,9 @@ impl GateInput {
         purpose: ReadingPurpose,
     ) -> Self {
         let cluster = &backends.cluster;
-        let (rows, beats) = nodes(backends).boxed().await;
-        let target = rows.iter().flatten().find(|row| Some(&row.name) == node).cloned();
-        let has_masters = rows.as_ref().map_or(true, |rows| rows.iter().any(NodeRow::is_control_plane));
+        let mut state = nodes(backends).boxed().await;
+        let target = node.and_then(|node| state.nodes.get(node)).cloned();
+        let has_masters = !state.has(KeptTable::Nodes) || state.nodes.values().any(NodeRow::is_control_plane);
         let wants = ExtraReadings::of(&purpose);
         // stamps are as old as the reading of the nodes, which came first
         let clock = cluster.server_time().await.unwrap_or_else(|_| now());
@@ -264,12 +272,17 @@ impl GateInput {
             special(backends, target.as_ref(), has_masters, &wants).boxed(),
             Evidence::read(backends, target.as_ref().filter(|_| wants.loss)).boxed(),
         );
+        state.read(KeptTable::Pods, pods, ClusterState::put_pods);
+        state.read(KeptTable::Lock, lease, |state, lock| state.lock = lock);
+        if let Some(budgets) = world.budgets {
+            state.read(KeptTable::Budgets, budgets, ClusterState::put_budgets);
+        }
+        state.etcd = etcd.as_ref().and_then(|samples| samples.second.clone().ok());
         let may_host = backends.etcd.as_ref().zip(node).is_some_and(|(etcd, node)| etcd.may_host(node));
-        let is_master =
-            was_master || had_member(&purpose) || may_host || is_master(target.as_ref(), node, etcd.as_ref());
+        let hosts = node.is_none_or(|node| state.hosts_control_plane_or_etcd(node));
+        let is_master = was_master || had_member(&purpose) || may_host || hosts;
         // after the samples, so that a member has been matched to its node
         let quorum_read = quorum_read(backends, node, wants.quorum_read.filter(|_| is_master)).boxed().await;
-        let nodes: Result<Table<NodeRow>, Report> = rows.map(|rows| rows.into_iter().collect());
         Self {
             purpose,
             at: now(),
@@ -279,22 +292,18 @@ impl GateInput {
             excused: BTreeSet::new(),
             of_run: BTreeSet::new(),
             settings: backends.settings.clone(),
-            beats,
-            pods: pods.map(|rows| rows.into_iter().map(Shared::into_inner).collect()).map_err(Report::from),
             endpoints: endpoints.map(readable).map_err(Report::from),
             listed: listed.map_err(Report::from),
             leaders: world.leaders,
             daemons: world.daemons,
             dns: world.dns,
             actors: world.actors,
-            budgets: world.budgets,
             sizes: world.sizes,
             flaps: world.flaps,
             backups: world.backups,
-            lease: lease.map_err(Report::from),
             etcd,
-            etcdctl: nodes.as_ref().ok().and_then(|nodes| etcdctl(backends, nodes)),
-            nodes,
+            etcdctl: etcdctl(backends, &state.nodes),
+            cluster: state,
             other_store: backends.etcd.as_ref().and_then(Etcd::other_store).map(|(why, _)| why),
             quorum_read,
             hash: None,
@@ -310,14 +319,17 @@ fn etcdctl(backends: &Backends, nodes: &Table<NodeRow>) -> Option<String> {
     client(&backends.etcd.as_ref()?.found()?, nodes, |_| true)
 }
 
-async fn nodes(backends: &Backends) -> (Result<Vec<NodeRow>, Report>, Result<(), Report>) {
-    match backends.cluster.nodes_and_beats().await {
-        Ok((rows, beats)) => {
-            crate::engine::locate(backends, &rows).boxed().await;
-            (Ok(rows), beats.map_err(Report::from))
-        }
-        Err(error) => (Err(Report::from(error)), Ok(())),
+async fn nodes(backends: &Backends) -> ClusterState {
+    let answer = backends.cluster.nodes_and_beats().await;
+    if let Ok((rows, _)) = &answer {
+        crate::engine::locate(backends, rows).boxed().await;
     }
+    let mut state = ClusterState::default();
+    state.read(KeptTable::Nodes, answer, |state, (rows, beats)| {
+        state.nodes = rows.into_iter().collect();
+        state.read(KeptTable::Heartbeats, beats, |_, ()| ());
+    });
+    state
 }
 
 fn readable(list: Vec<ServerReadiness>) -> Vec<Endpoint> {
@@ -337,7 +349,7 @@ fn had_member(purpose: &ReadingPurpose) -> bool {
 }
 
 type CommonInput = (
-    Result<Vec<Shared<PodRow>>, Error>,
+    Result<Pods, Error>,
     (Result<Vec<String>, Error>, Result<Vec<ServerReadiness>, Error>),
     Result<Option<LeaseRow>, Error>,
 );
@@ -409,14 +421,6 @@ impl ExtraReadings {
             },
         }
     }
-}
-
-fn is_master(target: Option<&NodeRow>, node: Option<&NodeName>, etcd: Option<&Samples>) -> bool {
-    let hosts_member = || {
-        let view = etcd.and_then(|samples| samples.second.as_ref().ok());
-        node.zip(view).is_some_and(|(node, view)| view.is_host(node))
-    };
-    target.is_none_or(|row| row.hosts_control_plane_or_etcd()) || hosts_member()
 }
 
 /// Two looks; none where there is no etcd to be reached and no control plane either (a managed one).

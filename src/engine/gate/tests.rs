@@ -3,8 +3,10 @@
 use super::scene::{RightAsked, Samples};
 use super::*;
 use crate::domain::actor::Leader;
+use crate::domain::cluster::ClusterState;
 use crate::domain::etcd::scheduled::ScheduledBackup;
 use crate::domain::etcd::{EtcdView, HashReading, KeyspaceHash, MemberHealth, MemberRow, MemberStatus};
+use crate::domain::feed::{KeptTable, Observation};
 use crate::domain::host::{HostFacts, HostFinding, HostReadiness, Privilege};
 use crate::domain::lock::{LeaseRow, LockChoice};
 use crate::domain::node::{NodeRow, Readiness};
@@ -96,7 +98,7 @@ pub(super) fn scene() -> GateInput {
         .map(|(name, at)| NodeRow { address: Some(format!("10.0.0.{at}")), ..ready(name, "control-plane") });
     let masters =
         rows.iter().map(|row| pod(&format!("kube-apiserver-{}", row.name), row.name.as_str(), true));
-    let pods = masters.chain([pod("proxy-1", "worker-1", false)]).collect();
+    let pods = masters.chain([pod("proxy-1", "worker-1", false)]);
     let nodes = rows.iter().cloned().chain([ready("worker-1", "worker")]);
     GateInput {
         purpose: ReadingPurpose::Before {
@@ -111,9 +113,7 @@ pub(super) fn scene() -> GateInput {
         excused: BTreeSet::new(),
         of_run: BTreeSet::new(),
         settings: demanding(),
-        nodes: Ok(nodes.collect()),
-        beats: Ok(()),
-        pods: Ok(pods),
+        cluster: ClusterState::of(nodes, pods, []),
         clock: NOW,
         endpoints: Ok(ADDRESSES.map(|address| (address.to_owned(), Ok(Duration::from_millis(3)))).to_vec()),
         listed: Ok(ADDRESSES.map(str::to_owned).to_vec()),
@@ -121,11 +121,9 @@ pub(super) fn scene() -> GateInput {
         daemons: Ok(Vec::new()),
         dns: Ok(Some((2, 2))),
         actors: Vec::new(),
-        budgets: Some(Ok(Vec::new())),
         sizes: Vec::new(),
         flaps: Some(Ok(BTreeMap::new())),
         backups: Ok(vec![nightly(Some(NOW))]),
-        lease: Ok(None),
         etcd: Some(Samples { first: Ok(view(4)), second: Ok(view(4)) }),
         other_store: None,
         etcdctl: None,
@@ -174,7 +172,18 @@ pub(super) fn before() -> Checkpoint {
 }
 
 pub(super) fn set(scene: &mut GateInput, name: &str, change: impl FnOnce(&mut NodeRow)) {
-    change(scene.nodes.as_mut().unwrap().get_mut(&name.into()).unwrap());
+    change(scene.cluster.nodes.get_mut(&name.into()).unwrap());
+}
+
+/// Changes the pods; they stand in the order of their names.
+pub(super) fn set_pods(scene: &mut GateInput, change: impl FnOnce(&mut Vec<PodRow>)) {
+    let mut pods: Vec<PodRow> = scene.cluster.pods().all().cloned().collect();
+    change(&mut pods);
+    scene.cluster.put_pods(pods.into_iter().collect());
+}
+
+pub(super) fn unread(scene: &mut GateInput, kept: KeptTable) {
+    scene.cluster.see(Observation::Trouble(kept, Some(gone())));
 }
 
 pub(super) fn gone() -> Report {
@@ -226,12 +235,10 @@ fn a_reboot_asks_for_these_gates() {
 
 #[test]
 fn what_does_not_answer_is_not_passed() {
-    let silent = GateInput {
-        nodes: Err(gone()),
-        pods: Err(gone()),
+    let mut silent = GateInput {
+        cluster: ClusterState::default(),
         endpoints: Err(gone()),
         backups: Err(gone()),
-        lease: Err(gone()),
         etcd: Some(Samples { first: Err(gone()), second: Err(gone()) }),
         quorum_read: None,
         host: None,
@@ -239,6 +246,9 @@ fn what_does_not_answer_is_not_passed() {
         rights: vec![RightAsked { what: "x".into(), answer: Err(gone()) }],
         ..scene()
     };
+    for kept in [KeptTable::Nodes, KeptTable::Pods, KeptTable::Lock] {
+        unread(&mut silent, kept);
+    }
     let gates = judge(&silent);
     assert!(gates.iter().all(|gate| gate.verdict == Verdict::Unknown), "{gates:#?}");
     assert_eq!(closed(&gates).len(), gates.len());
@@ -309,7 +319,8 @@ fn locks_of_others_close_the_gate_and_our_own_does_not() {
         lasts: Duration::from_mins(1),
         failure_note: None,
     };
-    let held = GateInput { lease: Ok(Some(lease)), ..scene() };
+    let mut held = scene();
+    held.cluster.lock = Some(lease);
     fails(&held, "locks", "held by bob@laptop, run r9");
     let ours = GateInput {
         purpose: ReadingPurpose::Before {
@@ -321,7 +332,8 @@ fn locks_of_others_close_the_gate_and_our_own_does_not() {
         ..held
     };
     assert!(closed(&judge(&ours)).is_empty());
-    let removed = GateInput { lease: Ok(None), ..ours.clone() };
+    let mut removed = ours.clone();
+    removed.cluster.lock = None;
     fails(&removed, "locks", "is gone, although this run took it");
     let expired = GateInput { at: NOW.plus(Duration::from_hours(1)), ..ours };
     let other = Some("r8".into());
@@ -353,13 +365,14 @@ fn a_missing_right_is_named() {
 #[test]
 fn static_pods_must_be_ready_on_every_control_plane() {
     let mut down = scene();
-    down.pods.as_mut().unwrap()[0].ready = false;
-    down.pods.as_mut().unwrap()[0].waiting = Some("CrashLoopBackOff".into());
+    set_pods(&mut down, |pods| pods[0].ready = false);
+    set_pods(&mut down, |pods| pods[0].waiting = Some("CrashLoopBackOff".into()));
     fails(&down, "static-pods", "kube-apiserver-cp-1 is not Ready (CrashLoopBackOff)");
     let mut missing = scene();
-    missing.pods.as_mut().unwrap().remove(2);
+    set_pods(&mut missing, |pods| drop(pods.remove(2)));
     fails(&missing, "static-pods", "kube-apiserver is missing on cp-3");
-    let none = GateInput { pods: Ok(Vec::new()), ..scene() };
+    let mut none = scene();
+    set_pods(&mut none, Vec::clear);
     assert!(closed(&judge(&none)).is_empty(), "a distribution without static pods");
 }
 
@@ -367,7 +380,7 @@ fn static_pods_must_be_ready_on_every_control_plane() {
 fn critical_pods_that_were_off_before_are_not_held_against_the_return() {
     let off = |checkpoint| {
         let mut scene = back(checkpoint);
-        scene.pods.as_mut().unwrap()[3].ready = false;
+        set_pods(&mut scene, |pods| pods[3].ready = false);
         scene
     };
     fails(&off(before()), "critical-pods", "kube-system/proxy-1 is not Ready");
@@ -411,7 +424,7 @@ fn a_login_of_doubtful_rights_leaves_the_host_unknown() {
 #[test]
 fn without_the_kubelets_leases_nobody_is_called_stale() {
     let mut scene = scene();
-    scene.beats = Err(Report::new(FailureKind::Forbidden, "leases is forbidden"));
+    unread(&mut scene, KeptTable::Heartbeats);
     set(&mut scene, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 200_000)));
     let gates = judge(&scene);
     for name in ["node", "control-planes"] {

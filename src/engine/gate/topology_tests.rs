@@ -1,6 +1,6 @@
 //! What differs from cluster to cluster: API servers, leaders, static pods, managed control planes, clocks.
 
-use super::tests::{NOW, back, before, fails, gone, only_closed, pod, scene, set};
+use super::tests::{NOW, back, before, fails, gone, only_closed, pod, scene, set, set_pods};
 use super::*;
 use crate::domain::actor::DaemonRow;
 use crate::domain::baseline::Baseline;
@@ -13,7 +13,8 @@ use std::time::Duration;
 
 #[test]
 fn a_silent_api_server_that_nobody_vouches_for_is_named_and_not_passed() {
-    let mut scene = GateInput { pods: Ok(Vec::new()), ..scene() };
+    let mut scene = scene();
+    set_pods(&mut scene, Vec::clear);
     scene.endpoints.as_mut().unwrap()[1].1 = Err(gone());
     let (gate, verdict, evidence) = only_closed(&scene);
     assert_eq!((gate.as_str(), verdict), ("api", Verdict::Unknown));
@@ -63,8 +64,7 @@ fn a_leader_that_does_not_renew_is_none() {
 #[test]
 fn what_does_not_apply_is_shown_as_such() {
     let mut scene = GateInput { node: None, purpose: ReadingPurpose::Check, etcd: None, ..scene() };
-    let nodes = scene.nodes.as_mut().unwrap();
-    nodes.retain(|row| !row.is_control_plane());
+    scene.cluster.nodes.retain(|row| !row.is_control_plane());
     let gates = judge(&scene);
     let told: Vec<&str> = gates
         .iter()
@@ -88,9 +88,9 @@ fn what_does_not_apply_is_shown_as_such() {
 fn a_static_pod_that_others_have_is_missed() {
     let mut scene = scene();
     let scheduler = |on: &str| pod(&format!("kube-scheduler-{on}"), on, true);
-    scene.pods.as_mut().unwrap().extend([scheduler("cp-1"), scheduler("cp-3")]);
+    set_pods(&mut scene, |pods| pods.extend([scheduler("cp-1"), scheduler("cp-3")]));
     fails(&scene, "static-pods", "kube-scheduler is missing on cp-2");
-    scene.pods.as_mut().unwrap().push(scheduler("cp-2"));
+    set_pods(&mut scene, |pods| pods.push(scheduler("cp-2")));
     assert!(closed(&judge(&scene)).is_empty());
 }
 
@@ -102,19 +102,18 @@ fn a_static_pod_that_restarts_or_changed_its_manifest_does_not_pass() {
     };
     let mut scene = back(checkpoint);
     let steady = Steady::of(&scene);
-    let at =
-        scene.pods.as_ref().unwrap().iter().position(|pod| pod.key.name == "kube-apiserver-cp-2").unwrap();
-    let pod = |scene: &mut GateInput| scene.pods.as_mut().unwrap()[at].manifest = Some("aa".into());
+    let at = scene.cluster.pods().all().position(|pod| pod.key.name == "kube-apiserver-cp-2").unwrap();
+    let pod = |scene: &mut GateInput| set_pods(scene, |pods| pods[at].manifest = Some("aa".into()));
     pod(&mut scene);
     assert!(closed(&judge(&scene)).is_empty());
     if let ReadingPurpose::Return { steady: known, .. } = &mut scene.purpose {
         *known = Some(Box::new(steady));
     }
     assert!(closed(&judge(&scene)).is_empty());
-    scene.pods.as_mut().unwrap()[at].restarts = 1;
+    set_pods(&mut scene, |pods| pods[at].restarts = 1);
     fails(&scene, "static-pods", "restarted between two readings (0, then 1 times)");
-    scene.pods.as_mut().unwrap()[at].restarts = 0;
-    scene.pods.as_mut().unwrap()[at].manifest = Some("bb".into());
+    set_pods(&mut scene, |pods| pods[at].restarts = 0);
+    set_pods(&mut scene, |pods| pods[at].manifest = Some("bb".into()));
     fails(&scene, "static-pods", "runs another manifest than before");
     pod(&mut scene);
     set(&mut scene, "cp-2", |row| row.ready_since = Some(NOW));
@@ -129,8 +128,10 @@ fn hashes_that_a_new_kubelet_makes_are_no_other_manifests() {
     let checkpoint = Checkpoint { manifests: known.into(), ..before() };
     let mut scene = back(checkpoint.clone());
     let change = |scene: &mut GateInput, on: &str, hash: &str| {
-        let mut pods = scene.pods.as_mut().unwrap().iter_mut();
-        pods.find(|pod| pod.mirror && pod.node == Some(on.into())).unwrap().manifest = Some(hash.into());
+        set_pods(scene, |pods| {
+            pods.iter_mut().find(|pod| pod.mirror && pod.node == Some(on.into())).unwrap().manifest =
+                Some(hash.into());
+        });
     };
     change(&mut scene, "cp-2", "aa");
     change(&mut scene, "cp-3", "bb");
@@ -166,7 +167,7 @@ fn the_network_of_a_node_that_was_away_before_is_not_missed_at_the_end() {
     };
     let all =
         [flannel("cp-1", true), flannel("cp-2", true), flannel("cp-3", true), flannel("worker-1", false)];
-    scene.pods.as_mut().unwrap().extend(all);
+    set_pods(&mut scene, |pods| pods.extend(all));
     let daemon = DaemonRow {
         namespace: "kube-system".into(),
         name: "kube-flannel".into(),

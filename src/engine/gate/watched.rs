@@ -9,6 +9,7 @@ use crate::domain::finding::{Finding, findings};
 use crate::domain::ids::Text;
 use crate::domain::pod::PodRow;
 use crate::domain::report::Report;
+use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
 use crate::engine::Settings;
 use std::collections::BTreeSet;
@@ -24,13 +25,12 @@ pub fn findings_now(cluster: &ClusterState, settings: &Settings, now: Stamp) -> 
 }
 
 /// The pods of applications that are short of some for a while.
-fn short_of_pods(cluster: &ClusterState, clock: Stamp) -> impl Iterator<Item = &PodRow> {
+fn short_of_pods(cluster: &ClusterState, clock: Stamp) -> impl Iterator<Item = &Shared<PodRow>> {
     let lasts = |pod: &&PodRow| since(pod).is_some_and(|since| clock.since(since) > STARTS);
     let off = cluster.pods().unready().filter(|pod| !pod.mirror && !is_critical(pod)).filter(lasts);
     let apps: BTreeSet<(&Text, &str)> = off.map(|pod| (&pod.key.namespace, pod.application())).collect();
     let namespaces: BTreeSet<&Text> = apps.iter().map(|(namespace, _)| *namespace).collect();
-    let near =
-        namespaces.into_iter().flat_map(|namespace| cluster.pods().within(namespace)).map(|pod| &**pod);
+    let near = namespaces.into_iter().flat_map(|namespace| cluster.pods().within(namespace));
     near.filter(move |pod| !pod.mirror && apps.contains(&(&pod.key.namespace, pod.application())))
 }
 
@@ -38,9 +38,15 @@ fn scene(cluster: &ClusterState, settings: &Settings, now: Stamp) -> GateInput {
     let unasked = || Err::<_, Report>(absent("not watched"));
     // signs of life are dated by the API server: held against the newest of them, no clock has to be right
     let clock = cluster.nodes.values().filter_map(|row| row.heartbeat).max().unwrap_or(now);
-    let is_watched = |pod: &&PodRow| pod.mirror || is_critical(pod);
-    let pods = cluster.pods().within(&"kube-system".into()).map(|pod| &**pod).filter(is_watched);
+    let is_watched = |pod: &&Shared<PodRow>| pod.mirror || is_critical(pod);
+    let pods = cluster.pods().within(&"kube-system".into()).filter(is_watched);
     let pods = pods.chain(short_of_pods(cluster, clock));
+    // of 150,000 pods only those are judged each second that may have something to say
+    let mut judged = ClusterState::of_nodes(cluster.nodes.shared_values().cloned());
+    judged.read(KeptTable::Pods, cluster.knowing(KeptTable::Pods), |judged, _| {
+        judged.put_pods(pods.cloned().collect());
+    });
+    judged.lock.clone_from(&cluster.lock);
     GateInput {
         purpose: ReadingPurpose::Check,
         at: now,
@@ -50,24 +56,16 @@ fn scene(cluster: &ClusterState, settings: &Settings, now: Stamp) -> GateInput {
         excused: BTreeSet::new(),
         of_run: BTreeSet::new(),
         settings: settings.clone(),
-        nodes: Ok(cluster.nodes.clone()),
-        beats: Ok(()),
-        pods: if cluster.knows(KeptTable::Pods) {
-            Ok(pods.cloned().collect())
-        } else {
-            Err(absent("not listed yet"))
-        },
+        cluster: judged,
         endpoints: unasked().map(|()| Vec::new()),
         listed: unasked().map(|()| Vec::new()),
         leaders: unasked().map(|()| Vec::new()),
         daemons: unasked().map(|()| Vec::new()),
         dns: unasked().map(|()| None),
         actors: Vec::new(),
-        budgets: None,
         sizes: Vec::new(),
         flaps: None,
         backups: unasked().map(|()| Vec::new()),
-        lease: Ok(cluster.lock.clone()),
         etcd: cluster.etcd.clone().map(|view| Samples { first: Ok(view.clone()), second: Ok(view) }),
         etcdctl: None,
         other_store: None,

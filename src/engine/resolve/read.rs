@@ -6,9 +6,9 @@ use crate::backend::kube::{BudgetDetail, Cluster};
 use crate::domain::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
 use crate::domain::change::BudgetSpec;
 use crate::domain::cluster::ClusterState;
+use crate::domain::feed::KeptTable;
 use crate::domain::ids::BudgetKey;
 use crate::domain::node::Readiness;
-use crate::domain::pod::PodRow;
 use crate::domain::remedy::facts::{BudgetFacts, CoveredPod, Learned, Workload};
 use crate::domain::remedy::keepers::Keepers;
 use crate::domain::remedy::room::{pins, room};
@@ -25,70 +25,60 @@ pub async fn read(cluster: &Cluster, key: &BudgetKey, named: &[String]) -> Resul
         Err(error) if error.kind == FailureKind::NotFound => unprotected(key),
         detail => detail?,
     };
-    let is_bare = detail.row.uid.is_empty();
-    let of_namespace = cluster.pods_in(&key.namespace);
-    let (pods, budgets, nodes) = futures::join!(of_namespace, cluster.budgets(), cluster.nodes());
-    let (everywhere, version) = futures::join!(cluster.pods(), cluster.version());
-    let (volumes, slots) = futures::join!(cluster.volumes(), cluster.slots());
-    let (controller, ends) = futures::join!(cluster.controller_age(), cluster.namespace_ends(&key.namespace));
-    let (budget, budgets) = (detail.row, budgets?);
-    let is_meant =
-        |row: &PodRow| if is_bare { row.application() == key.name.as_str() } else { budget.covers(row) };
-    let (ended, rows): (Vec<PodRow>, Vec<PodRow>) =
-        pods?.into_iter().filter(is_meant).partition(PodRow::is_finished);
-    if is_bare {
-        let over = budgets.iter().find(|other| rows.iter().any(|row| other.covers(row)));
-        check_bare(key, over, rows.is_empty())?;
-    }
-    check_named(key, named, &rows)?;
-    let missing = nodes.as_ref().err().or(everywhere.as_ref().err()).map(ToString::to_string);
-    let has_nodes = nodes.as_ref().map(|_| ()).map_err(ToString::to_string);
-    let mut state = ClusterState::of(nodes.unwrap_or_default(), everywhere.unwrap_or_default(), []);
-    state.volumes = volumes.unwrap_or_default().into_iter().collect();
-    state.slots = slots.unwrap_or_default().into_iter().collect();
-    let covered = to_move(rows, named, &state);
-    let workloads = workloads(cluster, key, &covered).await.map_err(words);
-    let sample = covered.iter().find(|pod| pod.is_target).or_else(|| covered.first());
-    let room = match (missing, sample) {
-        (_, None) => Ok(Vec::new()),
-        (None, Some(sample)) => Ok(room(&sample.row, &state)),
-        (Some(why), _) => Err(why),
-    };
+    let (state, has_all_pods) = state(cluster, key).await?;
+    let (version, controller, ends) =
+        futures::join!(cluster.version(), cluster.controller_age(), cluster.namespace_ends(&key.namespace));
     let mut facts = BudgetFacts {
-        now: now(),
         spec: detail.spec,
         keepers: detail.keepers,
-        pods: covered,
-        ended: ended.into_iter().map(Into::into).collect(),
-        others: budgets
-            .into_iter()
-            .filter(|other| other.key != *key && other.key.namespace == key.namespace)
-            .collect(),
-        workloads,
-        nodes: has_nodes.map(|()| state.nodes),
         controller: controller.map_err(words),
         ends: ends.map_err(words),
         minor: version.map_err(words).and_then(|text| minor(&text)),
-        room,
-        budget,
+        ..BudgetFacts::from_state(&detail.row, &state, now())
+    };
+    if facts.is_unprotected() {
+        let over = facts.others.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
+        check_bare(key, over, facts.pods.is_empty())?;
+    }
+    check_named(key, named, &facts.pods)?;
+    for pod in &mut facts.pods {
+        mark(pod, named, &state);
+    }
+    facts.workloads = workloads(cluster, key, &facts.pods).await.map_err(words);
+    let knows_all = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
+    let sample = facts.pods.iter().find(|pod| pod.is_target).or(facts.pods.first());
+    facts.room = match sample {
+        Some(sample) => knows_all.map(|()| room(&sample.row, &state)),
+        None => Ok(Vec::new()),
     };
     seen_versions(cluster, &mut facts).await?;
     Ok(facts)
 }
 
-/// The pods, with those marked that are to move.
-fn to_move(rows: Vec<PodRow>, named: &[String], state: &ClusterState) -> Vec<CoveredPod> {
-    let mark = |row: PodRow| {
-        let pod = CoveredPod::of(row.into(), &state.nodes);
-        let node = pod.row.node.as_ref().and_then(|node| state.nodes.get(node));
-        let is_dead = node.is_some_and(|node| node.readiness == Readiness::Unknown);
-        let is_named = named.iter().any(|name| pod.row.key.name == *name);
-        let is_target = if named.is_empty() { pod.is_target || is_dead } else { is_named };
-        CoveredPod { is_target, pins: pins(&pod.row, state), ..pod }
-    };
-    let mut covered: Vec<CoveredPod> = rows.into_iter().map(mark).collect();
-    covered.sort_by(|a, b| a.row.key.cmp(&b.row.key));
-    covered
+/// The cluster, and whether it has the pods of all namespaces: who may not read those gets the ones beside the budget.
+async fn state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Learned<()>), Error> {
+    let (nodes, pods, budgets) = futures::join!(cluster.nodes(), cluster.pods(), cluster.budgets());
+    let (volumes, slots) = futures::join!(cluster.volumes(), cluster.slots());
+    let mut state = ClusterState::default();
+    state.read(KeptTable::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());
+    state.volumes = volumes.unwrap_or_default().into_iter().collect();
+    state.slots = slots.unwrap_or_default().into_iter().collect();
+    state.put_budgets(budgets?);
+    let has_all_pods = pods.as_ref().map(drop).map_err(ToString::to_string);
+    state.put_pods(match pods {
+        Ok(pods) => pods,
+        Err(_) => cluster.pods_in(&key.namespace).await?.into_iter().collect(),
+    });
+    Ok((state, has_all_pods))
+}
+
+/// Notes whether a pod is to move, and what keeps it where it is.
+fn mark(pod: &mut CoveredPod, named: &[String], state: &ClusterState) {
+    let node = pod.row.node.as_ref().and_then(|node| state.nodes.get(node));
+    let is_dead = node.is_some_and(|node| node.readiness == Readiness::Unknown);
+    let is_named = named.iter().any(|name| pod.row.key.name == *name);
+    pod.is_target = if named.is_empty() { pod.is_target || is_dead } else { is_named };
+    pod.pins = pins(&pod.row, state);
 }
 
 /// A pod that is not Ready may be deleted as it was seen: in that very version.
@@ -137,8 +127,8 @@ fn check_bare(key: &BudgetKey, over: Option<&BudgetRow>, is_empty: bool) -> Resu
     Err(Error::new(FailureKind::NotFound, LOOKUP, "", words))
 }
 
-fn check_named(key: &BudgetKey, named: &[String], rows: &[PodRow]) -> Result<(), Error> {
-    let missing = named.iter().find(|name| !rows.iter().any(|row| row.key.name == **name));
+fn check_named(key: &BudgetKey, named: &[String], pods: &[CoveredPod]) -> Result<(), Error> {
+    let missing = named.iter().find(|name| !pods.iter().any(|pod| pod.row.key.name == **name));
     match missing {
         None => Ok(()),
         Some(name) => {

@@ -154,7 +154,11 @@ pub(super) async fn count_after(job: &Job) -> Result<String, String> {
 /// The nodes could be read, and this one is not among them.
 pub(super) fn is_there(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let node = job.node()?;
-    if scene.nodes.is_ok() && scene.target().is_none() { Err(super::node_check::gone(node)) } else { Ok(()) }
+    if scene.nodes().is_ok() && scene.target().is_none() {
+        Err(super::node_check::gone(node))
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn show_closed(job: &Job, closed: &[&Gate]) {

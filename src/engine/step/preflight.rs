@@ -33,7 +33,7 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
 pub(super) async fn preflight(job: &Job) -> StepEnding {
     job.say("reading every gate");
     let (_, scene, gates) = pass(job).await?;
-    let address = |node: &NodeName| scene.nodes.as_ref().ok()?.get(node)?.address.clone();
+    let address = |node: &NodeName| scene.cluster.nodes.get(node)?.address.clone();
     let allowed = super::command::guard(job.backends(), &job.shared.plan, address).await?;
     if job.checkpoint().node_uid.is_none() && job.shared.plan.parent.is_none() {
         tell_apart(job, &scene).await;
@@ -74,8 +74,9 @@ async fn count_before(job: &Job, scene: &GateInput) -> Result<String, Report> {
 }
 
 fn workers_away(scene: &GateInput) -> Vec<String> {
-    let Ok(nodes) = &scene.nodes else { return Vec::new() };
-    nodes
+    scene
+        .cluster
+        .nodes
         .values()
         .filter(|row| !row.is_control_plane() && !row.is_ready() && scene.node.as_ref() != Some(&row.name))
         .map(|row| row.name.0.clone().into())
@@ -97,7 +98,7 @@ fn save(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let lost = row.map(|row| LostNode { row: row.clone(), members, is_asked: false, is_made: false });
     let of_roll = job.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
     let known = of_roll.unwrap_or_else(|| baseline_of(scene));
-    let manifests = scene.pods.as_ref().map(|pods| manifests(pods)).unwrap_or_default();
+    let manifests = manifests(scene.cluster.pods());
     let boot = scene.target().map(|row| row.boot_id.clone()).filter(|boot| !boot.is_empty());
     job.save(|checkpoint| {
         checkpoint.node_uid = uid;

@@ -53,7 +53,8 @@ pub(super) async fn recheck(job: &Job) -> StepEnding {
 /// In a roll: no other worker has gone away since it began, or there is room for one more.
 fn has_room(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let plan = &job.shared.plan;
-    let (Some(roll), Ok(nodes), false) = (&plan.roll, &scene.nodes, scene.is_master || plan.parent.is_none())
+    let (Some(roll), Ok(nodes), false) =
+        (&plan.roll, scene.nodes(), scene.is_master || plan.parent.is_none())
     else {
         return Ok(());
     };

@@ -10,7 +10,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-pub use pods::{Pods, budgets_in};
+pub use pods::Pods;
 pub use roles::name_control_planes;
 
 use super::actor::Actor;
@@ -23,7 +23,7 @@ use super::lock::LeaseRow;
 use super::node::NodeRow;
 use super::placement::{SlotRow, VolumeRow};
 use super::pod::PodRow;
-use super::report::Report;
+use super::report::{FailureKind, Report};
 use super::shared::Shared;
 use super::table::Table;
 use serde::{Deserialize, Serialize};
@@ -60,9 +60,44 @@ impl ClusterState {
         budgets: impl IntoIterator<Item = BudgetRow>,
     ) -> Self {
         let mut state = Self::of_nodes(nodes);
-        state.change_budgets(Delta::Reset(budgets.into_iter().collect()));
-        state.change_pods(vec![Delta::Reset(pods.into_iter().map(Into::into).collect())]);
+        state.put_budgets(budgets.into_iter().collect());
+        state.put_pods(pods.into_iter().collect());
         state
+    }
+
+    /// Takes a whole list of pods in.
+    pub fn put_pods(&mut self, mut pods: Pods) {
+        for budget in self.budgets.values() {
+            pods.cover(budget);
+        }
+        self.pods = pods;
+        self.name_control_planes();
+        self.is_listed(KeptTable::Pods);
+    }
+
+    /// Takes in what was read of a table, or why it could not be.
+    pub fn read<T>(
+        &mut self,
+        kept: KeptTable,
+        answer: Result<T, impl Into<Report>>,
+        put: impl FnOnce(&mut Self, T),
+    ) {
+        match answer {
+            Ok(rows) => {
+                put(self, rows);
+                self.is_listed(kept);
+            }
+            Err(error) => drop(self.trouble.insert(kept, error.into())),
+        }
+    }
+
+    /// Itself, for whoever has to rely on this table; else why he cannot.
+    pub fn knowing(&self, kept: KeptTable) -> Result<&Self, Report> {
+        match self.trouble(kept) {
+            Some(report) => Err(report.clone()),
+            None if self.has(kept) => Ok(self),
+            None => Err(Report::new(FailureKind::Local, "not listed yet")),
+        }
     }
 
     /// From the nodes alone; of pods and budgets nothing is known then.
@@ -132,7 +167,7 @@ impl ClusterState {
         }
     }
 
-    fn change_pods(&mut self, deltas: Vec<Delta<Shared<PodRow>>>) {
+    pub fn change_pods(&mut self, deltas: Vec<Delta<Shared<PodRow>>>) {
         let mut tells_roles = false;
         for delta in deltas {
             tells_roles |= match &delta {
@@ -148,7 +183,7 @@ impl ClusterState {
         self.is_listed(KeptTable::Pods);
     }
 
-    fn change_budgets(&mut self, delta: Delta<BudgetRow>) {
+    pub fn change_budgets(&mut self, delta: Delta<BudgetRow>) {
         match delta {
             Delta::Reset(rows) => {
                 let fresh: BTreeSet<_> = rows.iter().map(|row| row.key.clone()).collect();
@@ -170,6 +205,10 @@ impl ClusterState {
         self.is_listed(KeptTable::Budgets);
     }
 
+    pub fn put_budgets(&mut self, rows: Vec<BudgetRow>) {
+        self.change_budgets(Delta::Reset(rows));
+    }
+
     fn put_budget(&mut self, row: BudgetRow) {
         if self.budgets.get(&row.key).is_none_or(|old| old.selector != row.selector) {
             self.pods.cover(&row);
@@ -186,7 +225,7 @@ impl ClusterState {
     }
 
     /// The budgets that cover a pod; more than one = its eviction is always refused.
-    pub fn budgets_of<'s>(&'s self, pod: &'s PodRow) -> impl Iterator<Item = &'s BudgetRow> {
+    pub fn budgets_of<'s>(&'s self, pod: &PodRow) -> impl Iterator<Item = &'s BudgetRow> {
         pods::budgets_in(&self.budgets, &pod.key.namespace).filter(|budget| budget.covers(pod))
     }
 

@@ -60,6 +60,10 @@ impl Pods {
         &self.rows
     }
 
+    pub fn all(&self) -> impl Iterator<Item = &PodRow> + Clone {
+        self.rows.values()
+    }
+
     pub fn on(&self, node: &NodeName) -> &[IndexedPod] {
         self.group(Some(node))
     }
@@ -215,7 +219,24 @@ impl Pods {
     }
 }
 
-pub fn budgets_in<'b>(
+impl<P: Into<IndexedPod>> Extend<P> for Pods {
+    fn extend<I: IntoIterator<Item = P>>(&mut self, rows: I) {
+        let none = Table::default();
+        for row in rows {
+            self.put(row.into(), &none);
+        }
+    }
+}
+
+impl<P: Into<IndexedPod>> FromIterator<P> for Pods {
+    fn from_iter<I: IntoIterator<Item = P>>(rows: I) -> Self {
+        let mut pods = Self::default();
+        pods.extend(rows);
+        pods
+    }
+}
+
+pub(super) fn budgets_in<'b>(
     budgets: &'b Table<BudgetRow>,
     namespace: &Text,
 ) -> impl Iterator<Item = &'b BudgetRow> + use<'b> {

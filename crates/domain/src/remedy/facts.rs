@@ -5,6 +5,7 @@ use super::keepers::Keepers;
 use crate::budget::{Amount, BudgetRow};
 use crate::change::{BudgetSpec, ObjectKey};
 use crate::cluster::ClusterState;
+use crate::feed::KeptTable;
 use crate::ids::{NodeName, PodKey, Text};
 use crate::node::{NodeRow, Readiness};
 use crate::pod::PodRow;
@@ -176,11 +177,19 @@ pub struct BudgetFacts {
 }
 
 impl BudgetFacts {
-    /// From what a console knows anyway: enough to name the class, not to offer a remedy.
+    /// What the state of the cluster tells: enough to name the class. A remedy needs the rest, which is read for it.
     pub fn from_state(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Self {
         let unread = || "not read".to_owned();
-        let covered = cluster.pods().covered(&budget.key).iter();
-        let (ended, pods): (Vec<_>, Vec<_>) = covered.partition(|pod| pod.is_finished());
+        let covered: Vec<&Shared<PodRow>> = if budget.uid.is_empty() {
+            cluster
+                .pods()
+                .within(&budget.key.namespace)
+                .filter(|pod| pod.application() == budget.key.name.as_str())
+                .collect()
+        } else {
+            cluster.pods().covered(&budget.key).iter().collect()
+        };
+        let (ended, pods): (Vec<_>, Vec<_>) = covered.into_iter().partition(|pod| pod.is_finished());
         let others = cluster.budgets_in(&budget.key.namespace).filter(|other| other.key != budget.key);
         Self {
             now,
@@ -191,7 +200,10 @@ impl BudgetFacts {
             ended: ended.into_iter().cloned().collect(),
             others: others.cloned().collect(),
             workloads: Err(unread()),
-            nodes: Ok(cluster.nodes.clone()),
+            nodes: match cluster.trouble(KeptTable::Nodes) {
+                Some(report) if !cluster.has(KeptTable::Nodes) => Err(report.line()),
+                _ => Ok(cluster.nodes.clone()),
+            },
             controller: Err(unread()),
             ends: Err(unread()),
             minor: Err(unread()),

@@ -76,11 +76,13 @@ impl Drain<'_> {
                 let here = |row: &&PodRow| row.node.as_ref().is_some_and(|node| nodes.contains(node));
                 rows.iter().filter(here).for_each(|row| first.is_here(&row.key.uid));
             }
-            self.elsewhere.changed(&delta, |node| nodes.contains(node));
             for (at, known) in self.drains.iter_mut().enumerate() {
                 if drain.is_none_or(|only| only == at) {
                     known.pods_changed(&delta, &self.daemonsets, now);
                 }
+            }
+            if drain.is_none() {
+                self.elsewhere.changed(&mut self.ledger.cluster, delta);
             }
             self.count_moved();
         }
