@@ -146,7 +146,7 @@ pub(super) async fn confirm(
     let ConfirmationInput { permit_for, policy, request, world } = ask;
     let level = demand_for(permit_for, policy, request, world)?;
     // a snapshot changes nothing in the cluster, and was asked for by name
-    if options.is_confirmed || request.kind == Kind::Snapshot {
+    if options.is_confirmed || !request.kind.rules().changes_cluster {
         let given = Confirmation::Flag { context: options.context.clone() };
         return grant_for(permit_for, policy, request, world, given);
     }

@@ -192,7 +192,7 @@ fn line_with(code: &str, word: &str) -> Option<usize> {
         .map(|at| at + 1)
 }
 
-/// Lines that choose by the kind of a run, in a `match`, an `if let` or a `matches!`.
+/// Lines that choose by the kind of a run, in a `match` or a `matches!`, or by a set of kinds that is written out.
 fn kind_patterns(code: &str) -> Vec<usize> {
     let tokens = tokens(code);
     let is = |at: usize, text: &str| tokens.get(at).is_some_and(|(_, token)| token == text);
@@ -206,7 +206,12 @@ fn kind_patterns(code: &str) -> Vec<usize> {
         let is_arm = is(after, "=") && is(after + 1, ">");
         // `== Kind::A =>` is the guard of an arm
         let is_compared = is(at - 1, "=");
-        if is_or(at - 1) || is_or(at + 3) || is_arm && !is_compared {
+        let is_listed = is(at + 3, "]") && is(at + 5, "contains");
+        let is_kind = |at: usize| is(at, "Kind") && is(at - 1, "=");
+        let other = (at + 5..tokens.len())
+            .find(|at| !(is(*at, ".") || is(*at, "=") || tokens[*at].1.starts_with(char::is_lowercase)));
+        let is_either = is_compared && is(at + 3, "|") && other.is_some_and(is_kind);
+        if is_or(at - 1) || is_or(at + 3) || is_arm && !is_compared || is_listed || is_either {
             found.push(tokens[at].0);
         }
     }
@@ -417,12 +422,14 @@ fn only_the_kinds_choose_by_kind() {
         "fn f() { match kind { Kind::Drain => 1, _ => 2 }; }",
         "fn f() { match (kind, 1) { (Kind::Drain, _) => 1, _ => 2 }; }",
         "fn f() -> bool { matches!(kind, Kind::Drain | Kind::Reboot) }",
+        "fn f() -> bool { [Kind::Drain, Kind::Reboot].contains(&kind) }",
+        "fn f() -> bool { kind == Kind::Drain || plan.kind == Kind::Reboot }",
     ] {
         let source = format!("//! X.\n{line}\n");
         assert!(found("src/engine/x.rs", &source).contains("src/engine/x.rs:2: chooses by"), "{line}");
         assert_eq!(found("crates/domain/src/kinds/x.rs", &source), "");
     }
-    let fine = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind == Kind::Reboot }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
+    let fine = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind.rules().reboots }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
     assert_eq!(found("src/engine/x.rs", fine), "");
 }
 

@@ -104,7 +104,9 @@ pub struct Permit {
 impl Permit {
     pub fn covers(&self, change: &Change) -> bool {
         let is_permitted = match (change, &self.resolve) {
-            (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => self.kind != Kind::Snapshot,
+            (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => {
+                self.kind.rules().changes_cluster
+            }
             (_, Some(chosen)) => chosen.permits(change),
             (_, None) => (self.kind.rules().permits)(change),
         };
@@ -172,7 +174,7 @@ pub fn demand_for(
     if permit_for != PermitFor::PutBack && !is_half_replaced {
         deny_malformed(request, world, permit_for)?;
     }
-    if policy.read_only && request.kind != Kind::Snapshot {
+    if policy.read_only && request.kind.rules().changes_cluster {
         return Err(Report::new(
             FailureKind::Denied,
             format!("{} is denied: this console is read-only", request.kind),
@@ -193,7 +195,7 @@ pub fn demand_for(
             .hint("wait for that run to end; when it is dead, the lock can be taken over (--adopt-lock) or cleared (pitstop runs unlock)"));
     }
     let is_grave = policy.is_protected() || request.accepts_outage(world);
-    if is_grave && request.kind != Kind::Snapshot {
+    if is_grave && request.kind.rules().changes_cluster {
         let level = ConfirmLevel::TypeContext(policy.context.clone());
         return Ok(if request.lock == LockChoice::Without { without_lock(level) } else { level });
     }

@@ -192,7 +192,7 @@ fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         Some((_, tell)) => tell(model, request, &tally, &mut facts),
         None => facts.push(consequence(request)),
     }
-    facts.extend(staleness(model).filter(|_| request.kind != Kind::Snapshot));
+    facts.extend(staleness(model).filter(|_| request.kind.rules().changes_cluster));
     if let Some(lock) = &model.known.cluster.lock
         && foreign_lock(model, request.lock).is_none()
         && request.kind.rules().lock != LockUse::None

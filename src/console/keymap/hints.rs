@@ -5,7 +5,6 @@ use crate::console::blocks::to_open;
 use crate::console::dialog::entry::{acceptable, has_quiet_ahead};
 use crate::console::model::{Model, Pane};
 use crate::domain::access;
-use crate::domain::kinds::Kind;
 use crate::domain::plan::StepKind;
 use crate::domain::run::{RunState, RunView};
 use crate::domain::time::Stamp;
@@ -97,7 +96,7 @@ fn is_move(command: Command) -> bool {
 pub fn obstacle(model: &Model, command: Command) -> Option<String> {
     use Command as C;
     match command {
-        C::Run(kind) if kind != Kind::Snapshot && model.setup.policy.read_only => {
+        C::Run(kind) if kind.rules().changes_cluster && model.setup.policy.read_only => {
             Some("this console is read-only".to_owned())
         }
         C::Run(kind) if !kind.rules().cuts_power && !model.known.is_joined => {

@@ -71,7 +71,7 @@ impl Driver {
 
     pub(super) async fn find(&self) {
         let plan = &self.shared.plan;
-        if plan.kind == Kind::Snapshot {
+        if !plan.kind.rules().changes_cluster {
             return;
         }
         let reading = tokio::time::timeout(
@@ -125,7 +125,7 @@ impl Driver {
         let plan = &self.shared.plan;
         let borrowed = self.shared.checkpoint().all_borrowed();
         let is_asked = match end {
-            RunState::Aborted => plan.kind != Kind::Snapshot,
+            RunState::Aborted => plan.kind.rules().changes_cluster,
             RunState::Done => plan.kind.rules().goes_in_steps || !borrowed.is_empty(),
             _ => false,
         };

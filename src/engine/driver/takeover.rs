@@ -8,7 +8,7 @@ use crate::backend::dial::Dialer;
 use crate::backend::error::Error;
 use crate::domain::guard::Permit;
 use crate::domain::ids::{NodeName, OpId};
-use crate::domain::plan::{Kind, Step, StepKind};
+use crate::domain::plan::{Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::resume::{course, is_upgrading, obstacle};
 use crate::domain::run::{RunChange, RunCommand, RunState, RunView};
@@ -232,9 +232,8 @@ impl Driver {
     }
 
     async fn same_nodes(&self) -> Result<(), Report> {
-        let kind = self.shared.plan.kind;
-        // the run of each node looks at its own; a node that was replaced was meant to be
-        if kind == Kind::Roll || kind == Kind::Replace {
+        // in a roll the run of each node looks at its own
+        if self.shared.plan.kind.rules().may_replace_nodes {
             return Ok(());
         }
         let checkpoint = self.shared.checkpoint();

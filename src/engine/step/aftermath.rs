@@ -139,7 +139,7 @@ fn is_last_and_stays(job: &Job) -> bool {
             |step: &StepView| matches!(step.state, StepState::Ended(Outcome::Skipped(Skip::Needless(_)), _));
         view.steps.iter().any(|step| step.step.kind == StepKind::Cordon && is_needless(step))
     };
-    let stays = plan.kind == Kind::Drain
+    let stays = plan.kind.rules().leaves_cordoned
         || plan.kind == Kind::Reboot && job.shared.events.look(was_cordoned).unwrap_or_default();
     stays && plan.parent.is_none() && !has_more
 }

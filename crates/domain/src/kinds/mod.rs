@@ -85,6 +85,12 @@ pub struct KindRules {
     pub reboots: bool,
     pub cuts_power: bool,
     pub leaves_cordoned: bool,
+    /// Takes a cordon away whoever made it; the others only their own.
+    pub lifts_any_cordon: bool,
+    /// A node may be another machine of the same name when it is resumed.
+    pub may_replace_nodes: bool,
+    /// Whether it may change anything but files of this machine. One that may not is allowed on a read-only context.
+    pub changes_cluster: bool,
     pub needs_api: bool,
     pub can_be_rehearsed: bool,
     pub uses_hosts: bool,
@@ -131,6 +137,9 @@ const PLAIN: KindRules = KindRules {
     reboots: false,
     cuts_power: false,
     leaves_cordoned: false,
+    lifts_any_cordon: false,
+    may_replace_nodes: false,
+    changes_cluster: true,
     needs_api: true,
     can_be_rehearsed: false,
     uses_hosts: false,

@@ -37,6 +37,7 @@ pub(super) static RULES: KindRules = KindRules {
     asks_name: true,
     goes_in_steps: true,
     uses_hosts: true,
+    may_replace_nodes: true,
     ..PLAIN
 };
 

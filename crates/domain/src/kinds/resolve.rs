@@ -14,6 +14,7 @@ pub(super) static RULES: KindRules = KindRules {
     nodes: OnNodes::OfPods,
     rights: &[access::DRAIN],
     denies: |request, _, permit_for| if permit_for == PermitFor::PutBack { Ok(()) } else { deny(request) },
+    lifts_any_cordon: true,
     ..PLAIN
 };
 

@@ -30,5 +30,6 @@ pub(super) static RULES: KindRules = KindRules {
     reboots: true,
     uses_hosts: true,
     can_be_rehearsed: true,
+    may_replace_nodes: true,
     ..PLAIN
 };

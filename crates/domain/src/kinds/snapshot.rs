@@ -15,5 +15,6 @@ pub(super) static RULES: KindRules = KindRules {
     heeds_windows: false,
     needs_api: false,
     uses_hosts: true,
+    changes_cluster: false,
     ..PLAIN
 };

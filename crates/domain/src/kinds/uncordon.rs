@@ -21,5 +21,6 @@ pub(super) static RULES: KindRules = KindRules {
     permits: |change| matches!(change, Change::Uncordon(_)),
     heeds_windows: false,
     can_be_rehearsed: true,
+    lifts_any_cordon: true,
     ..PLAIN
 };
