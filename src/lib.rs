@@ -18,6 +18,9 @@
 //! crates/etcd-api   etcd's messages; shared by backend and simulated cluster
 //! ```
 //!
+//! `capture`, `compare` and `rehearse` are rooms and no crate: they drive engine and backend, and the commands that call them are in
+//! this crate too. Between the two they would need engine and backend as crates of their own, with all that is private made public.
+//!
 //! # Who may import whom
 //!
 //! `domain` nothing of ours: it is a crate of its own. `rows` domain; `backend` both; `engine` domain and backend; the console's core domain only;
@@ -44,7 +47,7 @@
 //! 1. Its file in `crates/domain/src/kinds/`, and its row there: words, rights, confirmation, what it may change and what it heeds.
 //! 2. Its steps in `engine/kinds/`. A step that is new is a [`domain::plan::StepKind`] and a file in `engine/step/`: `plan` says
 //!    what it will do, the function beside it does it; `perform` names it.
-//! 3. What it asks of the world is a [`domain::change::Change`].
+//! 3. What it asks of the world is a [`domain::change::Change`]. An abort makes the inverses of those that the run has recorded.
 //! 4. `console/keymap/bindings.rs` gives it a key, `console/palette.rs` a word.
 //!
 //! `pitstop run KIND`, journal, resume, undo, log, report and JSON need nothing.
