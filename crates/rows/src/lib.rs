@@ -141,12 +141,18 @@ pub fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Stamp>, D::Erro
 
 /// [`clean`], without a copy for the common text that is clean already.
 pub fn tidy<T: AsRef<str> + Into<U>, U: From<String>>(text: T) -> U {
-    let raw = text.as_ref();
-    let is_plain = raw.len() <= 4096 && raw.bytes().all(|byte| matches!(byte, b' '..=b'~'));
-    if is_plain { text.into() } else { clean(raw).into() }
+    if is_plain(text.as_ref()) { text.into() } else { clean(text.as_ref()).into() }
+}
+
+fn is_plain(text: &str) -> bool {
+    // without an early end many bytes are compared at once
+    text.len() <= 4096 && text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
 pub fn tidy_map(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    if map.iter().all(|(key, value)| is_plain(key) && is_plain(value)) {
+        return map;
+    }
     map.into_iter().map(|(key, value)| (tidy(key), tidy(value))).collect()
 }
 

@@ -1,14 +1,46 @@
 //! Pages of a list.
 
 use super::Wire;
-use serde::Deserialize;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use std::borrow::Cow;
+use std::fmt;
 
 #[derive(Deserialize)]
-struct ListPage<W> {
+#[serde(bound = "")]
+struct ListPage<W: Wire> {
     #[serde(default)]
     metadata: PageMeta,
     #[serde(default = "Option::default")]
-    items: Option<Vec<W>>,
+    items: Option<PageRows<W>>,
+}
+
+/// Each object becomes its row before the next one is read, so that the memory of one serves them all.
+struct PageRows<W: Wire>(Vec<W::Row>);
+
+impl<'de, W: Wire> Deserialize<'de> for PageRows<W> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_seq(Self(Vec::new()))
+    }
+}
+
+impl<'de, W: Wire> Visitor<'de> for PageRows<W> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of objects")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut objects: A) -> Result<Self, A::Error> {
+        while let Some(object) = objects.next_element::<W>()? {
+            let Some(mut row) = object.row() else { continue };
+            if let Some(last) = self.0.last() {
+                W::share(&mut row, last);
+            }
+            self.0.push(row);
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -31,13 +63,8 @@ impl PageMeta {
 pub type PageRead<R> = (Vec<R>, PageMeta);
 
 pub(super) fn read<W: Wire>(page: &[u8]) -> serde_json::Result<PageRead<W::Row>> {
-    let page: ListPage<W> = serde_json::from_slice(page)?;
-    let mut rows: Vec<W::Row> = Vec::new();
-    for mut row in page.items.into_iter().flatten().filter_map(Wire::row) {
-        if let Some(last) = rows.last() {
-            W::share(&mut row, last);
-        }
-        rows.push(row);
-    }
-    Ok((rows, page.metadata))
+    // as text it is checked once, and not string by string
+    let text = std::str::from_utf8(page).map_or_else(|_| String::from_utf8_lossy(page), Cow::Borrowed);
+    let page: ListPage<W> = serde_json::from_str(&text)?;
+    Ok((page.items.map(|rows| rows.0).unwrap_or_default(), page.metadata))
 }

@@ -20,7 +20,8 @@ pub(super) fn milli(value: &Value) -> Option<u64> {
     if whole.len() + part.len() == 0 || whole.len() + part.len() > 24 {
         return None;
     }
-    let number: u128 = format!("{whole}{part}").parse().ok()?;
+    let mut figures = whole.chars().chain(part.chars());
+    let number = figures.try_fold(0, |sum, figure| Some(sum * 10 + u128::from(figure.to_digit(10)?)))?;
     let (factor, divisor) = scale(suffix)?;
     let scaled = number.checked_mul(1000)?.checked_mul(factor)?;
     let divisor = divisor.checked_mul(10_u128.checked_pow(u32::try_from(part.len()).ok()?)?)?;

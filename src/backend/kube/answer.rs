@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 const LARGEST: usize = 512 << 20;
+/// So much room is made at once for an answer that tells its length.
+const ANNOUNCED: usize = 16 << 20;
 /// So many times, once a second, a question is asked again whose connection broke.
 const AGAIN: usize = 5;
 
@@ -178,7 +180,7 @@ pub(super) fn unreadable(ask: &ApiRequest, error: &serde_json::Error) -> Error {
 }
 
 pub(super) async fn read(ask: &ApiRequest, mut body: Body) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0).min(ANNOUNCED));
     while let Some(chunk) = next_chunk(&mut body).await {
         let chunk = chunk.map_err(|error| lost(ask, &error))?;
         if bytes.len() + chunk.len() > LARGEST {
