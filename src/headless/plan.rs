@@ -47,6 +47,9 @@ pub async fn plan(
     request: &Request,
     format: Format,
 ) -> Result<Exit, Report> {
+    if request.kind.rules().drains && !request.drain.skip {
+        backends.cluster.ask_for_pods_early();
+    }
     let facts = PlanInput::read(backends).await?;
     show(backends, &facts, policy, request, format).await
 }
@@ -120,7 +123,10 @@ pub(super) async fn show(
             write(policy, &plan, &answer, &lines)?;
         }
     }
-    Ok(exit(told.as_ref(), answer.is_err() || request.blocked))
+    let exit = exit(told.as_ref(), answer.is_err() || request.blocked);
+    // the process ends now: to free 150,000 pods one by one would take a tenth of its time
+    std::mem::forget(told);
+    Ok(exit)
 }
 
 fn exit(told: Option<&DrainForecast>, is_denied: bool) -> Exit {

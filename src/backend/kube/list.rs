@@ -110,6 +110,6 @@ impl ClusterInner {
     }
 }
 
-fn unread(op: &'static str, error: impl ToString) -> Error {
+pub(super) fn unread(op: &'static str, error: impl ToString) -> Error {
     Error::new(FailureKind::Local, op, "", "the answer was not read").because(error.to_string())
 }

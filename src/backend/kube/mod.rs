@@ -35,10 +35,10 @@ mod lease;
 mod list;
 mod manifest;
 mod mark;
-mod namespaces;
 mod observe;
 mod others;
 mod owners;
+mod pods;
 mod probe;
 mod recent;
 pub mod refusal;
@@ -65,7 +65,7 @@ pub use survey::NotReadyCount;
 
 use crate::backend::error::Error;
 use crate::domain::budget::BudgetRow;
-use crate::domain::cluster::{Pods, name_control_planes};
+use crate::domain::cluster::name_control_planes;
 use crate::domain::feed::Delta;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::job::JobRow;
@@ -80,7 +80,7 @@ use fault::UserName;
 use futures::stream::BoxStream;
 use pitstop_rows as rows;
 use request::{ApiRequest, path};
-use rows::{BeatWire, BudgetWire, NodeWire, PodWire, SharedPodWire, Wire as _};
+use rows::{BeatWire, BudgetWire, NodeWire, PodWire, Wire as _};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -352,18 +352,6 @@ impl Cluster {
         })?;
         row.heartbeat = row.heartbeat.max(beat.ok().and_then(BeatWire::row).map(|beat| beat.at));
         Ok(row)
-    }
-
-    pub async fn pods(&self) -> Result<Pods, Error> {
-        let begun = Instant::now();
-        let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&scope_of_pods()).await?;
-        self.inner.recent.keep_pods(begun, pods.rows(), version);
-        Ok(pods)
-    }
-
-    /// How many pods there were when all were last read; `None` = they never were.
-    pub fn known_pods(&self) -> Option<usize> {
-        self.inner.recent.count()
     }
 
     pub async fn pods_in(&self, namespace: &str) -> Result<Vec<PodRow>, Error> {

@@ -3,7 +3,9 @@
 //! listening; who judges by the first list alone needs one from after the change that it judges by, and a list of pods ends with
 //! the next cordon. Predictions, which are of one moment anyway, share a list of nodes and of admission webhooks.
 
+use crate::backend::error::Error;
 use crate::domain::budget::BudgetRow;
+use crate::domain::cluster::Pods;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::pod::PodRow;
@@ -14,6 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 /// A list counts as recent for so long; the server remembers changes for minutes.
 const FRESH: Duration = Duration::from_secs(20);
@@ -21,6 +24,8 @@ const AT_ONCE: Duration = Duration::from_millis(500);
 const LATELY: Duration = Duration::from_secs(2);
 const SELDOM: Duration = Duration::from_mins(10);
 const MOST: usize = 5_000;
+
+type EarlyPods = AbortOnDropHandle<Result<Pods, Error>>;
 
 #[derive(Debug)]
 struct RecentRows<R> {
@@ -38,6 +43,7 @@ impl<R> RecentRows<R> {
 #[derive(Debug, Default)]
 struct RecentLists {
     pods: Option<RecentRows<Shared<PodRow>>>,
+    early: Option<EarlyPods>,
     /// When a node was last cordoned or uncordoned: pods may have been placed until then.
     placed: Option<Instant>,
     count: Option<usize>,
@@ -67,6 +73,14 @@ impl Recent {
         });
     }
 
+    pub(super) fn keep_early(&self, pods: EarlyPods) {
+        self.lists().early = Some(pods);
+    }
+
+    pub(super) fn take_early(&self) -> Option<EarlyPods> {
+        self.lists().early.take()
+    }
+
     pub(super) fn keep_budgets(&self, at: Instant, rows: &[BudgetRow], version: String) {
         self.lists().budgets = (rows.len() <= MOST).then(|| RecentRows { at, rows: rows.to_vec(), version });
     }
@@ -94,7 +108,7 @@ impl Recent {
     /// meanwhile.
     pub(super) fn outdate_pods(&self) {
         let mut lists = self.lists();
-        lists.pods = None;
+        (lists.pods, lists.early) = (None, None);
         lists.placed = Some(Instant::now());
     }
 

@@ -1,16 +1,43 @@
-//! Pods of some namespaces in place of all pods, where that is less to read.
+//! Lists of all pods, and of some namespaces in their place where that is less to read.
 
-use super::Cluster;
-use super::list::PAGE;
+use super::list::{PAGE, unread};
+use super::rows::SharedPodWire;
+use super::{Cluster, scope_of_pods};
 use crate::backend::error::Error;
 use crate::domain::cluster::Pods;
 use crate::domain::pod::PodRow;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 const TOGETHER: usize = 4;
 
 impl Cluster {
+    pub async fn pods(&self) -> Result<Pods, Error> {
+        match self.inner.recent.take_early() {
+            Some(early) => early.await.map_err(|error| unread("list pods", error))?,
+            None => self.clone().list_pods().await,
+        }
+    }
+
+    /// Begins the list that the next call of [`pods`](Self::pods) gives: on a large cluster nothing else takes as long.
+    pub fn ask_for_pods_early(&self) {
+        self.inner.recent.keep_early(AbortOnDropHandle::new(tokio::spawn(self.clone().list_pods())));
+    }
+
+    async fn list_pods(self) -> Result<Pods, Error> {
+        let begun = Instant::now();
+        let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&scope_of_pods()).await?;
+        self.inner.recent.keep_pods(begun, pods.rows(), version);
+        Ok(pods)
+    }
+
+    /// How many pods there were when all were last read; `None` = they never were.
+    pub fn known_pods(&self) -> Option<usize> {
+        self.inner.recent.count()
+    }
+
     /// Every pod of the namespaces in which one `counts`, as the last list of all pods has it, and of `always`. All pods, where their
     /// list has no more pages, or where it is not known which namespaces these are.
     pub async fn pods_beside(
