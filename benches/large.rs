@@ -23,7 +23,7 @@ const USUAL: &str = "big:workers=1000,pods=30000";
 /// How long the console is looked at while nobody does anything.
 const IDLE: Duration = Duration::from_secs(20);
 /// How often a plan is made, in turns with the bare transfer of what it reads.
-const TURNS: usize = 3;
+const TURNS: usize = 7;
 /// Between two looks at a process.
 const GLANCE: Duration = Duration::from_millis(1);
 
@@ -78,10 +78,16 @@ fn measure(command: &mut Command) -> (Duration, u64) {
     let begun = Instant::now();
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
     let mut most = 0;
-    while child.try_wait().expect("its end").is_none() {
+    let end = loop {
+        if let Some(end) = child.try_wait().expect("its end") {
+            break end;
+        }
         most = most.max(megabytes(child.id(), "VmHWM:"));
-        std::thread::sleep(GLANCE);
-    }
+        // more often would take from the two cores that are measured
+        std::thread::sleep(GLANCE * 10);
+    };
+    // 2 = findings
+    assert!(matches!(end.code(), Some(0 | 2)), "{command:?}: {end}");
     (begun.elapsed(), most)
 }
 
@@ -179,16 +185,18 @@ fn main() {
     let told = |name: &str, mut command: Command| {
         let (took, most) = measure(&mut command);
         say(&format!("{name:<32} {took:>8.2?}, {most} MB"));
+        took
     };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    for _ in 0..TURNS {
-        say(&format!(
-            "{:<32} {:>8.2?}",
-            "the same pages, undecoded",
-            runtime.block_on(transfer(&kubeconfig))
-        ));
-        told("pitstop plan drain", command(&["plan", "drain", "worker-77"]));
-    }
+    let turn = |_| {
+        let bare = runtime.block_on(transfer(&kubeconfig));
+        say(&format!("{:<32} {bare:>8.2?}", "the same pages, undecoded"));
+        told("pitstop plan drain", command(&["plan", "drain", "worker-77"])).div_duration_f64(bare)
+    };
+    let mut times: Vec<f64> = (0..TURNS).map(turn).collect();
+    times.sort_by(f64::total_cmp);
+    let (least, median, most) = (times[0], times[TURNS / 2], times[TURNS - 1]);
+    say(&format!("a plan takes {median:.2} times the transfer ({least:.2} to {most:.2})"));
     told("pitstop check", command(&["check"]));
     let mut kubectl = Command::new("kubectl");
     kubectl.arg("--kubeconfig").arg(&kubeconfig).args(["get", "pods", "-A", "-o", "name"]);
