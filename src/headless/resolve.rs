@@ -137,7 +137,7 @@ fn page<'a>(policy: &Policy, world: GuardInput<'_>, analysis: &Analysis, offer: 
     let (confirm, denied) = match answer {
         Some(Ok(level)) => (Some(level), None),
         Some(Err(report)) => (None, Some(report.line())),
-        None => (None, offer.missing().map(|one| format!("needs {}: {}", one.what, one.why))),
+        None => (None, offer.missing().map(|one| one.lack().to_owned())),
     };
     OfferPage { rank: offer.remedy.rank(), offer, may_run: confirm.is_some(), confirm, denied }
 }

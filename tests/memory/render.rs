@@ -319,7 +319,7 @@ fn ways_out() -> Model {
     };
     let found = json!({
         "budget": budget, "at": screens::ago(0), "is_blocked": true, "healthy": 1, "notes": [],
-        "summary": "every pod is needed: minAvailable 1 needs 1 of 1 (D2)",
+        "summary": "the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2)",
         "findings": [],
         "targets": [{
             "pod": { "namespace": "payments", "name": "ledger-6d4cf56db6-x7k2p", "uid": "u" },

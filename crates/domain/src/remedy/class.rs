@@ -44,7 +44,7 @@ impl BlockClass {
     pub fn name(self) -> &'static str {
         match self {
             Self::Recovering => "pods are recovering",
-            Self::StructuralZero => "every pod is needed",
+            Self::StructuralZero => "the budget needs all its pods",
             Self::AppUnhealthy => "the application is not healthy",
             Self::NoCapacity => "no node takes the pod",
             Self::Overlap => "two budgets cover the pod",
@@ -100,7 +100,7 @@ impl BlockFinding {
         format!("{}{waiting}", self.brief)
     }
 
-    /// `every pod is needed: minAvailable 1 needs 1 of 1 (D2)`.
+    /// `the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2)`.
     pub fn line(&self) -> String {
         let evidence = self.evidence.first().map_or("", String::as_str);
         format!("{}: {evidence} ({})", self.class.name(), self.class.code())

@@ -202,7 +202,7 @@ fn the_block_in_one_line() {
     let line = |facts: &BudgetFacts| summary(facts, &detect(facts));
     assert_eq!(
         line(&facts(MinAvailable(Pods(1)), 1)),
-        "every pod is needed: minAvailable 1 needs 1 of 1 (D2); waiting won't help"
+        "the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2); waiting won't help"
     );
     assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "blocks nothing now: 1 may go");
     let mut used = facts(MaxUnavailable(Pods(1)), 3);

@@ -118,10 +118,7 @@ fn way<'a>(look: &FrameStyle, offer: &Offer, is_chosen: bool, room: usize) -> Li
     let name = format!("{}{size}", offer.remedy);
     let (tone, words) = match (offer.remedy.is_carried_out(), offer.missing()) {
         (false, _) => (Tone::Muted, format!("by hand: {}", offer.title)),
-        (true, Some(missing)) => {
-            let why = if missing.why.is_empty() { &missing.what } else { &missing.why };
-            (Tone::Muted, format!("not now: {why}"))
-        }
+        (true, Some(missing)) => (Tone::Muted, format!("not now: {}", missing.lack())),
         (true, None) => (Tone::Text, offer.effect.clone()),
     };
     let head = format!("{cursor} {key} {name:<17}");

@@ -46,6 +46,11 @@ pub struct Condition {
 }
 
 impl Condition {
+    /// What is in the way where it is not met.
+    pub fn lack(&self) -> &str {
+        if self.why.is_empty() { &self.what } else { &self.why }
+    }
+
     fn new(what: &str, met: Met, why: impl Into<String>) -> Self {
         Self { what: what.to_owned(), met, why: why.into() }
     }

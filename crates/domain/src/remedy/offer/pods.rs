@@ -109,7 +109,7 @@ pub(super) fn disable_eviction(case: &Case<'_>) -> Option<Offer> {
     let offer = Offer::new(Remedy::DisableEviction, "Deletes the node's pods and ignores all budgets")
         .needs(case.needs_target())
         .types(format!("kubectl drain {node} --ignore-daemonsets --disable-eviction"))
-        .beware("it bypasses all budgets of the node, not only by this one")
+        .beware("it bypasses all budgets of the node, not only this one")
         .restores("nothing");
     Some(past_operator(case, offer))
 }
