@@ -108,10 +108,7 @@ pub(super) async fn show(
         Format::Text => {
             let mut lines = match (&roll_forecast, &told) {
                 (Some(roll_forecast), _) => super::roll::lines(&plan, roll_forecast),
-                (None, Some(told)) => {
-                    let way = told.alone().filter(|_| request.kind == Kind::Reboot && request.blocked);
-                    way.into_iter().chain(forecast::lines(told)).collect()
-                }
+                (None, Some(told)) => drain_lines(told, &request),
                 (None, None) => Vec::new(),
             };
             lines.extend(
@@ -127,6 +124,11 @@ pub(super) async fn show(
     // the process ends now: to free 150,000 pods one by one would take a tenth of its time
     std::mem::forget(told);
     Ok(exit)
+}
+
+fn drain_lines(told: &DrainForecast, request: &Request) -> Vec<String> {
+    let way = told.alone().filter(|_| request.kind == Kind::Reboot && request.blocked);
+    way.into_iter().chain(forecast::lines(told)).collect()
 }
 
 fn exit(told: Option<&DrainForecast>, is_denied: bool) -> Exit {
