@@ -30,7 +30,7 @@ use crate::domain::rehearsal::Rehearsal;
 use crate::domain::remedy::Analysis;
 use crate::domain::report::Report;
 use crate::domain::rollout::Rollouts;
-use crate::domain::run::{RunState, RunView};
+use crate::domain::run::RunView;
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -398,11 +398,6 @@ impl Model {
         self.live_runs().next().is_some()
             || !self.starting.is_empty()
             || self.away.iter().any(AwayRun::is_live)
-    }
-
-    pub fn waiting_runs(&self) -> impl Iterator<Item = &RunView> {
-        self.live_runs()
-            .filter(|run| matches!(run.state, RunState::Waiting | RunState::Failed | RunState::Paused))
     }
 
     pub fn run_on(&self, node: &NodeName) -> Option<&RunView> {

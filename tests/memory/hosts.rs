@@ -233,7 +233,7 @@ async fn what_stands_in_the_way_is_found() {
     assert_eq!(found, expected);
     host.change_faults(|faults| faults.sudo = Sudo::None);
     let readiness = site.hosts.readiness(node).await.expect("readiness");
-    assert!(!readiness.privilege.may_reboot(), "{readiness:?}");
+    assert!(matches!(readiness.privilege, Privilege::Doubtful(_)), "{readiness:?}");
 }
 
 #[tokio::test(start_paused = true)]

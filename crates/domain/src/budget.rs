@@ -1,7 +1,7 @@
 //! A disruption budget as a row, its arithmetic, and a plain word when it can never allow.
 
 use super::feed::Row;
-use super::ids::{BudgetKey, NodeName, PodKey};
+use super::ids::{BudgetKey, PodKey};
 use super::pod::PodRow;
 use super::selector::Selector;
 use super::shared::Shared;
@@ -162,25 +162,6 @@ impl BudgetRow {
     }
 }
 
-/// The budgets that cover a pod; more than one = its eviction is always refused (HTTP 500).
-pub fn budgets_of<'a>(pod: &PodRow, budgets: impl IntoIterator<Item = &'a BudgetRow>) -> Vec<&'a BudgetRow> {
-    budgets.into_iter().filter(|budget| budget.covers(pod)).collect()
-}
-
-/// How many of a budget's pods are on which node; pods that are not bound yet are left out.
-pub fn nodes_of<'a>(
-    budget: &BudgetRow,
-    pods: impl IntoIterator<Item = &'a PodRow>,
-) -> BTreeMap<NodeName, usize> {
-    let mut nodes = BTreeMap::new();
-    for pod in pods {
-        if let (Some(node), true) = (&pod.node, !pod.is_finished() && budget.covers(pod)) {
-            *nodes.entry(node.clone()).or_default() += 1;
-        }
-    }
-    nodes
-}
-
 /// Pods that the same two or more budgets cover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overlap {
@@ -310,8 +291,5 @@ mod tests {
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].pods.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["a", "d"]);
         assert_eq!(found[0].budgets.len(), 2);
-        assert_eq!(budgets_of(&pods[1], &budgets).len(), 1);
-        assert!(budgets_of(&pods[2], &budgets).is_empty());
-        assert_eq!(nodes_of(&budgets[0], &pods), BTreeMap::from([("worker-1".into(), 3)]));
     }
 }

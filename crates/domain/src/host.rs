@@ -20,10 +20,6 @@ pub enum Privilege {
 }
 
 impl Privilege {
-    pub fn may_reboot(&self) -> bool {
-        !matches!(self, Self::Doubtful(_))
-    }
-
     pub fn may_read_as_root(&self) -> bool {
         matches!(self, Self::Root | Self::Sudo)
     }

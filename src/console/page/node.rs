@@ -7,7 +7,6 @@ use crate::console::dialog::{Fact, FactTone};
 use crate::console::model::Model;
 use crate::console::panes::pods_on;
 use crate::console::phase::{NodePhase, SourceState, booted, node_phase, pulse};
-use crate::domain::budget::budgets_of;
 use crate::domain::feed::Source;
 use crate::domain::host::Need;
 use crate::domain::node::NodeRow;
@@ -230,8 +229,7 @@ fn pod_words(model: &Model, pod: &PodRow) -> String {
     if pod.restarts > 0 {
         words.push_str(&format!(", {}", count(usize::try_from(pod.restarts).unwrap_or(0), "restart")));
     }
-    let budgets = budgets_of(pod, model.known.cluster.budgets().values());
-    for budget in budgets {
+    for budget in model.known.cluster.budgets_of(pod) {
         words.push_str(&format!(", budget {} allows {}", budget.key.name, budget.allowed));
     }
     words

@@ -456,7 +456,7 @@ fn no_dialog_opens_by_itself() {
     let away = Liveness::Failing { last: None, report: Report::new(FailureKind::Unreachable, "refused") };
     update(&mut model, Msg::Source(Generation(1), Source::Api, away));
     assert!(model.dialogs.is_empty());
-    assert_eq!(model.waiting_runs().count(), 1);
+    assert_eq!(model.live_runs().map(|run| run.state).collect::<Vec<_>>(), [RunState::Failed]);
 }
 
 #[test]
