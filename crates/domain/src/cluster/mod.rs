@@ -91,7 +91,7 @@ impl ClusterState {
         }
     }
 
-    /// Itself, for whoever has to rely on this table; else why he cannot.
+    /// Itself where this table can be relied on; else why not.
     pub fn knowing(&self, kept: KeptTable) -> Result<&Self, Report> {
         match self.trouble(kept) {
             Some(report) => Err(report.clone()),
