@@ -38,11 +38,13 @@ fn scene(cluster: &ClusterState, settings: &Settings, now: Stamp) -> GateInput {
     let unasked = || Err::<_, Report>(absent("not watched"));
     // signs of life are dated by the API server: held against the newest of them, no clock has to be right
     let clock = cluster.nodes.values().filter_map(|row| row.heartbeat).max().unwrap_or(now);
-    let is_watched = |pod: &&Shared<PodRow>| pod.mirror || is_critical(pod);
+    let is_watched = |pod: &&Shared<PodRow>| pod.mirror || !pod.ready && is_critical(pod);
     let pods = cluster.pods().within(&"kube-system".into()).filter(is_watched);
     let pods = pods.chain(short_of_pods(cluster, clock));
     // of 150,000 pods only those are judged each second that may have something to say
-    let mut judged = ClusterState::of_nodes(cluster.nodes.shared_values().cloned());
+    let mut judged = ClusterState::default();
+    judged.nodes = cluster.nodes.clone();
+    judged.is_listed(KeptTable::Nodes);
     judged.read(KeptTable::Pods, cluster.knowing(KeptTable::Pods), |judged, _| {
         judged.put_pods(pods.cloned().collect());
     });
