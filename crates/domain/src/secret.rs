@@ -116,7 +116,8 @@ fn word(word: &str, before: Before, out: &mut String) -> Before {
         out.push_str(REMOVED);
         return Before::Nothing;
     }
-    if let Some((scheme, address)) = word.split_once("://") {
+    let is_named_secret = |prefix: &str| prefix.split_once('=').is_some_and(|(name, _)| is_secret_name(name));
+    if let Some((scheme, address)) = word.split_once("://").filter(|(prefix, _)| !is_named_secret(prefix)) {
         out.push_str(&format!("{scheme}://"));
         out.push_str(&without_login(address));
         return Before::Nothing;
@@ -143,7 +144,7 @@ fn word(word: &str, before: Before, out: &mut String) -> Before {
 
 /// `user:pass@host/x?token=y` without login, without what a query names, and without the path of a webhook.
 fn without_login(address: &str) -> String {
-    let (authority, path) = address.find('/').map_or((address, ""), |at| address.split_at(at));
+    let (authority, path) = address.find(['/', '?']).map_or((address, ""), |at| address.split_at(at));
     let host = authority.rsplit_once('@').map(|(_, host)| format!("{REMOVED}@{host}"));
     let host = host.unwrap_or_else(|| authority.to_owned());
     let lower = address.to_ascii_lowercase();
@@ -242,6 +243,8 @@ mod tests {
             ("AWS_SECRET_ACCESS_KEY=abc/def", "AWS_SECRET_ACCESS_KEY=[removed]"),
             ("https://ops:pw@host:6443/x", "https://[removed]@host:6443/x"),
             ("https://hooks.slack.com/services/T0/B0/xyz", "https://hooks.slack.com/[removed]"),
+            ("https://host?token=abc", "https://host?token=[removed]"),
+            ("SECRET_URL=https://host/abc", "SECRET_URL=[removed]"),
             ("https://host/x?token=abc", "https://host/x?token=[removed]"),
         ];
         for (text, expected) in cases {
