@@ -99,9 +99,9 @@ async fn act(global: &Global, command: CliCommand) -> Result<Exit, Report> {
             let recording = replay::read(&file)?;
             replay::play(recording, replay::Playing { speed, is_stepping: step }).await.map(|()| Exit::Done)
         }
-        CliCommand::Check { output } => {
+        CliCommand::Check { hosts, output } => {
             let environment = Environment::new(global)?;
-            check::check(&reach(&environment).await?, output.into()).await
+            check::check(&reach(&environment).await?, hosts, output.into()).await
         }
         CliCommand::Info { output, .. } => {
             let environment = Environment::new(global)?;

@@ -147,6 +147,9 @@ pub enum CliCommand {
     Demo(DemoOptions),
     /// Validate the cluster: exit code 0 pass, 2 findings, 1 unknown
     Check {
+        /// Also check SSH access, sudo and reboot blockers on every node
+        #[arg(long)]
+        hosts: bool,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,

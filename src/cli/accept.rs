@@ -29,3 +29,20 @@ fn named(text: &str) -> Result<(String, String), String> {
     }
     Ok((name.to_owned(), reason.to_owned()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::upgrade::GATES;
+
+    #[test]
+    fn upgrade_rules_are_never_described_as_advisory() {
+        for rule in GATES {
+            assert_ne!(weight(rule), Weight::Word, "{rule}");
+        }
+        let error = named("V7-one-minor=x").unwrap_err();
+        assert!(error.contains("does not support an upgrade that breaks this rule"), "{error}");
+        assert!(!named("no-such-check=x").unwrap_err().contains("no run stops at it"));
+        assert!(named("nodes-away=x").unwrap_err().contains("no run stops at it"));
+    }
+}

@@ -71,7 +71,7 @@ pub fn refusal(model: &Model, node: &NodeName) -> Option<String> {
     let is_other = |finding: &&Finding| finding.offender.name != node.as_str();
     let closing = model.known.findings.iter().filter(|finding| finding.gates.iter().any(is_read));
     let all: Vec<String> = closing.filter(is_other).map(|finding| words(model, finding)).collect();
-    (!all.is_empty()).then(|| format!("Not safe now: {}", all.join("; ")))
+    (!all.is_empty()).then(|| all.join("; "))
 }
 
 /// Neither its kubelet nor its host answers.
@@ -184,9 +184,6 @@ mod tests {
         model.known.findings.push(finding("etcd-healthy", behind));
         let told = alarm(&model).map(|alarm| alarm.text);
         assert_eq!(told.as_deref(), Some("etcd on cp-3 is 6000 entries behind"));
-        assert_eq!(
-            refusal(&model, &"cp-1".into()).as_deref(),
-            Some("Not safe now: etcd on cp-3 is 6000 entries behind")
-        );
+        assert_eq!(refusal(&model, &"cp-1".into()).as_deref(), Some("etcd on cp-3 is 6000 entries behind"));
     }
 }

@@ -27,6 +27,7 @@ pub mod palette;
 pub mod panes;
 pub mod past;
 pub mod phase;
+pub mod preflight;
 pub mod record;
 pub mod rolling_update;
 #[cfg(test)]

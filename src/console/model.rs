@@ -315,6 +315,8 @@ pub struct Model {
     /// The run that was rehearsed last, by its words, and what came of it; `None` = it is being played.
     #[serde(default)]
     pub rehearsed: Option<Rehearsed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preflight: Option<super::preflight::Preflight>,
     #[serde(default)]
     pub inspected: Option<Inspected>,
     #[serde(default)]
@@ -362,6 +364,7 @@ impl Model {
             lock_choice: LockChoice::Take,
             said_no: None,
             rehearsed: None,
+            preflight: None,
             inspected: None,
             tail: LogTail::default(),
             searching: None,

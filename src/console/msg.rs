@@ -3,6 +3,7 @@
 use super::keymap::Key;
 use super::mouse::{Gesture, Spot};
 use super::past::Past;
+use super::preflight::PreflightResult;
 use super::tail::News;
 use crate::domain::access::AccessReview;
 use crate::domain::actor::Actor;
@@ -119,6 +120,8 @@ pub enum Msg {
     /// The run of another console or machine that holds the maintenance lock, as its copy in the cluster has it.
     Theirs(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Report>>),
+    /// The preflight of a request has finished.
+    Prepared(Generation, Box<Request>, PreflightResult),
     Inspected(Generation, PodKey, Box<Result<PodDetail, Report>>),
     /// Something came of the log that is read; the number is that of the reading.
     Heard(u64, News),
@@ -166,6 +169,8 @@ pub enum Effect {
     #[serde(rename = "recall_rollout")]
     RecallRollingUpdate(String),
     Diagnose(BudgetKey),
+    /// Run the read-only preflight for the request in the confirmation dialog.
+    Prepare(Box<Request>),
     Inspect(PodKey),
     /// Read the log of a container, instead of the one that is read now.
     ReadLog {

@@ -1,6 +1,6 @@
 //! Carries out a plan: steps, gates, lock, journal, drain. No screen, no terminal.
 //!
-//! [`plan()`] says what will be done, [`start`] does it as one task. The [`driver`] owns order, confirmations,
+//! [`prepare()`] builds the plan and checks whether it can start, and [`start`] runs it as one task. The [`driver`] owns order, confirmations,
 //! deadlines and undo; each [`step`] knows one thing; whatever changes the world goes through [`job::Job::change`],
 //! which writes it to the [`journal`] first.
 
@@ -25,6 +25,7 @@ pub mod locate;
 pub mod lock;
 pub mod open_changes;
 pub mod outage;
+pub mod prepare;
 pub mod probe;
 pub mod rehearsals;
 pub mod reserved;
@@ -44,6 +45,6 @@ pub use driver::{Run, may_take_over, put_back, resume, start};
 pub use facts::PlanInput;
 pub use kinds::plan;
 pub use locate::locate;
+pub use prepare::{Caller, Prepared, prepare};
 pub use settings::{Backends, Settings, Timing};
-pub use step::command::guard as ask_before;
 pub use step::upgrade::{UpgradePlan, upgrade_offers, upgrade_plan, version_skew};

@@ -14,10 +14,11 @@ use crate::domain::gate::{Gate, Verdict};
 use crate::domain::report::Report;
 use crate::domain::text::count;
 use crate::domain::time::Stamp;
-use crate::engine::gate::{Details, GateInput, ReadingPurpose, judge};
+use crate::engine::gate::{Details, GateInput, HOST_ACCESS, ReadingPurpose, host_access, judge};
 use crate::engine::known::explain;
 use crate::engine::{Backends, version_skew};
 use serde::Serialize;
+use std::time::Duration;
 
 /// What `-o json` writes. Field names are stable.
 #[derive(Debug, Serialize)]
@@ -31,6 +32,8 @@ struct CheckJson<'a> {
     /// Gates that could not be told.
     unknown: Vec<Unknown<'a>>,
     gates: &'a [Gate],
+    /// Checks that were left out because they were not requested.
+    not_checked: &'a [&'a str],
 }
 
 #[derive(Debug, Serialize)]
@@ -40,7 +43,8 @@ struct Unknown<'a> {
     why: &'a str,
 }
 
-pub async fn check(backends: &Backends, format: Format) -> Result<Exit, Report> {
+/// Checks the whole cluster. With `with_hosts`, also logs in to the host of every Ready Linux node.
+pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Report> {
     // without the API nothing at all can be told: one sentence instead of a list of unknowns
     if let Err(error) = backends.cluster.version().await {
         return Err(explain(backends, error.into()).await);
@@ -51,6 +55,15 @@ pub async fn check(backends: &Backends, format: Format) -> Result<Exit, Report> 
     }
     let mut gates = judge(&scene);
     gates.extend(version_skew(backends).await);
+    if with_hosts {
+        let rows = scene.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
+        gates.push(host_access(backends, &scene, rows.cloned().collect(), Duration::MAX).await);
+    }
+    let (not_checked, omitted): (&[&str], _) = if with_hosts {
+        (&[], "")
+    } else {
+        (&[HOST_ACCESS], "; not checked: SSH and sudo on the nodes (add --hosts)")
+    };
     Details::default().add(&backends.cluster, &mut gates).await;
     let found = findings(&gates, scene.clock);
     let exit = verdict(&gates);
@@ -70,9 +83,10 @@ pub async fn check(backends: &Backends, format: Format) -> Result<Exit, Report> 
                 findings: &found,
                 unknown,
                 gates: &gates,
+                not_checked,
             })?;
         }
-        Format::Text if exit == Exit::Done => line(&healthy(context, &gates))?,
+        Format::Text if exit == Exit::Done => line(&format!("{}{omitted}", healthy(context, &gates)))?,
         Format::Text => {
             for finding in &found {
                 line(&finding.line(scene.clock))?;
@@ -82,7 +96,7 @@ pub async fn check(backends: &Backends, format: Format) -> Result<Exit, Report> 
             }
             let open = unknown(&gates).count();
             let not_told = if open > 0 { format!("; {open} unknown") } else { String::new() };
-            notice(&format!("{}{not_told}", count(found.len(), "finding")));
+            notice(&format!("{}{not_told}{omitted}", count(found.len(), "finding")));
         }
     }
     if let Some(words) = backends.cluster.silence() {

@@ -182,8 +182,8 @@ impl PodPage {
 const WIDTH: usize = 80;
 
 /// A forecast in lines that fit 80 columns: the answer first, then what stands in the way, then the rest.
-pub(super) fn lines(told: &DrainForecast) -> Vec<String> {
-    let mut lines = wrapped("verdict: ", &told.verdict().words(), WIDTH);
+pub(super) fn lines(label: &str, told: &DrainForecast) -> Vec<String> {
+    let mut lines = wrapped(label, &told.verdict().words(), WIDTH);
     for note in &told.notes {
         lines.extend(wrapped("note: ", note, WIDTH));
     }

@@ -14,7 +14,6 @@ pub mod plan;
 mod prompt;
 pub mod resolve;
 pub mod restore;
-mod rights;
 mod roll;
 pub mod run;
 pub mod runs;

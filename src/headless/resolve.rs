@@ -102,7 +102,12 @@ pub async fn plan(
     let budget = args.budget()?;
     let analysis = look_ahead(&backends.cluster, &budget, &args.named(&budget)?).await?;
     let facts = PlanInput::read(backends).await?;
-    let lock = super::plan::lock(backends, &Request::resolving(analysis.choose(Remedy::Wait))).await;
+    let lock = crate::engine::prepare::lock_holder(
+        backends,
+        &Request::resolving(analysis.choose(Remedy::Wait)),
+        None,
+    )
+    .await;
     let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
     let offers: Vec<OfferPage<'_>> =
         analysis.offers.iter().map(|offer| page(policy, world, &analysis, offer)).collect();

@@ -4,30 +4,38 @@ use super::text::wrapped;
 use crate::backend::clock::now;
 use crate::domain::drain::PodClass;
 use crate::domain::etcd::place::Distribution;
-use crate::domain::forecast::Expectation;
+use crate::domain::forecast::{Expectation, Replacement};
+use crate::domain::ids::NodeName;
 use crate::domain::plan::Plan;
 use crate::domain::roll::{RollAction, RollGroup, Turn};
 use crate::domain::text::count;
 use crate::domain::upgrade::{done_before, summary};
-use crate::engine::forecast::line;
+use crate::engine::forecast::{DrainForecast, line};
 use crate::engine::rehearsals::past_upgrades;
-use crate::engine::roll::{RollForecast, estimate};
-use crate::engine::{Backends, UpgradePlan};
+use crate::engine::roll::RollEstimate;
+use crate::engine::{Backends, Prepared, UpgradePlan};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MOST: usize = 20;
 const WIDTH: usize = 80;
 
-pub(super) fn lines(plan: &Plan, roll_forecast: &RollForecast) -> Vec<String> {
+pub(super) fn lines(plan: &Plan, forecast: &DrainForecast, estimate: &RollEstimate) -> Vec<String> {
     let Some(roll) = &plan.roll else { return Vec::new() };
     let mut lines = Vec::new();
+    let drained: BTreeSet<&NodeName> = forecast.nodes.iter().map(|node| &node.node).collect();
+    let (pending, skipped): (Vec<&Turn>, Vec<&Turn>) =
+        roll.turns.iter().partition(|turn| drained.contains(&turn.node));
     for group in [RollGroup::ControlPlane, RollGroup::Canary, RollGroup::Workers] {
-        let turns: Vec<&Turn> = roll.turns.iter().filter(|turn| turn.group == group).collect();
+        let turns: Vec<&Turn> = pending.iter().copied().filter(|turn| turn.group == group).collect();
         if turns.is_empty() {
             continue;
         }
         let names: Vec<&str> = turns.iter().map(|turn| turn.node.as_str()).collect();
         lines.extend(wrapped(&format!("  {:<14} ", group.name()), &names.join(" "), WIDTH));
+    }
+    if !skipped.is_empty() {
+        let names: Vec<&str> = skipped.iter().map(|turn| turn.node.as_str()).collect();
+        lines.extend(wrapped("  up to date     ", &names.join(" "), WIDTH));
     }
     let mut alone: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for one in &roll.left_alone {
@@ -36,29 +44,12 @@ pub(super) fn lines(plan: &Plan, roll_forecast: &RollForecast) -> Vec<String> {
     for (why, nodes) in alone {
         lines.extend(wrapped("  left alone     ", &format!("{}: {why}", nodes.join(", ")), WIDTH));
     }
-    let estimate = &roll_forecast.estimate;
     lines.extend(wrapped("  takes          ", &estimate.words, WIDTH));
     if let Some(window) = &estimate.window {
         lines.extend(wrapped("  window         ", window, WIDTH));
     }
-    let pods: Vec<(&str, String)> = roll_forecast
-        .forecast
-        .nodes
-        .iter()
-        .flat_map(|node| node.pods.iter().map(move |pod| (node, pod)))
-        .filter(|(_, pod)| {
-            matches!(pod.class, PodClass::Refuse(_))
-                || matches!(pod.expectation, Expectation::Blocked { .. } | Expectation::Unclear { .. })
-        })
-        .map(|(node, pod)| (node.node.as_str(), line(pod)))
-        .collect();
-    for (node, words) in pods.iter().take(MOST) {
-        lines.extend(wrapped(&format!("  {node}: "), words, WIDTH));
-    }
-    if pods.len() > MOST {
-        lines.push(format!("  and {} more", count(pods.len() - MOST, "pod")));
-    }
-    lines.extend(roll_forecast.forecast.notes.iter().map(|note| format!("  {note}")));
+    lines.extend(impact(forecast));
+    lines.extend(forecast.notes.iter().map(|note| format!("  {note}")));
     let back = match &roll.options.action {
         RollAction::Reboot => "none, a reboot cannot be undone",
         RollAction::DrainOnly => "pitstop runs abort ID, or kubectl uncordon: pods stay where they went",
@@ -66,6 +57,38 @@ pub(super) fn lines(plan: &Plan, roll_forecast: &RollForecast) -> Vec<String> {
         RollAction::Upgrade(_) => "no rollback; fix the cause, then run it again",
     };
     lines.extend(wrapped("  way back       ", back, WIDTH));
+    lines
+}
+
+/// Formats what the drains block, lose or interrupt. Each section lists at most [`MOST`] pods.
+fn impact(forecast: &DrainForecast) -> Vec<String> {
+    let (mut blocked, mut data, mut down, mut other) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for node in &forecast.nodes {
+        let rows = forecast.cluster.pods().on(&node.node);
+        for pod in &node.pods {
+            if matches!(pod.class, PodClass::Refuse(_))
+                || matches!(pod.expectation, Expectation::Blocked { .. } | Expectation::Unclear { .. })
+            {
+                blocked.push((&node.node, line(pod)));
+            }
+            let section = match &pod.replacement {
+                _ if pod.warnings.is_empty() => continue,
+                _ if rows.iter().any(|row| row.key == pod.pod && !row.empty_dirs.is_empty()) => &mut data,
+                Replacement::Elsewhere | Replacement::None => &mut other,
+                _ => &mut down,
+            };
+            section.push((&node.node, format!("! {}: {}", pod.pod, pod.warnings.join("; "))));
+        }
+    }
+    let mut lines = Vec::new();
+    for section in [blocked, data, down, other] {
+        for (node, text) in section.iter().take(MOST) {
+            lines.extend(wrapped(&format!("  {node}: "), text, WIDTH));
+        }
+        if section.len() > MOST {
+            lines.push(format!("  and {} more", count(section.len() - MOST, "pod")));
+        }
+    }
     lines
 }
 
@@ -106,12 +129,11 @@ fn earlier(backends: &Backends, plan: &Plan) -> Option<String> {
     Some(done_before(&known, &backends.settings.context, upgrade.to, now()))
 }
 
-pub(super) fn announce(backends: &Backends, plan: &Plan) {
-    let Some(roll) = &plan.roll else { return };
-    if let Some(words) = earlier(backends, plan) {
+pub(super) fn announce(backends: &Backends, prepared: &Prepared) {
+    let Some(estimate) = &prepared.estimate else { return };
+    if let Some(words) = earlier(backends, &prepared.plan) {
         super::notice(&words);
     }
-    let estimate = estimate(&backends.settings, roll, now());
     super::notice(&format!("takes {}", estimate.words));
     if let Some(window) = &estimate.window {
         super::notice(window);

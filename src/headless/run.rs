@@ -8,8 +8,8 @@ use super::story::QUIET;
 use super::{Exit, Format, plan};
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
-use crate::domain::cluster::ClusterState;
 use crate::domain::config::Policy;
+use crate::domain::forecast::{DrainBlock, DrainVerdict};
 use crate::domain::guard::{
     ConfirmLevel, Confirmation, GuardInput, Permit, PermitFor, Request, demand_for, grant_for, is_outage,
 };
@@ -17,8 +17,8 @@ use crate::domain::ids::OpId;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::Kind;
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::window::Opening;
-use crate::engine::{Backends, PlanInput, Run, known, start};
+use crate::engine::forecast::DrainForecast;
+use crate::engine::{Backends, Caller, Prepared, Run, known, prepare, start};
 use conversation::{Conversation, Reply};
 
 /// How a run is confirmed and told.
@@ -37,38 +37,44 @@ pub struct RunOptions {
 pub async fn run(
     backends: Backends,
     policy: &Policy,
-    mut request: Request,
+    request: Request,
     options: &RunOptions,
 ) -> Result<Exit, Report> {
-    deny_outside_of_windows(&backends, &request, options)?;
     let mut prompt = LinePrompt::new();
     introduce(&backends, &request, &mut prompt).await?;
-    let facts = facts(&backends, request.kind).await?;
     if options.is_dry {
-        return plan::show(&backends, &facts, policy, &request, options.format).await;
+        return plan::plan(&backends, policy, &request, options.format).await;
     }
-    // what is known to block raises the ladder, and --yes stands above it
-    if request.kind == Kind::Drain && !options.is_confirmed {
-        request.blocked = plan::is_blocked(&backends, &request).await?;
+    let caller =
+        if options.is_confirmed || !prompt::is_possible() { Caller::Unattended } else { Caller::Prompt };
+    let prepared = prepare(&backends, policy, &request, &caller).await?;
+    if let Some(refusal) = prepared.refusals.first() {
+        return Err(refusal.clone());
     }
-    let lock = if request.kind.rules().needs_api {
-        super::rights::may_begin(&backends, &mut request, options).await?;
-        plan::lock(&backends, &request).await
-    } else {
-        None
-    };
-    let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
-    let ask = ConfirmationInput { permit_for: PermitFor::Begin, policy, request: &request, world };
-    let steps = crate::engine::plan(&request, &facts);
-    super::roll::announce(&backends, &steps);
-    if let Some(node) = request.nodes.iter().find(|node| steps.outage && is_outage(node, &facts.cluster)) {
-        super::notice(&crate::engine::outage::words(&backends.settings, node));
-    }
+    announce(&backends, &prepared);
+    let (request, world) = (&prepared.request, prepared.guard_input());
+    let ask = ConfirmationInput { permit_for: PermitFor::Begin, policy, request, world };
     let permit = confirm(ask, options, &mut prompt).await?;
     // a roll goes on by itself from node to node
     let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
-    let run = start(backends, steps, permit, OpId(1), is_automatic);
+    let plan = prepared.plan.clone();
+    drop(prepared);
+    let run = start(backends, plan, permit, OpId(1), is_automatic);
     follow(run, options, policy.context.clone(), prompt).await
+}
+
+/// Prints what the operator should know before confirming.
+fn announce(backends: &Backends, prepared: &Prepared) {
+    let Prepared { plan, facts, .. } = prepared;
+    let stops = prepared.stops.iter().map(|stop| &stop.message);
+    stops.chain(&prepared.warnings).for_each(|text| super::notice(text));
+    if let Some(DrainVerdict::Blocked { by }) = prepared.forecast.as_ref().map(DrainForecast::verdict) {
+        DrainBlock::lines(&by).iter().for_each(|line| super::notice(&format!("  {line}")));
+    }
+    super::roll::announce(backends, prepared);
+    if let Some(node) = plan.nodes.iter().find(|node| plan.outage && is_outage(node, &facts.cluster)) {
+        super::notice(&crate::engine::outage::words(&backends.settings, node));
+    }
 }
 
 /// `pitstop runs unlock`: clears the maintenance lock that a run left behind.
@@ -98,35 +104,6 @@ async fn introduce(backends: &Backends, request: &Request, prompt: &mut LineProm
     let is_lost = |row: &NodeRow| request.kind == Kind::Replace && request.nodes.contains(&row.name);
     rows.retain(|row| !is_lost(row) && (request.nodes.contains(&row.name) || row.is_control_plane()));
     super::hosts::introduce(hosts, &rows, prompt).await
-}
-
-/// What is confirmed beforehand is not begun outside of a maintenance window: nobody would be there to wait for.
-fn deny_outside_of_windows(
-    backends: &Backends,
-    request: &Request,
-    options: &RunOptions,
-) -> Result<(), Report> {
-    let opening = backends.settings.timing.windows.at(now());
-    if !request.kind.rules().heeds_windows || options.is_dry || !options.is_confirmed || opening.is_open() {
-        return Ok(());
-    }
-    let opens = match &opening {
-        Opening::Closed { opens: Some(opens), .. } => {
-            format!("it opens at {}, in {}; ", opens.clock, crate::domain::time::brief(opens.at.since(now())))
-        }
-        _ => String::new(),
-    };
-    let report = Report::new(FailureKind::Denied, format!("{} is denied: {}", request.kind, opening.words()));
-    Err(report.hint(format!("{opens}without --yes each step may be confirmed by hand")))
-}
-
-/// What the plan is made from; a snapshot needs no API, so that it can be taken when there is none.
-async fn facts(backends: &Backends, kind: Kind) -> Result<PlanInput, Report> {
-    if kind.rules().needs_api {
-        PlanInput::read(backends).await
-    } else {
-        Ok(PlanInput::new(backends, ClusterState::default()))
-    }
 }
 
 /// What is to be confirmed, and what is known about it.

@@ -1,7 +1,6 @@
 //! `pitstop runs resume` and `pitstop runs abort`: going on with a run that another process left, and putting back what it
 //! left changed.
 
-use super::plan::lock_of_others;
 use super::prompt::LinePrompt;
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
 use super::{Exit, Format, line, notice};
@@ -43,7 +42,7 @@ pub async fn resume(
         }
         facts => facts?,
     };
-    let lock = lock_of_others(&backends, &request, Some(&record.header.run)).await;
+    let lock = crate::engine::prepare::lock_holder(&backends, &request, Some(&record.header.run)).await;
     let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
     let permit_for = PermitFor::GoOn { has_asked: record.has_asked() };
     let mut prompt = LinePrompt::new();

@@ -379,7 +379,8 @@ fn a_plan_foretells_the_drain() {
     let refused = run(&served, &["plan", "drain", "worker-1", "worker-2", "worker-3"]);
     assert_eq!(code(&refused), 2);
     let lines = text(&refused.stdout);
-    assert!(lines.lines().nth(1).is_some_and(|line| line.starts_with("verdict: will not finish")), "{lines}");
+    assert_eq!(lines.lines().nth(1), Some("result: the run would be refused"), "{lines}");
+    assert!(lines.lines().any(|line| line.starts_with("verdict: will not finish")), "{lines}");
     let long = lines.lines().find(|line| line.chars().count() > 80 && !line.contains("command"));
     assert_eq!(long, None);
 

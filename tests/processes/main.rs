@@ -5,6 +5,7 @@
 mod certificates;
 mod headless;
 mod kills;
+mod preflight;
 mod pty;
 mod released;
 mod roll_kills;

@@ -1,6 +1,6 @@
 //! What is not in order: one table says what each finding does to a run, and `check` tells them object by object.
 
-use super::gate::{Gate, Offender, Unacceptable, Verdict, unacceptable};
+use super::gate::{Gate, Offender, Verdict, unacceptable};
 use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -42,15 +42,16 @@ fn row(name: &str) -> Option<&'static (&'static str, Weight, &'static str)> {
     FINDINGS.iter().find(|(known, ..)| *known == name)
 }
 
-/// What a finding or a gate that is not passed does to a run.
+/// Checks that `pitstop check` reports but that do not prevent a run from starting.
+const ADVISORY: [&str; 4] = ["cordons", "budgets", "version-skew", "control-planes-alike"];
+
+/// Returns the effect of a finding or failed check on a run. A name that is not listed anywhere stops the run.
 pub fn weight(name: &str) -> Weight {
     match row(name) {
         Some((_, weight, _)) => *weight,
-        None => match unacceptable(name, false) {
-            None => StopsYes,
-            Some(Unacceptable::Unlisted) => Word,
-            Some(_) => Stops,
-        },
+        None if ADVISORY.contains(&name) => Word,
+        None if unacceptable(name, false).is_none() => StopsYes,
+        None => Stops,
     }
 }
 

@@ -185,6 +185,8 @@ pub enum Unacceptable {
     Alive,
     Lock,
     Node,
+    /// A rule of the version skew policy or of kubeadm.
+    Version,
     Unlisted,
 }
 
@@ -199,6 +201,7 @@ impl Unacceptable {
             Self::Alive => "a machine that still runs would be there twice",
             Self::Lock => "somebody else is at work: adopt or clear their lock instead",
             Self::Node => "pods must not be placed on a node that is not Ready",
+            Self::Version => "Kubernetes does not support an upgrade that breaks this rule",
             Self::Unlisted => "it is not among the gates that can be accepted",
         }
     }
@@ -212,7 +215,7 @@ pub fn unacceptable(gate: &str, is_after_reboot: bool) -> Option<Unacceptable> {
     match gate {
         "api" | "permissions" | "workers" | "steady" | "critical-pods" | "dns" | "etcd-backup"
         | "provisioner" | "K3-known-minor" | "V11-webhooks" | "removed-apis" | "upgrade-hosts"
-        | "E2-etcd" => None,
+        | "host-access" | "E2-etcd" => None,
         "control-planes" | "static-pods" | "leaders" | "api-endpoints" if is_after_reboot => None,
         "node" if !is_after_reboot => None,
         "node-lost" => Some(Unacceptable::Alive),
@@ -226,6 +229,7 @@ pub fn unacceptable(gate: &str, is_after_reboot: bool) -> Option<Unacceptable> {
             Some(Unacceptable::Quorum)
         }
         name if super::finding::acceptable().any(|known| known == name) => None,
+        name if super::upgrade::GATES.contains(&name) => Some(Unacceptable::Version),
         _ => Some(Unacceptable::Unlisted),
     }
 }

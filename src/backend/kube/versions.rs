@@ -136,6 +136,7 @@ impl Cluster {
             etcd: Vec::new(),
             exact_webhooks: webhooks?,
             deprecated: deprecated.ok(),
+            images: Vec::new(),
         })
     }
 

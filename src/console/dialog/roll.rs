@@ -4,7 +4,7 @@ use super::{Fact, FactTone};
 use crate::console::model::Model;
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
-use crate::domain::roll::{RollAction, RollGroup, RollOptions, Turn, sequence};
+use crate::domain::roll::{RollAction, RollGroup, RollOptions, Turn, order, up_to_date};
 use crate::domain::text::count;
 use crate::domain::time::brief;
 use crate::domain::upgrade::done_before;
@@ -12,7 +12,9 @@ use crate::domain::upgrade::done_before;
 const NAMES: usize = 4;
 
 fn turns(model: &Model, request: &Request, options: &RollOptions) -> Vec<Turn> {
-    sequence(&request.nodes, &model.known.cluster, options.canary)
+    let cluster = &model.known.cluster;
+    let skipped = up_to_date(&options.action, &request.nodes, cluster);
+    order(options, &request.nodes, cluster).into_iter().filter(|turn| !skipped.contains(&turn.node)).collect()
 }
 
 fn named(turns: &[&Turn]) -> String {

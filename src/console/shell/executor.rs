@@ -8,6 +8,7 @@ use crate::backend::clock::now;
 use crate::backend::host::Hosts;
 use crate::console::model::Model;
 use crate::console::msg::{Effect, Msg};
+use crate::console::preflight::PreflightResult;
 use crate::domain::feed::{Liveness, Source};
 use crate::domain::guard::{Permit, Request};
 use crate::domain::ids::{BudgetKey, Generation, OpId, RunId};
@@ -22,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
 const INBOX: usize = 1024;
@@ -62,6 +64,7 @@ pub(super) struct Executor {
     ends: Option<Instant>,
     story_writer: StoryWriter,
     reader: Reader,
+    preflight: Option<AbortOnDropHandle<()>>,
 }
 
 impl Executor {
@@ -81,6 +84,7 @@ impl Executor {
             ends: None,
             story_writer: StoryWriter::new(options.state_dir.clone()),
             reader: Reader::default(),
+            preflight: None,
         };
         executor.reconnect(Duration::ZERO);
         executor
@@ -201,6 +205,7 @@ impl Executor {
                 self.diagnose(budget);
                 None
             }
+            Effect::Prepare(request) => self.prepare(request, model),
             Effect::Quit => {
                 self.quit();
                 None
@@ -274,11 +279,26 @@ impl Executor {
         let Some(link) = &self.link else {
             return Some(Msg::RunLost(op, no_cluster()));
         };
+        self.preflight = None;
         let facts = PlanInput::new(&link.backends, model.known.cluster.clone());
         let plan = engine::plan(request, &facts);
         let run = engine::start(link.backends.clone(), plan, permit, op, automatic);
         let task = tokio::spawn(tell_run(op, run.events, self.to.clone()));
         self.runs.insert(op, Live { commands: run.commands, cancel: run.cancel, task });
+        None
+    }
+
+    /// Starts the preflight for a dialog, replacing the previous one.
+    fn prepare(&mut self, request: Box<Request>, model: &Model) -> Option<Msg> {
+        let Some(link) = &self.link else {
+            return Some(Msg::Prepared(self.generation, request, PreflightResult::Unknown(no_cluster())));
+        };
+        let (policy, cluster) = (model.setup.policy.clone(), model.known.cluster.clone());
+        let work = super::preflight::run(link.backends.clone(), policy, (*request).clone(), cluster);
+        let (to, generation) = (self.to.clone(), self.generation);
+        self.preflight = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let _ = to.send(Msg::Prepared(generation, request, work.await)).await;
+        })));
         None
     }
 

@@ -15,6 +15,7 @@ pub mod outside;
 mod past;
 mod plugins;
 mod pods;
+mod preflight;
 mod probe;
 mod recordings;
 pub mod replay;

@@ -43,7 +43,10 @@ fn take(model: &mut Model, msg: Msg) -> Vec<Effect> {
             of_terminal(model, msg)
         }
         Msg::Tick(at) => tick(model, at),
-        Msg::Joined(generation, context) => feeds::joined(model, generation, context),
+        Msg::Joined(generation, context) => {
+            model.preflight = None;
+            feeds::joined(model, generation, context)
+        }
         Msg::Seen(generation, seen) => when_current(model, generation, |model| of_cluster(model, seen)),
         Msg::Actors(generation, actors, report) => {
             when_current(model, generation, |model| rolling_updates::actors(model, actors, report))
@@ -74,13 +77,7 @@ fn take(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Diagnosed(generation, budget, found) => {
             when_current(model, generation, |model| resolve::diagnosed(model, budget, *found))
         }
-        Msg::Rehearsed(words, found) => {
-            // another one was asked for meanwhile
-            if let Some((_, outcome)) = model.rehearsed.as_mut().filter(|(known, _)| *known == words) {
-                *outcome = Some(*found);
-            }
-            Vec::new()
-        }
+        msg @ (Msg::Prepared(..) | Msg::Rehearsed(..)) => record_dialog_result(model, msg),
         Msg::Past(past) => {
             model.known.past = past;
             Vec::new()
@@ -104,6 +101,22 @@ fn of_cluster(model: &mut Model, seen: Observation) -> Vec<Effect> {
         effects.extend(rolling_updates::look(model));
     }
     effects
+}
+
+/// Stores the result of a preflight or rehearsal, unless the dialog has requested another one since.
+fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
+    match msg {
+        Msg::Prepared(generation, request, result) if generation == model.known.generation => {
+            super::preflight::record(model, &request, result);
+        }
+        Msg::Rehearsed(args, result) => {
+            if let Some((_, outcome)) = model.rehearsed.as_mut().filter(|(known, _)| *known == args) {
+                *outcome = Some(*result);
+            }
+        }
+        _ => {}
+    }
+    Vec::new()
 }
 
 fn of_log(model: &mut Model, msg: Msg) -> Vec<Effect> {
@@ -144,6 +157,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     let mut effects = runs::look(model);
     effects.extend(notices::due(model));
     effects.extend(resolve::refresh(model));
+    effects.extend(super::preflight::refresh(model));
     effects.extend(rolling_updates::look_again(model));
     effects.extend(rolling_updates::keep(model));
     effects.extend(boots::ask(model));

@@ -4,9 +4,13 @@ use super::scene::absent;
 use super::{GateInput, Judged, judged, needless};
 use crate::domain::gate::Offender;
 use crate::domain::host::Privilege;
+use crate::domain::report::{FailureKind, Report};
 use crate::engine::service::{RebootMethod, missing};
 
-const NO_SSH: &str = "the host cannot be asked: SSH is not configured";
+fn no_ssh() -> Report {
+    Report::new(FailureKind::Denied, "cannot reach the host because SSH is disabled")
+        .hint("enable [cluster.CONTEXT.ssh], or configure another method in [cluster.CONTEXT.reboot]")
+}
 
 /// The host that answers over SSH is the node: same boot id, same machine id.
 pub(super) fn identity(scene: &GateInput) -> Judged {
@@ -53,7 +57,8 @@ pub(super) fn ready(scene: &GateInput) -> Judged {
         Privilege::Sudo | Privilege::RebootOnly => "sudo allows the reboot".to_owned(),
         // what blocks is known, and tells more
         Privilege::Doubtful(why) if offenders.is_empty() => {
-            return Err(absent(&format!("{why}: whether the login may reboot is unknown")));
+            let report = Report::new(FailureKind::Denied, "could not verify sudo permission to reboot");
+            return Err(report.because(why).hint("allow /usr/bin/systemctl reboot with NOPASSWD in sudoers"));
         }
         Privilege::Doubtful(_) => String::new(),
     };
@@ -87,7 +92,7 @@ pub(super) fn boot(scene: &GateInput) -> Judged {
         }
         Some(Err(report)) => return Err(report.clone()),
         None if scene.settings.service.executor == RebootMethod::Ssh => {
-            return Err(absent(NO_SSH));
+            return Err(no_ssh());
         }
         // the same word from both, or the kubelet's alone
         Some(Ok(_)) | None => {}
@@ -98,7 +103,7 @@ pub(super) fn boot(scene: &GateInput) -> Judged {
 /// Where somebody else reboots the node, its host need not be reached; then it is not looked at either, and that is said.
 fn without_ssh(scene: &GateInput) -> Judged {
     match &scene.settings.service.executor {
-        RebootMethod::Ssh => Err(absent(NO_SSH)),
+        RebootMethod::Ssh => Err(no_ssh()),
         RebootMethod::Command(_) | RebootMethod::Manual => {
             needless("hosts are not reached here, and something else reboots them")
         }

@@ -269,7 +269,7 @@ impl GateInput {
         let ((pods, (listed, endpoints), lease), world, (etcd, host, readiness, rights), loss) = futures::join!(
             common(backends, wants.pods).boxed(),
             ControlPlaneInput::read(cluster, clock, wants.world).boxed(),
-            special(backends, target.as_ref(), has_masters, &wants).boxed(),
+            special(backends, target.as_ref(), has_masters, was_master, &wants).boxed(),
             Evidence::read(backends, target.as_ref().filter(|_| wants.loss)).boxed(),
         );
         state.read(KeptTable::Pods, pods, ClusterState::put_pods);
@@ -373,10 +373,12 @@ async fn special(
     backends: &Backends,
     target: Option<&NodeRow>,
     has_masters: bool,
+    was_master: bool,
     wants: &ExtraReadings,
 ) -> ExtraInput {
+    let worker = target.filter(|row| wants.readiness && !was_master && !row.is_control_plane());
     futures::join!(
-        samples(backends, has_masters),
+        samples(backends, has_masters, worker),
         host_facts(backends, target.filter(|_| !wants.loss)),
         host_readiness(backends, target, wants.readiness),
         rights(backends, wants.rights.clone()),
@@ -424,11 +426,14 @@ impl ExtraReadings {
 }
 
 /// Two looks; none where there is no etcd to be reached and no control plane either (a managed one).
-async fn samples(backends: &Backends, has_masters: bool) -> Option<Samples> {
+/// A `worker` that hosts no member needs only one sample, because no etcd check applies to it.
+async fn samples(backends: &Backends, has_masters: bool, worker: Option<&NodeRow>) -> Option<Samples> {
     let etcd = backends.etcd.as_ref().filter(|etcd| has_masters || !etcd.is_absent())?;
     let first = etcd.look().await.map_err(Report::from);
+    let hosts_none =
+        |view: &EtcdView| worker.is_some_and(|row| !etcd.may_host(&row.name) && !view.is_host(&row.name));
     // what was not seen now is not seen in a moment either
-    if first.as_ref().map_or(true, |view| view.unseen.is_some()) {
+    if first.as_ref().map_or(true, |view| view.unseen.is_some() || hosts_none(view)) {
         return Some(Samples { second: first.clone(), first });
     }
     tokio::time::sleep(backends.settings.timing.etcd_sample_interval).await;

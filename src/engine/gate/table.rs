@@ -1,11 +1,13 @@
 //! Which gates there are, and which of them are read when: the plan names them, and the judge reads them, by this table.
 
-use super::scene::{GateInput, ReadingPurpose};
+use super::scene::{GateInput, ReadingPurpose, Samples};
 use super::{
     Judged, Judgement, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
 };
 use crate::domain::etcd::place::with_client;
 use crate::domain::gate::{Gate, Verdict};
+use crate::domain::host::NoLogin;
+use crate::domain::report::FailureKind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GatePhase {
@@ -121,6 +123,18 @@ pub fn out_of_order(scene: &GateInput) -> Vec<Gate> {
         }
     }
     gates
+}
+
+/// Returns whether `gate` is unknown because of missing credentials, permissions or configuration, which a retry cannot fix.
+pub fn is_misconfigured(gate: &Gate, scene: &GateInput) -> bool {
+    use FailureKind::{Denied, Forbidden, Identity, Unauthorized};
+    let row = rows(GatePhase::of(&scene.purpose), scene.is_master).find(|(name, ..)| *name == gate.name);
+    let Some(Err(report)) = row.map(|(.., rule)| rule(scene)) else { return false };
+    let is_about_etcd = MASTERS.iter().any(|(name, ..)| *name == gate.name);
+    let is_unseen = |samples: &Samples| samples.second.as_ref().is_ok_and(|view| view.unseen.is_some());
+    matches!(report.kind, Denied | Forbidden | Identity | Unauthorized)
+        || report.no_login == Some(NoLogin::NotAccepted)
+        || is_about_etcd && scene.etcd.as_ref().is_none_or(is_unseen)
 }
 
 /// All gates of a scene's purpose.

@@ -7,12 +7,14 @@ use crate::domain::lock::LockChoice;
 use crate::domain::plan::{Kind, Plan, Step, StepKind};
 use crate::domain::rehearsal::pass_on;
 use crate::domain::roll::{
-    Roll, RollAction, RollGroup, RollOptions, RollPosition, Turn, left_alone, sequence,
+    Roll, RollAction, RollGroup, RollOptions, RollPosition, Turn, left_alone, order, up_to_date,
 };
 use crate::domain::secret::scrub;
 use crate::domain::shell;
 use crate::domain::time::brief;
 use crate::domain::upgrade::Upgrade;
+use crate::engine::gate::HOST_ACCESS;
+use crate::engine::prepare::checks::HOST_BUDGET;
 use crate::engine::step;
 
 pub(super) fn plan(request: &Request, facts: &PlanInput) -> Plan {
@@ -20,7 +22,7 @@ pub(super) fn plan(request: &Request, facts: &PlanInput) -> Plan {
     let left_alone = left_alone(&options.action, &request.nodes, &facts.cluster);
     let mut nodes = request.nodes.clone();
     nodes.retain(|node| !left_alone.iter().any(|alone| alone.node == *node));
-    let turns = sequence(&nodes, &facts.cluster, options.canary);
+    let turns = order(&options, &nodes, &facts.cluster);
     let nodes: Vec<NodeName> = turns.iter().map(|turn| turn.node.clone()).collect();
     let roll = Roll { options, turns, left_alone, place: None };
     Plan {
@@ -51,9 +53,15 @@ fn steps(request: &Request, facts: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
     let is_locked = request.lock != LockChoice::Without;
     let preflight =
         step::preflight::plan(first, facts.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
+    let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
+    if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && facts.has_ssh {
+        preflight.gates.push(HOST_ACCESS.to_owned());
+    }
     let mut steps = vec![asking(preflight, &roll.options.action, facts)];
+    let skipped = up_to_date(&roll.options.action, nodes, &facts.cluster);
+    let pending: Vec<NodeName> = nodes.iter().filter(|node| !skipped.contains(*node)).cloned().collect();
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
-        steps.push(step::upgrade::plan_versions(nodes, upgrade.to));
+        steps.push(step::upgrade::plan_versions(&pending, upgrade.to));
     }
     steps.extend([
         only(step::lock::plan(first, settings), is_locked, unlocked),
@@ -62,18 +70,18 @@ fn steps(request: &Request, facts: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
             masters > 0,
             "none of the nodes hosts a control plane or etcd",
         ),
-        step::predict::plan_of_roll(nodes, roll, &request.drain),
+        step::predict::plan_of_roll(&pending, roll, &request.drain),
     ]);
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
-        steps.push(step::upgrade::plan_fetch(nodes, upgrade.to));
+        steps.push(step::upgrade::plan_fetch(&pending, upgrade.to));
     }
-    steps.push(step::marks::plan(nodes));
+    steps.push(step::marks::plan(&pending));
     let all = nodes.len();
     steps.extend(
         roll.turns.iter().enumerate().map(|(at, turn)| turn_step(turn, at, all, &roll.options, facts)),
     );
     steps.push(step::components::plan(&settings.timing, roll.options.action == RollAction::DrainOnly));
-    steps.push(step::marks::plan_return(nodes));
+    steps.push(step::marks::plan_return(&pending));
     steps.push(only(step::lock::plan_return(first, settings), is_locked, unlocked));
     steps
 }

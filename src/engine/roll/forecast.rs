@@ -12,6 +12,7 @@ use crate::engine::forecast::{DrainForecast, counts, forecast_in_waves, line, wo
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Backends;
 use crate::engine::step::predict::refused;
+use crate::engine::step::upgrade::pending_nodes;
 use std::collections::BTreeSet;
 
 const NAMED: usize = 12;
@@ -46,9 +47,21 @@ fn waves(roll: &Roll) -> Vec<Vec<NodeName>> {
 
 pub async fn roll_forecast(backends: &Backends, plan: &Plan) -> Result<Option<RollForecast>, Error> {
     let Some(roll) = &plan.roll else { return Ok(None) };
-    let forecast = forecast_in_waves(&backends.cluster, &waves(roll), &plan.drain).await?;
-    let estimate = estimate(&backends.settings, roll, now());
+    let roll = without_skipped(backends, plan, roll).await?;
+    let forecast = forecast_in_waves(&backends.cluster, &waves(&roll), &plan.drain).await?;
+    let estimate = estimate(&backends.settings, &roll, now());
     Ok(Some(RollForecast { forecast, estimate }))
+}
+
+/// Returns `roll` without the nodes that an upgrade will skip.
+pub(in crate::engine) async fn without_skipped(
+    backends: &Backends,
+    plan: &Plan,
+    roll: &Roll,
+) -> Result<Roll, Error> {
+    let pending: BTreeSet<NodeName> = pending_nodes(backends, plan).await?.into_iter().collect();
+    let turns = roll.turns.iter().filter(|turn| pending.contains(&turn.node)).cloned().collect();
+    Ok(Roll { turns, ..roll.clone() })
 }
 
 /// The step of a roll: what no option lets move stops it before anything is touched; what a budget blocks is told.

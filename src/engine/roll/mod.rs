@@ -17,8 +17,8 @@ mod turns;
 mod undo;
 
 pub use estimate::{RollEstimate, estimate};
-pub(super) use forecast::predict;
 pub use forecast::{RollForecast, roll_forecast};
+pub(super) use forecast::{predict, without_skipped};
 pub(super) use undo::put_back_turn;
 
 use super::driver::{Driver, probe_alarm};

@@ -4,35 +4,32 @@ use crate::backend::clock::now;
 use crate::domain::checklist::{summary, worse};
 use crate::domain::gate::{Gate, Offender, Verdict};
 use crate::domain::ids::NodeName;
-use crate::domain::plan::{Kind, StepKind};
+use crate::domain::plan::StepKind;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::RunChange;
 use crate::domain::text::count;
 use crate::domain::time::Stamp;
 use crate::engine::checklist;
-use crate::engine::gate::{Details, GateInput, ReadingPurpose, closed, judge, lasts};
+use crate::engine::gate::{Details, GateInput, ReadingPurpose, closed, is_misconfigured, lasts};
 use crate::engine::job::Job;
+use crate::engine::prepare::checks::{StepChecks, before_change};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Returns the checks of the current step, with the failures that were accepted for this run.
+pub(super) fn checks(job: &Job) -> StepChecks<'_> {
+    let (plan, accepted) = (&job.shared.plan, &job.shared.accepted);
+    StepChecks { backends: job.backends(), plan, step: &job.step, accepted, siblings: job.shared.siblings() }
+}
 
 pub(super) async fn look(
     job: &Job,
     purpose: ReadingPurpose,
     details: &mut Details,
 ) -> Result<(GateInput, Vec<Gate>), Report> {
-    let node = job.node()?;
-    let was_master = job.step.gates.iter().any(|gate| gate == "etcd-quorum" || gate == "etcd-member");
-    let mut scene = GateInput::read_for(job.backends(), Some(node), was_master, purpose).await;
-    scene.excused = job.shared.siblings();
-    scene.of_run = job.shared.plan.nodes.iter().cloned().collect();
-    let weigh = |gate: Gate| job.shared.accepted.weigh(gate, job.step.kind).until(job.deadline);
-    let mut gates: Vec<Gate> = judge(&scene).into_iter().map(weigh).collect();
-    if matches!(&closed(&gates)[..], [last] if last.name == "etcd-hash") && scene.etcd.is_some() {
-        scene.compare(job.backends()).await;
-        gates = judge(&scene).into_iter().map(weigh).collect();
-    }
-    details.add(&job.backends().cluster, &mut gates).await;
+    let (scene, gates) = checks(job).read(purpose, details).await?;
+    let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.until(job.deadline)).collect();
     for gate in &gates {
         job.show(gate.clone()).await;
     }
@@ -48,7 +45,7 @@ pub(super) fn open_gates(gates: &[Gate], how: &str) -> String {
 }
 
 /// The failure of a step whose gates are not all open.
-pub(super) fn not_passed(gates: &[Gate]) -> Option<Report> {
+pub(in crate::engine) fn not_passed(gates: &[Gate]) -> Option<Report> {
     let closed = closed(gates);
     if closed.is_empty() {
         return None;
@@ -97,7 +94,9 @@ pub(super) async fn pass(job: &Job) -> Result<(Stamp, GateInput, Vec<Gate>), Rep
         is_there(job, &scene)?;
         still_fits(job, &scene)?;
         let closed = closed(&gates);
-        let is_over = Instant::now() >= end || closed.iter().any(|gate| lasts(gate));
+        // later in a run, a restarting API server or sshd may reject valid credentials for a moment
+        let is_permanent = |gate: &&Gate| lasts(gate) || is_first && is_misconfigured(gate, &scene);
+        let is_over = Instant::now() >= end || closed.iter().any(is_permanent);
         match not_passed(&gates) {
             None => return Ok((began, scene, gates)),
             // kubeadm went on while no process of this run was there, and its new pods may just begin
@@ -127,13 +126,7 @@ pub(super) fn still_fits(job: &Job, scene: &GateInput) -> Result<(), Report> {
 }
 
 pub(super) fn before(job: &Job) -> ReadingPurpose {
-    let (run, is_locked) = (Some(job.shared.lock_run().clone()), job.shared.renewer().is_some());
-    let lock = job.shared.plan.lock;
-    if job.shared.plan.kind == Kind::Replace {
-        ReadingPurpose::Loss { run, is_locked, lock }
-    } else {
-        ReadingPurpose::Before { run, is_locked, lock, outage: job.shared.plan.outage }
-    }
+    before_change(&job.shared.plan, Some(job.shared.lock_run().clone()), job.shared.renewer().is_some())
 }
 
 /// The checklist again; `Err` = something is short that was there before, or it cannot be told.

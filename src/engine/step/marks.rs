@@ -8,6 +8,7 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, StepState};
 use crate::domain::text::count;
 use crate::engine::job::{Job, StepEnding};
+use std::collections::BTreeSet;
 
 pub(in crate::engine) fn plan(nodes: &[NodeName]) -> Step {
     Step {
@@ -38,6 +39,9 @@ pub(in crate::engine) fn plan_return(nodes: &[NodeName]) -> Step {
 }
 
 pub(super) async fn mark(job: &Job) -> StepEnding {
+    let pending = || super::upgrade::pending_nodes(job.backends(), &job.shared.plan);
+    let pending: BTreeSet<NodeName> =
+        job.patiently("reading the nodes", pending).await?.into_iter().collect();
     let open: Vec<NodeName> = job
         .shared
         .events
@@ -46,7 +50,10 @@ pub(super) async fn mark(job: &Job) -> StepEnding {
             let is_open = |step: usize| {
                 view.steps.get(step).is_some_and(|step| !matches!(step.state, StepState::Ended(..)))
             };
-            turns.filter(|turn| is_open(turn.step)).map(|turn| turn.node.clone()).collect()
+            turns
+                .filter(|turn| is_open(turn.step) && pending.contains(&turn.node))
+                .map(|turn| turn.node.clone())
+                .collect()
         })
         .unwrap_or_default();
     // on the disk before the first is marked

@@ -10,6 +10,7 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
 use crate::domain::time::{brief, clock};
 use crate::engine::job::{Job, StepEnding};
+use crate::engine::service::ServiceOptions;
 use std::time::Duration;
 
 pub(in crate::engine) fn plan(node: &NodeName, kind: Kind, next: Option<NextBoot>, is_locked: bool) -> Step {
@@ -57,8 +58,15 @@ fn plain(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
 const ON_AGAIN: Duration = Duration::from_secs(90);
 
 fn bmc(job: &Job) -> Result<&Bmc, Report> {
-    let node = job.node()?;
-    job.backends().settings.service.bmc.get(node).ok_or_else(|| {
+    configured_bmc(&job.backends().settings.service, job.node()?)
+}
+
+/// Returns the management controller of `node`, or an error that names the missing configuration.
+pub(in crate::engine) fn configured_bmc<'a>(
+    service: &'a ServiceOptions,
+    node: &NodeName,
+) -> Result<&'a Bmc, Report> {
+    service.bmc.get(node).ok_or_else(|| {
         Report::new(FailureKind::Local, format!("no management controller (BMC) is configured for {node}"))
             .hint(format!("see [cluster.X.bmc.{node}] in the configuration"))
     })

@@ -1,6 +1,6 @@
 //! Every gate once before anything is touched, and what is kept of that for the return.
 
-use super::gates::{PATIENCE_AFTER, open_gates, pass};
+use super::gates::{PATIENCE_AFTER, checks, not_passed, open_gates, pass};
 use crate::domain::checklist::summary;
 use crate::domain::etcd::EtcdView;
 use crate::domain::finding::findings;
@@ -32,7 +32,15 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
 
 pub(super) async fn preflight(job: &Job) -> StepEnding {
     job.say("reading every gate");
-    let (_, scene, gates) = pass(job).await?;
+    let (_, scene, mut gates) = pass(job).await?;
+    // a resumed roll may have a node that is down for its reboot
+    if job.checkpoint().node_uid.is_none()
+        && let Some(hosts) = checks(job).later_hosts(&scene).await?
+    {
+        job.show(hosts.clone()).await;
+        gates.push(hosts);
+        not_passed(&gates).map_or(Ok(()), Err)?;
+    }
     let address = |node: &NodeName| scene.cluster.nodes.get(node)?.address.clone();
     let allowed = super::command::guard(job.backends(), &job.shared.plan, address).await?;
     if job.checkpoint().node_uid.is_none() && job.shared.plan.parent.is_none() {

@@ -6,8 +6,7 @@ use crate::change::Change;
 use crate::guard::{GuardInput, PermitFor, Request, deny_unsafe_reboot};
 use crate::ids::NodeName;
 use crate::report::Report;
-use crate::roll::{RollAction, left_alone};
-use crate::version::Version;
+use crate::roll::{left_alone, up_to_date};
 
 pub(super) static RULES: KindRules = KindRules {
     name: "reboot",
@@ -56,19 +55,10 @@ pub(super) fn unsafe_now(
     let alone = request.roll.as_ref().zip(world.listed());
     let alone = alone.map(|(roll, cluster)| left_alone(&roll.action, &request.nodes, cluster));
     let alone = alone.filter(|alone| alone.len() < request.nodes.len()).unwrap_or_default();
-    // an upgrade passes over those that have the version, unless all have it
-    let has_it = |node: &NodeName| {
-        let (Some(RollAction::Upgrade(upgrade)), Some(cluster)) =
-            (request.roll.as_ref().map(|roll| &roll.action), world.listed())
-        else {
-            return false;
-        };
-        let row = cluster.nodes.get(node).filter(|row| !row.cordoned && !upgrade.reboots);
-        row.is_some_and(|row| Version::read(&row.version) == Some(upgrade.to))
-    };
-    let is_meant = request.nodes.iter().all(has_it);
-    let has_turn =
-        |node: &&NodeName| !alone.iter().any(|one| one.node == **node) && (is_meant || !has_it(node));
+    let skipped = request.roll.as_ref().zip(world.listed());
+    let skipped = skipped.map(|(roll, cluster)| up_to_date(&roll.action, &request.nodes, cluster));
+    let skipped = skipped.unwrap_or_default();
+    let has_turn = |node: &&NodeName| !alone.iter().any(|one| one.node == **node) && !skipped.contains(*node);
     request
         .nodes
         .iter()

@@ -6,10 +6,12 @@
 
 mod alone;
 mod room;
+mod skipped;
 mod view;
 
 pub use alone::{LeftAlone, cordoned, left_alone};
 pub use room::{QuotaRoom, Unavailable, room, unavailable};
+pub use skipped::{order, up_to_date};
 pub use view::{RollView, TurnView};
 
 use super::cluster::ClusterState;

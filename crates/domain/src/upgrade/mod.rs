@@ -1,5 +1,6 @@
 //! Upgrades: which component has which version, what it will have, and by which rules that may be.
 
+mod downgrade;
 mod failures;
 mod host;
 mod offers;
@@ -8,6 +9,7 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+pub use downgrade::etcd_downgrade;
 pub use failures::{errors, page};
 pub use host::{Manager, PROGRAMS, Package, RepositoryFile, Software, Task};
 pub use offers::{Image, Offers};
@@ -70,6 +72,8 @@ pub struct Versions {
     pub exact_webhooks: Vec<String>,
     /// API versions that are deprecated and were asked for, and how many API servers could not be asked; `None` = none could.
     pub deprecated: Option<(Vec<AskedApi>, usize)>,
+    /// The etcd and CoreDNS images that the upgrade would deploy; empty if the installed kubeadm cannot list them.
+    pub images: Vec<Image>,
 }
 
 /// What kubeadm keeps for the cluster.

@@ -3,7 +3,7 @@
 //! Sources: <https://kubernetes.io/releases/version-skew-policy/> (V), `cmd/kubeadm/app/phases/upgrade/policy.go` (U),
 //! <https://etcd.io/docs/v3.6/upgrades/> and <https://etcd.io/blog/2025/zombie_members_upgrade/> (E).
 
-use super::{AskedApi, Component, Versions, path};
+use super::{AskedApi, Component, Versions, etcd_downgrade, path};
 use crate::etcd::{parse_version, stored::REPAIRS};
 use crate::gate::{Gate, Offender, Verdict};
 use crate::ids::NodeName;
@@ -174,7 +174,8 @@ impl UpgradeJudge<'_> {
         let newer = parts.iter().flat_map(|name| self.versions.of(name)).filter(is_newer);
         let hint = "there is no way back to an older version; pitstop plan upgrade names the newer ones";
         let offender = |one| about(one, format!("has {}, newer than the target", one.version)).hint(hint);
-        let offenders = newer.map(offender);
+        let offenders =
+            newer.map(offender).chain(etcd_downgrade(&self.versions.components, &self.versions.images));
         self.of("U2-no-downgrade", ASKS, offenders.collect(), "no component is newer than the target")
     }
 

@@ -3,13 +3,14 @@
 use super::facts;
 use super::sheet::{Sheet, room};
 use crate::console::alarm::{is_silent, refusal};
-use crate::console::dialog::FactTone::{Attention, Bad};
+use crate::console::dialog::FactTone::Attention;
 use crate::console::dialog::rehearsal::fact;
-use crate::console::dialog::{Choice, Confirm, Fact, Prompt, QuitAsk, StepQuestion, VERDICT};
+use crate::console::dialog::{Choice, Confirm, Fact, Prompt, QuitAsk, StepQuestion};
 use crate::console::keymap::{Code, Command, Key};
 use crate::console::layout::{rows, split_left};
 use crate::console::model::Model;
 use crate::console::mouse::Spot;
+use crate::console::preflight;
 use crate::console::view::look::FrameStyle;
 use crate::console::view::text::{columns, cut, width, wrap};
 use crate::console::view::theme::Tone;
@@ -75,10 +76,7 @@ pub fn confirm(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, c
         bottom.push(buttons(look, armed, cancelled, if is_ambiguous { "y Enter" } else { "y" }, does));
     }
     let mut all = confirm.facts.clone();
-    if let Some(why) = hindered(model, confirm) {
-        all.retain(|fact| fact.label != VERDICT);
-        all.push(Fact::toned(Bad, VERDICT, why));
-    }
+    preflight::annotate(model, confirm, hindered(model, confirm), &mut all);
     let rehearsed =
         fact(model, &confirm.request).filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
     all.splice(0..0, rehearsed);

@@ -8,6 +8,7 @@ use crate::backend::clock::now;
 use crate::backend::etcd::Etcd;
 use crate::backend::store::{self, Listed, Location, SnapshotFile, here, seal};
 use crate::domain::change::Change;
+use crate::domain::cluster::ClusterState;
 use crate::domain::etcd::scheduled::newest;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
@@ -23,7 +24,8 @@ use crate::engine::known::{self, NodesSeen};
 use crate::engine::settings::Settings;
 use futures::FutureExt;
 use pace::StreamProgress;
-use std::path::PathBuf;
+use rustix::fs::Access;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(in crate::engine) fn plan(node: Option<&NodeName>, facts: &PlanInput, with_files: bool) -> Step {
@@ -91,7 +93,7 @@ pub(super) async fn backup(job: &Job) -> StepEnding {
     if let Some(doubt) = &doubt {
         job.warn(doubt.clone()).await;
     }
-    let on_node = place(job, &nodes)?;
+    let on_node = place(&job.backends().settings, job.step.node.as_ref(), nodes.iter())?;
     let (mut stored, mut clusters) = (Vec::new(), Vec::new());
     if let Some((why, hint)) = job.backends().etcd.as_ref().and_then(Etcd::other_store) {
         account.add(format!("{why}: {hint}"));
@@ -141,11 +143,13 @@ async fn scheduled(job: &Job) -> Option<String> {
 
 /// The node that the files would lie on, when this program runs on one. Refused when it is the node to be rebooted and
 /// no copy goes elsewhere.
-fn place(job: &Job, rows: &[NodeRow]) -> Result<Option<String>, Report> {
-    let settings = &job.backends().settings;
-    let target = job.step.node.as_ref();
+fn place<'a>(
+    settings: &Settings,
+    target: Option<&NodeName>,
+    rows: impl Iterator<Item = &'a NodeRow>,
+) -> Result<Option<String>, Report> {
     let is_here = |row: &&NodeRow| here::is_on_machine(&settings.snapshot_dir, &row.boot_id);
-    let rows = rows.iter().filter(|row| target.is_none_or(|node| row.name == *node));
+    let rows = rows.filter(|row| target.is_none_or(|node| row.name == *node));
     let Some(row) = rows.filter(is_here).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
     if target.is_some() && !goes_elsewhere(settings, &row.boot_id) {
         let why = format!(
@@ -158,6 +162,27 @@ fn place(job: &Job, rows: &[NodeRow]) -> Result<Option<String>, Report> {
         ));
     }
     Ok(Some(row.name.0.clone().into()))
+}
+
+/// Verifies that the snapshot directory is writable, or can be created, and is not on the `target` node.
+pub(in crate::engine) fn check_destination(
+    settings: &Settings,
+    target: Option<&NodeName>,
+    cluster: &ClusterState,
+) -> Result<(), Report> {
+    place(settings, target, cluster.nodes.values())?;
+    let dir = &settings.snapshot_dir;
+    let is_writable = |path: &Path| path.is_dir() && rustix::fs::access(path, Access::WRITE_OK).is_ok();
+    match dir.ancestors().find(|path| path.exists()).filter(|path| !is_writable(path)) {
+        None => Ok(()),
+        Some(path) => {
+            let report =
+                Report::new(FailureKind::Local, format!("cannot store a snapshot in {}", dir.display()));
+            Err(report
+                .because(format!("{} is not a writable directory", path.display()))
+                .hint("correct its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
+        }
+    }
 }
 
 fn goes_elsewhere(settings: &Settings, boot_id: &str) -> bool {

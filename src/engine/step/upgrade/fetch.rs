@@ -2,14 +2,13 @@
 
 use super::unit::{run, run_after};
 use super::versions::TOGETHER;
-use crate::domain::etcd::parse_version;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, Progress};
 use crate::domain::text::count;
-use crate::domain::upgrade::{Image, Software, Task, import};
+use crate::domain::upgrade::{Image, Software, Task, etcd_downgrade, import};
 use crate::domain::version::Version;
 use crate::engine::job::{Job, StepEnding};
 use futures::StreamExt;
@@ -76,7 +75,9 @@ pub(in crate::engine) async fn fetch(job: &Job) -> StepEnding {
     let has_proxy = components.iter().any(|one| one.name == "kube-proxy");
     let archive = job.backends().settings.service.images.as_deref();
     let planes_up: Vec<NodeRow> = rows.iter().filter(|row| row.is_control_plane()).cloned().collect();
-    let rows = rows.into_iter().filter(|row| job.shared.plan.nodes.contains(&row.name));
+    let pending = || super::pending_nodes(job.backends(), &job.shared.plan);
+    let pending = job.patiently("reading the nodes", pending).await?;
+    let rows = rows.into_iter().filter(|row| pending.contains(&row.name));
     let is_plane = |row: &NodeRow| planes.iter().any(|one| one.node.as_ref() == Some(&row.name));
     let images = |row: &NodeRow, software: &Software| match (archive, &configured) {
         (Some(archive), _) => Some(import(archive)),
@@ -101,18 +102,10 @@ pub(in crate::engine) async fn fetch(job: &Job) -> StepEnding {
     }
     let done = format!("kubeadm {to} is on {}", count(all, "host"));
     let beside = super::versions::beside(job.backends(), &planes_up, to).await;
-    // an older one than now would not start on the data of the newer
-    let older = components.iter().filter(|one| {
-        let named = beside.iter().find(|image| image.name == "etcd" && image.name == one.name);
-        named.is_some_and(|image| parse_version(&image.version) < parse_version(&one.version))
-    });
-    if let Some(etcd) = older.max_by_key(|one| parse_version(&one.version)) {
-        let words =
-            format!("{done}, and would bring {}: etcd runs {} already", Image::words(&beside), etcd.version);
-        return Err(Report::new(FailureKind::Denied, words).hint(format!(
-            "set etcd.local.imageTag to {} or newer in ConfigMap kube-system/kubeadm-config, then retry",
-            etcd.version
-        )));
+    // for the next minor, the images are known only now that the new kubeadm is installed
+    if let Some(etcd) = etcd_downgrade(&components, &beside) {
+        let report = Report::new(FailureKind::Denied, format!("{done}, but {}", etcd.words()));
+        return Err(Report { hint: etcd.hint, ..report });
     }
     let beside =
         if beside.is_empty() { String::new() } else { format!("; it brings {}", Image::words(&beside)) };

@@ -6,14 +6,16 @@
 mod fetch;
 mod node;
 mod offers;
+mod pending;
 mod unit;
 mod versions;
 
 pub(in crate::engine) use fetch::{fetch, plan as plan_fetch};
 pub(in crate::engine) use node::{kubeadm, kubelet, plan_kubeadm, plan_kubelet};
 pub use offers::upgrade_offers;
+pub(in crate::engine) use pending::pending_nodes;
 pub use versions::{UpgradePlan, upgrade_plan, version_skew};
-pub(in crate::engine) use versions::{look, plan as plan_versions};
+pub(in crate::engine) use versions::{check_upgrade, look, plan as plan_versions};
 
 use crate::domain::plan::StepKind;
 use crate::domain::report::{FailureKind, Report};

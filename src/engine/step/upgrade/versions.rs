@@ -1,7 +1,6 @@
 //! Before an upgrade: which component has which version, whether the target fits them, and whether each host can be brought to it.
 
 use super::super::gates::not_passed;
-use super::super::reboot::hosts;
 use crate::backend::clock::now;
 use crate::backend::error::Error;
 use crate::backend::etcd::Etcd;
@@ -11,8 +10,8 @@ use crate::domain::etcd::{EtcdView, MemberRow, parse_version};
 use crate::domain::gate::{Gate, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
-use crate::domain::plan::{SHORT, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::plan::{Plan, SHORT, Step, StepKind};
+use crate::domain::report::Report;
 use crate::domain::run::Outcome;
 use crate::domain::text::count;
 use crate::domain::upgrade::{
@@ -23,6 +22,7 @@ use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Backends;
 use futures::StreamExt;
 use serde::Serialize;
+use serde_json::Value;
 use std::time::Duration;
 
 const HOSTS: &str = "upgrade-hosts";
@@ -35,27 +35,28 @@ pub struct UpgradePlan {
     pub gates: Vec<Gate>,
 }
 
-impl UpgradePlan {
-    /// Why it does not begin as things are; `None` = every rule lets it.
-    pub fn refusal(&self) -> Option<Report> {
-        let closed: Vec<&Gate> = self.gates.iter().filter(|gate| !gate.verdict.is_open()).collect();
-        let names: Vec<&str> = closed.iter().map(|gate| gate.name.as_str()).collect();
-        let words = format!("the upgrade would be refused, these gates fail: {}", names.join(", "));
-        let report = Report::new(FailureKind::Denied, words);
-        let cure = closed.iter().flat_map(|gate| &gate.offenders).find_map(|one| one.hint.clone());
-        (!names.is_empty()).then(|| report.hint(cure.unwrap_or_else(|| "fix that first".to_owned())))
-    }
-}
-
-/// What kubeadm names beside the version, on the first host that has it already.
+/// Returns the etcd and CoreDNS images that an upgrade to `to` deploys; empty if the installed kubeadm cannot list them.
 pub(super) async fn beside(backends: &Backends, rows: &[NodeRow], to: Version) -> Vec<Image> {
-    match rows.iter().find(|row| row.is_control_plane() && row.is_ready()) {
-        Some(row) => super::offers::images(backends, row, to).await,
-        None => Vec::new(),
+    let Some(row) = rows.iter().find(|row| row.is_control_plane() && row.is_ready()) else {
+        return Vec::new();
+    };
+    let mut images = super::offers::images(backends, row, to).await;
+    // `kubeadm config images list` ignores the cluster's configuration, but the upgrade does not
+    let config = backends.cluster.config_map("kube-system", "kubeadm-config").await.ok().flatten();
+    let pinned = config.and_then(|map| yaml_field(map.get("ClusterConfiguration")?, "/etcd/local/imageTag"));
+    let etcd = images.iter_mut().find(|image| image.name == "etcd");
+    if let (Some(etcd), Some(Value::String(tag))) = (etcd, pinned) {
+        etcd.version = tag;
     }
+    images
 }
 
-/// Reads the versions, and judges them. Of the hosts only one is asked.
+/// Returns the value at a JSON pointer in a YAML document.
+fn yaml_field(document: &str, pointer: &str) -> Option<Value> {
+    serde_saphyr::from_str::<Value>(document).ok()?.pointer(pointer).cloned()
+}
+
+/// Reads the component versions and evaluates the version rules for an upgrade of `nodes`.
 pub async fn upgrade_plan(
     backends: &Backends,
     nodes: &[NodeName],
@@ -63,8 +64,22 @@ pub async fn upgrade_plan(
 ) -> Result<UpgradePlan, Error> {
     let rows = backends.cluster.node_objects().await?;
     let versions = read(backends, &rows, to).await?;
-    let beside = beside(backends, &rows, to).await;
-    Ok(UpgradePlan { versions: table(&versions, to, &beside), gates: judge(&versions, nodes, to, now()) })
+    Ok(UpgradePlan {
+        versions: table(&versions, to, &versions.images),
+        gates: judge(&versions, nodes, to, now()),
+    })
+}
+
+/// Evaluates the version rules and checks every host that the upgrade will change. Read-only.
+pub(in crate::engine) async fn check_upgrade(
+    backends: &Backends,
+    plan: &Plan,
+    to: Version,
+) -> Result<UpgradePlan, Error> {
+    let mut upgrade = upgrade_plan(backends, &plan.nodes, to).await?;
+    let pending = super::pending_nodes(backends, plan).await?;
+    upgrade.gates.push(check_hosts(backends, &pending, to).await?);
+    Ok(upgrade)
 }
 
 pub async fn version_skew(backends: &Backends) -> [Gate; 2] {
@@ -108,6 +123,7 @@ async fn read(backends: &Backends, rows: &[NodeRow], to: Version) -> Result<Vers
     {
         versions.etcd = etcd_members(etcd, &view, to).await;
     }
+    versions.images = beside(backends, rows, to).await;
     Ok(versions)
 }
 
@@ -150,16 +166,12 @@ pub(in crate::engine) fn plan(nodes: &[NodeName], to: Version) -> Step {
 
 pub(in crate::engine) async fn look(job: &Job) -> StepEnding {
     let to = super::goal(job)?.to;
-    let backends = job.backends();
-    job.say("reading the version of every component, and the members in etcd's databases");
-    let rows = job.patiently("reading the nodes", || backends.cluster.node_objects()).await?;
-    let versions = job.patiently("reading the versions", || read(backends, &rows, to)).await?;
-    for line in summary(&table(&versions, to, &beside(backends, &rows, to).await)) {
+    job.say("checking component versions, etcd's databases and the hosts");
+    let check = || check_upgrade(job.backends(), &job.shared.plan, to);
+    let UpgradePlan { versions, gates } = job.patiently("reading the versions", check).await?;
+    for line in summary(&versions) {
         job.note(line).await;
     }
-    let mut gates = judge(&versions, &job.shared.plan.nodes, to, now());
-    job.say("asking the hosts what they have");
-    gates.push(of_hosts(job, &rows, to).await?);
     let weigh = |gate: Gate| job.shared.accepted.weigh(gate, job.step.kind);
     let gates: Vec<Gate> = gates.into_iter().map(weigh).collect();
     for gate in &gates {
@@ -171,23 +183,34 @@ pub(in crate::engine) async fn look(job: &Job) -> StepEnding {
     }
 }
 
-async fn of_hosts(job: &Job, rows: &[NodeRow], to: Version) -> Result<Gate, Report> {
+async fn check_hosts(backends: &Backends, nodes: &[NodeName], to: Version) -> Result<Gate, Error> {
     const ASKS: &str = "every host gets its packages, has room for them, and can run the new kubelet";
-    let hosts = hosts(job)?;
+    let Some(hosts) = &backends.hosts else {
+        return Ok(Gate::new(
+            HOSTS,
+            ASKS,
+            Verdict::Unknown,
+            "an upgrade needs SSH, which is disabled",
+            now(),
+        ));
+    };
     // what every kubelet gets with the upgrade
-    let kubelet = || job.backends().cluster.config_map("kube-system", "kubelet-config");
-    let kubelet = job.patiently("reading the kubelets' configuration", kubelet).await?.unwrap_or_default();
-    let may_cgroup_1 = kubelet.values().any(|text| text.contains("failCgroupV1: false"));
-    let rows = rows.iter().filter(|row| job.shared.plan.nodes.contains(&row.name)).cloned();
+    let kubelet = backends.cluster.config_map("kube-system", "kubelet-config").await?.unwrap_or_default();
+    let may_cgroup_1 = kubelet.values().any(|config| allows_cgroup_v1(config));
+    let rows = backends.cluster.node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
     let asked: Vec<_> = rows.map(|row| obstacles(hosts.clone(), row, to, may_cgroup_1)).collect();
     let found: Vec<Vec<Offender>> = futures::stream::iter(asked).buffered(TOGETHER).collect().await;
     let offenders = found.concat();
     Ok(if offenders.is_empty() {
-        let evidence = format!("{} asked", count(job.shared.plan.nodes.len(), "host"));
+        let evidence = format!("{} asked", count(nodes.len(), "host"));
         Gate::new(HOSTS, ASKS, Verdict::Passed, evidence, now())
     } else {
         Gate::failed(HOSTS, ASKS, offenders, now())
     })
+}
+
+fn allows_cgroup_v1(kubelet_config: &str) -> bool {
+    yaml_field(kubelet_config, "/failCgroupV1") == Some(Value::Bool(false))
 }
 
 async fn obstacles(hosts: Hosts, row: NodeRow, to: Version, may_cgroup_1: bool) -> Vec<Offender> {
@@ -197,4 +220,28 @@ async fn obstacles(hosts: Hosts, row: NodeRow, to: Version, may_cgroup_1: bool) 
     };
     let offender = |what| Offender::new("Host", row.name.as_str(), what).on(Some(&row.name));
     words.into_iter().map(offender).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cgroup_v1_setting_is_parsed_as_yaml() {
+        for config in [
+            "failCgroupV1: false\n",
+            "kind: X\n\"failCgroupV1\":   false # old hosts\n",
+            "{\"failCgroupV1\":false}",
+        ] {
+            assert!(allows_cgroup_v1(config), "{config}");
+        }
+        for config in [
+            "# failCgroupV1: false\nkind: X\n",
+            "failCgroupV1: true # not failCgroupV1: false",
+            "a:\n  failCgroupV1: false\n",
+            "",
+        ] {
+            assert!(!allows_cgroup_v1(config), "{config}");
+        }
+    }
 }

@@ -1,0 +1,34 @@
+//! Nodes that an upgrade skips because they already run the target version.
+
+use super::{RollAction, RollOptions, Turn, sequence};
+use crate::cluster::ClusterState;
+use crate::ids::NodeName;
+use crate::upgrade::Upgrade;
+use crate::version::Version;
+use std::collections::BTreeSet;
+
+/// Returns the schedulable nodes among `nodes` whose kubelet already has the target version of an upgrade.
+///
+/// The set is empty for other actions, for an upgrade that also reboots, and if every node has the version: repeating an upgrade
+/// is how a changed kubeadm configuration is applied.
+pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> BTreeSet<NodeName> {
+    let RollAction::Upgrade(Upgrade { to, reboots: false }) = action else { return BTreeSet::new() };
+    let rows = || nodes.iter().filter_map(|node| cluster.nodes.get(node));
+    let current = || rows().filter(|row| Version::read(&row.version) == Some(*to));
+    if current().count() == rows().count() {
+        return BTreeSet::new();
+    }
+    current().filter(|row| !row.cordoned).map(|row| row.name.clone()).collect()
+}
+
+/// Orders the nodes of a roll like [`sequence`], with up-to-date workers last so that none of them becomes the canary.
+pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<Turn> {
+    let current = up_to_date(&options.action, nodes, cluster);
+    let (skipped, pending): (Vec<NodeName>, Vec<NodeName>) = nodes
+        .iter()
+        .cloned()
+        .partition(|node| current.contains(node) && !cluster.hosts_control_plane_or_etcd(node));
+    let mut turns = sequence(&pending, cluster, options.canary);
+    turns.extend(sequence(&skipped, cluster, false));
+    turns
+}

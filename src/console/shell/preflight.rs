@@ -1,0 +1,28 @@
+//! Runs the engine's preflight for the confirmation dialog.
+
+use crate::console::preflight::PreflightResult;
+use crate::domain::cluster::ClusterState;
+use crate::domain::config::Policy;
+use crate::domain::gate::Verdict;
+use crate::domain::guard::Request;
+use crate::engine::{Backends, Caller, prepare};
+
+/// Prepares `request` and reduces the result to what the dialog shows.
+pub(super) async fn run(
+    backends: Backends,
+    policy: Policy,
+    request: Request,
+    cluster: ClusterState,
+) -> PreflightResult {
+    let prepared = match prepare(&backends, &policy, &request, &Caller::Console(Box::new(cluster))).await {
+        Ok(prepared) => prepared,
+        Err(report) => return PreflightResult::Unknown(report),
+    };
+    match prepared.refusals.into_iter().next() {
+        Some(report) => PreflightResult::Refused(report),
+        None => PreflightResult::Passed {
+            checks: prepared.checks.iter().filter(|gate| gate.verdict == Verdict::Passed).count(),
+            warnings: prepared.stops.into_iter().map(|stop| stop.message).collect(),
+        },
+    }
+}

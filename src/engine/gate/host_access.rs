@@ -1,0 +1,89 @@
+//! The `host-access` check: applies the host checks of a reboot to many nodes at once.
+
+use super::{GateInput, Judgement, host};
+use crate::backend::clock::now;
+use crate::backend::host::Hosts;
+use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::host::{HostFacts, HostReadiness};
+use crate::domain::node::NodeRow;
+use crate::domain::report::Report;
+use crate::domain::text::count;
+use crate::engine::settings::Backends;
+use futures::StreamExt;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The name of the check.
+pub const HOST_ACCESS: &str = "host-access";
+const DESCRIPTION: &str = "every host is reachable over SSH, is the expected machine, and can be rebooted";
+/// Below the default `MaxStartups` of a jump host.
+const CONCURRENCY: usize = 8;
+/// Host findings that usually clear before a later node is serviced. Each node's own preflight still enforces them.
+const TRANSIENT: [&str; 3] = ["package-manager", "kubeadm", "inhibitor"];
+
+type Probe = (NodeRow, Result<HostFacts, Report>, Option<Result<HostReadiness, Report>>);
+
+/// Checks SSH access, identity, sudo and reboot blockers on the hosts of `nodes`. Read-only.
+///
+/// No new connection is opened after `budget` has elapsed; the evidence counts the hosts that were not checked.
+pub async fn host_access(
+    backends: &Backends,
+    cluster: &GateInput,
+    nodes: Vec<NodeRow>,
+    budget: Duration,
+) -> Gate {
+    let gate = |verdict, evidence: String| Gate::new(HOST_ACCESS, DESCRIPTION, verdict, evidence, now());
+    let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
+    let Some(hosts) = &backends.hosts else {
+        return match host::identity(&input) {
+            Err(report) => gate(Verdict::Unknown, report.line()),
+            Ok(_) => gate(Verdict::NotApplicable, "nodes are rebooted without SSH".to_owned()),
+        };
+    };
+    let (total, started) = (nodes.len(), Instant::now());
+    let probes: Vec<_> = nodes.into_iter().map(|row| probe(hosts.clone(), row)).collect();
+    let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
+    let results: Vec<Probe> = futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await;
+    let (checked, mut offenders) = (results.len(), Vec::new());
+    for (row, facts, readiness) in results {
+        (input.node, input.host, input.readiness) = (Some(row.name.clone()), Some(facts), readiness);
+        offenders.extend(problems(&input, &row));
+    }
+    if !offenders.is_empty() {
+        offenders.sort_by(|a, b| a.name.cmp(&b.name));
+        return Gate::failed(HOST_ACCESS, DESCRIPTION, offenders, now());
+    }
+    let rest = match total - checked {
+        0 => String::new(),
+        rest => format!("; {rest} more not checked yet (each is checked before its node is cordoned)"),
+    };
+    gate(Verdict::Passed, format!("{} checked{rest}", count(checked, "host")))
+}
+
+async fn probe(hosts: Hosts, row: NodeRow) -> Probe {
+    let facts = hosts.facts(&row).await.map_err(Report::from);
+    if facts.is_err() {
+        return (row, facts, None);
+    }
+    let readiness = hosts.readiness(&row).await.map_err(Report::from).map(|mut readiness| {
+        readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
+        readiness
+    });
+    (row, facts, Some(readiness))
+}
+
+/// Returns the offenders of the first host rule that does not pass.
+fn problems(input: &GateInput, row: &NodeRow) -> Vec<Offender> {
+    for rule in [host::identity, host::ready] {
+        match rule(input) {
+            Ok(Judgement::Failed(offenders)) => return offenders,
+            Ok(_) => {}
+            Err(mut report) => {
+                let hint = report.hint.take();
+                let offender = Offender::new("Host", row.name.as_str(), format!("({})", report.line()));
+                return vec![Offender { hint, ..offender.on(Some(&row.name)) }];
+            }
+        }
+    }
+    Vec::new()
+}

@@ -1,0 +1,150 @@
+//! Checks that must pass before a run is created: windows, permissions, the lock, the policy and the local setup.
+
+use super::{Caller, Prepared};
+use crate::backend::clock::now;
+use crate::domain::access;
+use crate::domain::config::Policy;
+use crate::domain::guard::{GuardInput, Request, demand};
+use crate::domain::ids::RunId;
+use crate::domain::lock::LockChoice;
+use crate::domain::plan::{Kind, Plan, Step, StepKind};
+use crate::domain::report::{FailureKind, Report};
+use crate::domain::roll::RollAction;
+use crate::domain::time::brief;
+use crate::domain::window::Opening;
+use crate::engine::facts::PlanInput;
+use crate::engine::service::missing;
+use crate::engine::settings::Backends;
+use crate::engine::step;
+
+/// Builds the plan and records every reason to refuse it that needs no health check.
+pub(super) async fn admit(
+    backends: &Backends,
+    policy: &Policy,
+    mut request: Request,
+    facts: PlanInput,
+    caller: &Caller,
+) -> Prepared {
+    let (mut refusals, mut warnings, mut lock) = (Vec::new(), Vec::new(), None);
+    if matches!(caller, Caller::Plan | Caller::Unattended) {
+        refusals.extend(check_window(backends, request.kind).err());
+    }
+    if request.kind.rules().needs_api {
+        match check_permissions(backends, &mut request, caller).await {
+            Ok(warning) => warnings.extend(warning),
+            Err(report) => refusals.push(report),
+        }
+        lock = lock_holder(backends, &request, None).await;
+    }
+    let confirmation =
+        demand(policy, &request, GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() });
+    refusals.extend(confirmation.as_ref().err().cloned());
+    let plan = crate::engine::plan(&request, &facts);
+    let steps = plan.steps.iter().filter(|step| step.not_applicable.is_none());
+    refusals.extend(steps.filter_map(|step| check_setup(backends, &plan, step, &facts).err()).take(1));
+    Prepared {
+        confirmation: confirmation.ok(),
+        request,
+        facts,
+        plan,
+        lock,
+        refusals,
+        stops: Vec::new(),
+        warnings,
+        checks: Vec::new(),
+        forecast: None,
+        estimate: None,
+        upgrade: None,
+        guard_output: None,
+    }
+}
+
+/// An unattended run starts only within a maintenance window.
+fn check_window(backends: &Backends, kind: Kind) -> Result<(), Report> {
+    let opening = backends.settings.timing.windows.at(now());
+    if !kind.rules().heeds_windows || opening.is_open() {
+        return Ok(());
+    }
+    let opens = match &opening {
+        Opening::Closed { opens: Some(opens), .. } => {
+            format!("it opens at {}, in {}; ", opens.clock, brief(opens.at.since(now())))
+        }
+        _ => String::new(),
+    };
+    let report = Report::new(FailureKind::Denied, format!("{kind} is denied: {}", opening.words()));
+    Err(report.hint(format!("{opens}without --yes each step may be confirmed by hand")))
+}
+
+/// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
+///
+/// If only the lock is forbidden and an operator is present, switches the request to run unlocked and returns a warning.
+async fn check_permissions(
+    backends: &Backends,
+    request: &mut Request,
+    caller: &Caller,
+) -> Result<Option<String>, Report> {
+    let mut needed = access::needed(request.kind, request.lock);
+    if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
+        // the drain exercises these before its first change, so a review would only add requests
+        needed.retain(|right| !right.is_tried_first());
+    }
+    let Ok(answers) = backends.cluster.answers(needed).await else { return Ok(None) };
+    if let Some(report) = access::refusal(&answers, request.kind) {
+        return Err(report);
+    }
+    let Some(why) = access::missing_lock(&answers).filter(|_| request.kind.rules().goes_in_steps) else {
+        return Ok(None);
+    };
+    if !caller.has_operator() {
+        let report =
+            Report::new(FailureKind::Forbidden, format!("{} is not allowed here: {why}", request.kind));
+        return Err(
+            report.hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)")
+        );
+    }
+    request.lock = LockChoice::Without;
+    Ok(Some(format!(
+        "the maintenance lock cannot be used here: {why}; another console may start maintenance too"
+    )))
+}
+
+/// Describes the holder of the maintenance lock if it blocks `request`, ignoring a lock held by the run `own`.
+///
+/// Returns `None` if the Lease cannot be read; the run's `locks` check reports that.
+pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&RunId>) -> Option<String> {
+    let settings = &backends.settings;
+    let row = backends.cluster.lease_read(&settings.lease_namespace).await.ok()??;
+    let is_own = own.is_some() && row.run.as_ref() == own;
+    // a power cycle recovers the node for which our own run is waiting
+    let is_recovery = request.kind.rules().cuts_power && row.is_of(&settings.holder, request.nodes.first());
+    if is_own || is_recovery { None } else { row.in_the_way(&settings.holder, request.lock, now()) }
+}
+
+/// Verifies that this machine has what `step` needs, so that the run does not find out after the drain.
+fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Report> {
+    let service = &backends.settings.service;
+    let (program, table) = match (step.kind, &step.node, plan.roll.as_ref().map(|roll| &roll.options.action))
+    {
+        (StepKind::Backup, node, _) => {
+            return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
+        }
+        (StepKind::Power, Some(node), _) => return step::power::configured_bmc(service, node).map(drop),
+        (StepKind::Patch, ..) | (StepKind::Turn, _, Some(RollAction::Reboot))
+            if service.patch.is_some() && backends.hosts.is_none() =>
+        {
+            let report = Report::new(FailureKind::Denied, "the patch command needs SSH, which is disabled");
+            return Err(report.hint("enable [cluster.CONTEXT.ssh], or remove the patch command"));
+        }
+        (StepKind::Before, ..) => (service.before.as_ref(), "around"),
+        (StepKind::After, ..) => (service.after.as_ref(), "around"),
+        (StepKind::Provision, ..) => (service.replace.command.as_ref(), "replace"),
+        _ => return Ok(()),
+    };
+    let has_placeholder = |argv: &[String]| argv.first().is_some_and(|name| name.contains('{'));
+    match program.filter(|program| !has_placeholder(&program.argv)).and_then(|program| missing(&program.argv))
+    {
+        Some(why) => Err(Report::new(FailureKind::Local, why)
+            .hint(format!("install it, or correct [cluster.CONTEXT.{table}] in the configuration"))),
+        None => Ok(()),
+    }
+}

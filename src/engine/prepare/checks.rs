@@ -1,0 +1,216 @@
+//! The read-only checks at the start of a plan, shared by [`prepare`](super::prepare) and by the steps of a run.
+
+use super::{Caller, Prepared};
+use crate::backend::clock::now;
+use crate::domain::finding::{Weight, asks, weight};
+use crate::domain::forecast::{Forecast, findings};
+use crate::domain::gate::{Gate, Verdict};
+use crate::domain::ids::{NodeName, RunId};
+use crate::domain::plan::{Kind, Plan, Step, StepKind};
+use crate::domain::report::{FailureKind, Report};
+use crate::domain::roll::RollAction;
+use crate::engine::accepted::Accepted;
+use crate::engine::forecast::{DrainForecast, forecast};
+use crate::engine::gate::{Details, GateInput, ReadingPurpose, closed, host_access, judge};
+use crate::engine::roll::{RollEstimate, roll_forecast};
+use crate::engine::settings::Backends;
+use crate::engine::step::gates::not_passed;
+use crate::engine::step::upgrade::{check_upgrade, pending_nodes};
+use crate::engine::step::{command, predict};
+use futures::FutureExt;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a roll spends checking the hosts of its later nodes.
+pub(in crate::engine) const HOST_BUDGET: Duration = Duration::from_secs(45);
+
+/// Evaluates the checks of one step of a plan.
+pub(in crate::engine) struct StepChecks<'a> {
+    pub backends: &'a Backends,
+    pub plan: &'a Plan,
+    pub step: &'a Step,
+    pub accepted: &'a Accepted,
+    /// Other nodes that the same roll is working on.
+    pub siblings: BTreeSet<NodeName>,
+}
+
+impl StepChecks<'_> {
+    /// Reads the cluster once and evaluates the checks for `purpose`.
+    pub async fn read(
+        &self,
+        purpose: ReadingPurpose,
+        details: &mut Details,
+    ) -> Result<(GateInput, Vec<Gate>), Report> {
+        let node = self.node().await?;
+        let has_etcd_checks =
+            self.step.gates.iter().any(|gate| gate == "etcd-quorum" || gate == "etcd-member");
+        let was_master = has_etcd_checks && self.step.node.as_ref() == Some(&node);
+        let mut input = GateInput::read_for(self.backends, Some(&node), was_master, purpose).await;
+        input.excused = self.siblings.clone();
+        input.of_run = self.plan.nodes.iter().cloned().collect();
+        let mut gates = self.judge(&input);
+        if matches!(&closed(&gates)[..], [last] if last.name == "etcd-hash") && input.etcd.is_some() {
+            input.compare(self.backends).await;
+            gates = self.judge(&input);
+        }
+        details.add(&self.backends.cluster, &mut gates).await;
+        Ok((input, gates))
+    }
+
+    /// Checks the hosts of a roll's later nodes. Returns `None` if there are none, or if the plan needs no hosts.
+    pub async fn later_hosts(&self, input: &GateInput) -> Result<Option<Gate>, Report> {
+        let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
+            return Ok(None);
+        };
+        let pending = pending_nodes(self.backends, self.plan).await?;
+        let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));
+        let rows: Vec<_> = later.filter_map(|node| input.cluster.nodes.get(node)).cloned().collect();
+        let is_waived = self.accepted.has("upgrade-hosts", self.step.kind);
+        if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
+            return Ok(None);
+        }
+        let mut gate = host_access(self.backends, input, rows, HOST_BUDGET).boxed().await;
+        if roll.options.keep_going && !gate.verdict.is_open() {
+            gate.verdict = Verdict::Accepted("--keep-going".to_owned());
+        }
+        Ok(Some(self.accepted.weigh(gate, self.step.kind)))
+    }
+
+    /// Returns the node to check: the step's own, or for a roll the first one that is not skipped.
+    async fn node(&self) -> Result<NodeName, Report> {
+        let pending =
+            if self.is_roll_preflight() { pending_nodes(self.backends, self.plan).await.ok() } else { None };
+        let node = pending.into_iter().flatten().next().or_else(|| self.step.node.clone());
+        node.ok_or_else(|| Report::new(FailureKind::Unexpected, "the step has no node"))
+    }
+
+    fn judge(&self, input: &GateInput) -> Vec<Gate> {
+        let weigh = |mut gate: Gate| {
+            if self.only_drains() && matches!(gate.name.as_str(), "host-identity" | "host-ready") {
+                gate = Gate::new(
+                    &gate.name,
+                    &gate.asks,
+                    Verdict::NotApplicable,
+                    "a drain does not use the host",
+                    gate.at,
+                );
+            }
+            self.accepted.weigh(gate, self.step.kind)
+        };
+        judge(input).into_iter().map(weigh).collect()
+    }
+
+    fn is_roll_preflight(&self) -> bool {
+        self.plan.kind == Kind::Roll && self.step.kind == StepKind::Preflight
+    }
+
+    fn only_drains(&self) -> bool {
+        self.plan.roll.as_ref().is_some_and(|roll| roll.options.action == RollAction::DrainOnly)
+    }
+}
+
+/// Returns what to read before `plan` changes a node. `run` owns the lock if `is_locked` is set.
+pub(in crate::engine) fn before_change(plan: &Plan, run: Option<RunId>, is_locked: bool) -> ReadingPurpose {
+    if plan.kind == Kind::Replace {
+        ReadingPurpose::Loss { run, is_locked, lock: plan.lock }
+    } else {
+        ReadingPurpose::Before { run, is_locked, lock: plan.lock, outage: plan.outage }
+    }
+}
+
+/// Evaluates the plan's read-only steps and its drain forecast concurrently, and records the results in `prepared`.
+pub(super) async fn evaluate(
+    backends: &Backends,
+    prepared: &mut Prepared,
+    caller: &Caller,
+) -> Result<(), Report> {
+    let plan = prepared.plan.clone();
+    let accepted = Accepted::beforehand(&plan.accept);
+    let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
+    let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
+    let (checked, predicted) =
+        futures::join!(run_checks(backends, prepared, &accepted).boxed(), predicted.boxed());
+    if let Ok((Some(forecast), _)) = &predicted {
+        record_findings(prepared, forecast, &accepted);
+    }
+    match checked.and(predicted) {
+        Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
+        // a missing permission also breaks these reads, and is the more useful message
+        Err(_) if !prepared.refusals.is_empty() => {}
+        Err(report) => return Err(report),
+    }
+    Ok(())
+}
+
+async fn run_checks(backends: &Backends, prepared: &mut Prepared, accepted: &Accepted) -> Result<(), Report> {
+    let plan = &prepared.plan.clone();
+    for step in plan.steps.iter().filter(|step| step.not_applicable.is_none()) {
+        match (step.kind, plan.roll.as_ref().map(|roll| &roll.options.action)) {
+            (StepKind::Preflight, _) => {
+                let checks = StepChecks { backends, plan, step, accepted, siblings: BTreeSet::new() };
+                let (input, gates) =
+                    checks.read(before_change(plan, None, false), &mut Details::default()).await?;
+                record_checks(prepared, gates);
+                record_checks(prepared, checks.later_hosts(&input).await?.into_iter().collect());
+                let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
+                match command::guard(backends, plan, address).await {
+                    Ok(output) => prepared.guard_output = output,
+                    Err(report) => refuse(prepared, report),
+                }
+            }
+            (StepKind::Versions, Some(RollAction::Upgrade(target))) => {
+                let mut upgrade = check_upgrade(backends, plan, target.to).await?;
+                upgrade.gates =
+                    upgrade.gates.into_iter().map(|gate| accepted.weigh(gate, step.kind)).collect();
+                record_checks(prepared, upgrade.gates.clone());
+                prepared.upgrade = Some(upgrade);
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn record_checks(prepared: &mut Prepared, gates: Vec<Gate>) {
+    if let Some(report) = not_passed(&gates) {
+        refuse(prepared, report);
+    }
+    prepared.checks.extend(gates);
+}
+
+fn refuse(prepared: &mut Prepared, report: Report) {
+    prepared.confirmation = None;
+    prepared.refusals.push(report);
+}
+
+async fn predict(
+    backends: &Backends,
+    plan: &Plan,
+) -> Result<(Option<DrainForecast>, Option<RollEstimate>), Report> {
+    if !plan.kind.rules().drains || plan.drain.skip || plan.nodes.is_empty() {
+        return Ok((None, None));
+    }
+    Ok(match roll_forecast(backends, plan).await? {
+        Some(roll) => (Some(roll.forecast), Some(roll.estimate)),
+        None => (Some(forecast(&backends.cluster, &plan.nodes, &plan.drain).await?), None),
+    })
+}
+
+/// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings stop `--yes`.
+fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Accepted) {
+    prepared.request.blocked = forecast.has_findings();
+    let pods: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
+    prepared.refusals.extend(predict::refused(&pods).err());
+    for (name, evidence) in findings(&forecast.nodes) {
+        if weight(name) != Weight::StopsYes {
+            continue;
+        }
+        let gate = Gate::new(name, asks(name).unwrap_or_default(), Verdict::Failed, &evidence, now());
+        let gate = accepted.weigh(gate, StepKind::Predict);
+        if !gate.verdict.is_open() {
+            let hint = format!("to continue anyway, add --accept {name}=\"the reason\"");
+            prepared.stops.push(Report::new(FailureKind::Denied, evidence).hint(hint));
+        }
+        prepared.checks.push(gate);
+    }
+}

@@ -1,0 +1,34 @@
+//! Determines which nodes of a roll still need work.
+
+use crate::backend::error::Error;
+use crate::domain::cluster::ClusterState;
+use crate::domain::ids::NodeName;
+use crate::domain::plan::Plan;
+use crate::domain::roll::{RollAction, up_to_date};
+use crate::domain::upgrade::KUBERNETES;
+use crate::engine::settings::Backends;
+
+/// Returns the nodes of `plan` in order, without those that an upgrade will skip. Queries the API server only for an upgrade.
+///
+/// A control-plane node is skipped only if its static pods have the target version too.
+pub(in crate::engine) async fn pending_nodes(
+    backends: &Backends,
+    plan: &Plan,
+) -> Result<Vec<NodeName>, Error> {
+    let Some(action @ RollAction::Upgrade(upgrade)) = plan.roll.as_ref().map(|roll| &roll.options.action)
+    else {
+        return Ok(plan.nodes.clone());
+    };
+    let cluster = ClusterState::of_nodes(backends.cluster.node_objects().await?);
+    let mut skipped = up_to_date(action, &plan.nodes, &cluster);
+    if !skipped.is_empty() {
+        for component in backends.cluster.control_planes().await? {
+            let is_outdated =
+                KUBERNETES.contains(&component.name.as_str()) && component.kubernetes() != Some(upgrade.to);
+            if let Some(node) = component.node.filter(|_| is_outdated) {
+                skipped.remove(&node);
+            }
+        }
+    }
+    Ok(plan.nodes.iter().filter(|node| !skipped.contains(*node)).cloned().collect())
+}
