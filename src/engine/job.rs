@@ -290,7 +290,7 @@ impl Job {
         self.announce_all(std::slice::from_ref(change)).await
     }
 
-    pub fn may_change(&self, change: &Change) -> Result<(), Report> {
+    fn may_change(&self, change: &Change) -> Result<(), Report> {
         if self.cancel.is_cancelled() {
             return Err(Report::new(FailureKind::Cancelled, format!("stopped before: {}", change.words())));
         }
@@ -386,6 +386,24 @@ impl Job {
             self.record(change, true).await;
         }
         answer
+    }
+
+    /// Prepares an irreversible change: renews an overdue lock, saves the checkpoint and journals the intent.
+    ///
+    /// Call it immediately before sending the request, and pass the response to [`Self::answered`]. If it fails, do not send
+    /// the request.
+    pub async fn begin_irreversible(
+        &self,
+        change: &Change,
+        save: impl FnOnce(&mut Checkpoint),
+    ) -> Result<(), Error> {
+        self.assure_lock().await?;
+        self.may_change(change)?;
+        self.save(save)?;
+        self.asks().await;
+        self.announce(change).await?;
+        self.record(change, false).await;
+        Ok(())
     }
 
     async fn record(&self, change: &Change, is_made: bool) {

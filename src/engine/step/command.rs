@@ -70,7 +70,6 @@ pub(super) async fn run(job: &Job) -> StepEnding {
     let check = job.backends().settings.service.checks.get(&name).map(|check| fill(check)).transpose()?;
     let change = Change::Command { node: node.clone(), name: name.clone() };
     job.permit().check(&change)?;
-    job.may_change(&change)?;
     // a second try is held against how it was before the first
     job.save(|checkpoint| {
         checkpoint.node.get_or_insert(row);
@@ -174,10 +173,7 @@ pub(super) async fn run_once(
     limit: Duration,
     keep: impl FnOnce(&mut Checkpoint, i32),
 ) -> Result<i32, Report> {
-    job.may_change(change)?;
-    job.save(|checkpoint| checkpoint.command_started = Some(now()))?;
-    job.asks().await;
-    job.announce(change).await?;
+    job.begin_irreversible(change, |checkpoint| checkpoint.command_started = Some(now())).await?;
     let (tell, told) = mpsc::channel(64);
     let (answer, _) = futures::join!(local::run(argv, || limit + job.extra(), tell), log(job, told));
     job.answered(change, &answer);

@@ -72,11 +72,7 @@ async fn off(job: &Job) -> StepEnding {
     let (node, bmc) = (job.node()?, bmc(job)?);
     job.say("asking the management controller");
     let change = Change::PowerOff(node.clone());
-    let go = async {
-        job.may_change(&change)?;
-        job.asks().await;
-        Ok(job.announce(&change).await?)
-    };
+    let go = job.begin_irreversible(&change, |_| {});
     let answer = bmc.off(node, job.permit(), job.shared.plan.next_boot, go).await;
     job.answered(&change, &answer);
     let next = job
@@ -95,11 +91,7 @@ async fn cycle(job: &Job) -> StepEnding {
     let (node, bmc) = (job.node()?, bmc(job)?);
     job.say("asking the management controller");
     let change = Change::PowerCycle(node.clone());
-    let go = async {
-        job.may_change(&change)?;
-        job.asks().await;
-        Ok(job.announce(&change).await?)
-    };
+    let go = job.begin_irreversible(&change, |_| {});
     let answer = bmc.cycle(node, job.permit(), job.shared.plan.next_boot, go).await;
     job.answered(&change, &answer);
     let before = answer?;

@@ -106,17 +106,12 @@ pub(super) async fn reboot(job: &Job) -> StepEnding {
     super::node_check::look(job).await?;
     let (before, heartbeat, seen) = (boot.clone(), row.heartbeat, row.clone());
     let change = Change::Reboot(row.name.clone());
-    let go = async {
-        job.may_change(&change)?;
-        job.save(|checkpoint| {
-            checkpoint.node = Some(seen);
-            checkpoint.boot_before = Some(before);
-            checkpoint.heartbeat_before = heartbeat;
-            checkpoint.reboot_requested = Some(now());
-        })?;
-        job.asks().await;
-        Ok(job.announce(&change).await?)
-    };
+    let go = job.begin_irreversible(&change, |checkpoint| {
+        checkpoint.node = Some(seen);
+        checkpoint.boot_before = Some(before);
+        checkpoint.heartbeat_before = heartbeat;
+        checkpoint.reboot_requested = Some(now());
+    });
     let answer = ask(job, &executor, &row, go).await;
     job.answered(&change, &answer);
     requested(job, &executor, answer, &row, &boot).await
@@ -141,6 +136,8 @@ async fn requested(
         Ok(RebootAnswer::Requested { status: None }) => {
             Ok(Outcome::Done(format!("{} cut the connection after the request (boot {boot})", row.name)))
         }
+        // failed before the request was sent
+        Err(error) if job.checkpoint().reboot_requested.is_none() => Err(error.into()),
         Err(error) if error.kind.is_passing() => Err(refused(error)),
         // a command that failed may have asked all the same (a connection that was lost after it)
         Err(error) if matches!(executor, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {

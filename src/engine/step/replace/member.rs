@@ -66,12 +66,7 @@ async fn one(job: &Job, member: &MemberBefore) -> Result<String, Report> {
     }
     crate::engine::step::recheck::still_open(job).await?;
     let change = Change::RemoveMember { node: node.clone(), member: id };
-    let go = async {
-        job.assure_lock().await?;
-        job.may_change(&change)?;
-        job.asks().await;
-        Ok(job.announce(&change).await?)
-    };
+    let go = job.begin_irreversible(&change, |_| {});
     job.say(format!("removing member {id:x}"));
     let answer = etcd.remove_member(node, id, job.permit(), go).await;
     job.answered(&change, &answer);

@@ -48,9 +48,10 @@ pub(in crate::engine::step) async fn delete(job: &Job) -> StepEnding {
     let attempt = || async {
         match cluster.node_object(node).await {
             Ok(row) if is_it(&row.uid) => {
-                job.may_change(&change)?;
-                job.asks().await;
-                job.change(&change, cluster.delete_node(node, &lost.uid, job.permit())).await
+                job.begin_irreversible(&change, |_| {}).await?;
+                let answer = cluster.delete_node(node, &lost.uid, job.permit()).await;
+                job.answered(&change, &answer);
+                answer
             }
             Ok(_) => Ok(()),
             Err(error) if error.kind == FailureKind::NotFound => Ok(()),
