@@ -18,28 +18,41 @@ use tokio::time::timeout;
 
 const COMMAND: Duration = Duration::from_secs(30);
 const MOST_OUTPUT: usize = 1024 * 1024;
+/// The files from which the kubelet reads the machine ID, in order.
+const MACHINE_ID: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 
 /// A connection and a channel on it.
 type Opened = (Arc<HostSession>, (Channel<Msg>, OwnedSemaphorePermit));
 
+/// Verifies that the host has the machine ID that the node reports. A host whose ID cannot be read is rejected.
 pub(super) async fn is_machine(
     session: &Arc<HostSession>,
     target: &HostTarget,
     id: &str,
 ) -> Result<(), Error> {
-    let asked = async {
-        let running = Running::start(Arc::clone(session), target, &["cat", "/etc/machine-id"]).await?;
-        Ok::<_, Error>(running.collect().await.0)
+    let reject = |kind, message: &str| {
+        Error::new(kind, "connect to", target.label(), message)
+            .hint("name the node's own address in ssh.addresses")
     };
-    let Ok(output) = timeout(COMMAND, asked).await else { return Ok(()) };
-    let output = output?;
-    if output.status != Some(0) || output.stdout.trim_end().ends_with(id) {
-        return Ok(());
+    for path in MACHINE_ID {
+        let read = async {
+            let running = Running::start(Arc::clone(session), target, &["cat", path]).await?;
+            Ok::<_, Error>(running.collect().await.0)
+        };
+        let Ok(output) = timeout(COMMAND, read).await else {
+            return Err(reject(FailureKind::Timeout, "timed out reading its machine ID"));
+        };
+        let output = output?;
+        match output.status {
+            Some(0) if output.stdout.trim_end().ends_with(id) => return Ok(()),
+            Some(0) => {
+                let error = reject(FailureKind::Unreachable, "another machine answers under that name");
+                return Err(error.without_login(Some(NoLogin::NoRoute)));
+            }
+            _ => {}
+        }
     }
-    let words = "another machine answers under that name";
-    Err(Error::new(FailureKind::Unreachable, "connect to", target.label(), words)
-        .hint("name the node's own address in ssh.addresses")
-        .without_login(Some(NoLogin::NoRoute)))
+    Err(reject(FailureKind::Unreachable, "cannot read /etc/machine-id to verify that this host is the node"))
 }
 
 /// A portion of a command's output.
@@ -70,6 +83,8 @@ impl Running {
     ) -> Result<Self, Error> {
         let sent = channel.exec(true, line).await;
         sent.map_err(|error| failed("run a command on", target, &error))?;
+        // Close stdin so that a prompt fails at once. The command is already sent, so `next` reports a lost connection.
+        let _ = channel.eof().await;
         Ok(Self { channel, _kept: (session, turn), status: None, signal: None, refused: false })
     }
 

@@ -90,6 +90,47 @@ async fn another_machine_of_the_same_name_is_not_taken_for_the_node() {
 }
 
 #[tokio::test]
+async fn a_host_found_by_name_is_rejected_if_its_machine_id_is_unreadable() {
+    let server = Server::start("ForceCommand false");
+    let key = public(&server.path("host_ed25519"));
+    server.know(&format!("[localhost]:{} {key}\n", server.port));
+    let mut node = node("localhost", &[NOWHERE]);
+    node.machine_id = "0123456789abcdef".to_owned();
+    let hosts = Hosts::new(options(&server, "Host *"), Dialer::tcp());
+    let error = hosts.run(&node, &["true"]).await.expect_err("an unverified host");
+    assert!(error.to_string().contains("cannot read /etc/machine-id"), "{error}");
+}
+
+#[tokio::test]
+async fn a_host_found_by_name_is_rejected_if_reading_its_machine_id_times_out() {
+    let dir = tempfile::tempdir().expect("dir");
+    let marker = dir.path().join("reading");
+    let server = Server::start(&format!("ForceCommand touch {}; sleep 3", marker.display()));
+    let key = public(&server.path("host_ed25519"));
+    server.know(&format!("[localhost]:{} {key}\n", server.port));
+    let mut node = node("localhost", &[NOWHERE]);
+    node.machine_id = "0123456789abcdef".to_owned();
+    let skip_ahead = async {
+        while !marker.exists() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(31)).await;
+        tokio::time::resume();
+    };
+    let (result, ()) = tokio::join!(ask(options(&server, "Host *"), &node), skip_ahead);
+    let error = result.expect_err("an unverified host");
+    assert!(error.to_string().contains("timed out reading its machine ID"), "{error}");
+}
+
+#[tokio::test]
+async fn a_command_that_reads_stdin_gets_end_of_input() {
+    let server = Server::start("");
+    let output = server.hosts().run(&super::node(), &["sh", "-c", "read -r answer"]).await.expect("no hang");
+    assert_eq!(output.status, Some(1));
+}
+
+#[tokio::test]
 async fn one_question_stays_of_several_ways_to_a_host_and_a_changed_key_leaves_none() {
     let server = Server::start("");
     let (key, other) = (public(&server.path("host_ed25519")), public(&server.path("good")));
