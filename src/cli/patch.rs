@@ -8,11 +8,12 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Reboot")]
 pub struct PatchFlags {
-    /// For reboot and roll: runs on the host over SSH before it reboots, as a step of its own. Words as a shell would split
-    /// them; no shell sees them. '' = nothing [default: [cluster.X.reboot] patch]
+    /// For reboot and roll: run this on the host before it reboots, as the SSH user and with stdin closed. Split into arguments;
+    /// not run in a shell. Example: 'sudo -n env DEBIAN_FRONTEND=noninteractive apt-get -y -o Dpkg::Options::=--force-confold
+    /// upgrade'. '' = nothing [default: [cluster.X.reboot] patch]
     #[arg(long, value_name = "COMMAND", value_parser = Words::parse)]
     pub patch_command: Option<Words>,
-    /// How long it may take [default: [cluster.X.reboot] patch_timeout]
+    /// How long to wait for it; on timeout the run stops and the command keeps running [default: [cluster.X.reboot] patch_timeout]
     #[arg(long, value_name = "TIME", value_parser = super::seconds_or_span)]
     pub patch_timeout: Option<Duration>,
 }

@@ -412,7 +412,7 @@ impl Job {
         }
         self.shared
             .events
-            .emit(RunChange::Recorded { step: self.index, what: change.clone(), is_made })
+            .emit(RunChange::Recorded { step: self.index, what: change.clone(), is_made, patch: None })
             .await;
         // whoever aborts the run from another machine has to know of the cordon
         if !is_made && matches!(change, Change::Cordon(_)) {

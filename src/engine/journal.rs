@@ -268,7 +268,7 @@ impl Journal {
             // the run of a node has a journal of its own
             RunChange::Progressed { .. }
             | RunChange::Probed { .. }
-            | RunChange::Recorded { .. }
+            | RunChange::Recorded { patch: None, .. }
             | RunChange::Paced { .. }
             | RunChange::Child { .. } => return Ok(()),
             RunChange::TurnBegan { .. }

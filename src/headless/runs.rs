@@ -10,6 +10,7 @@ use crate::domain::run::text::doing;
 use crate::domain::run::{RunState, RunView, StepState, later, told_result};
 use crate::domain::text::count;
 use crate::domain::time::{Stamp, brief};
+use crate::domain::undo::patch_outcomes;
 use crate::engine::account::{RunReport, markdown};
 use crate::engine::journal::{self, Record};
 use futures::future::BoxFuture;
@@ -184,6 +185,10 @@ fn summary(record: &Record) -> String {
     if !left.is_empty() {
         words.push_str(&format!("; {} left changed", count(left.len(), "thing")));
     }
+    for outcome in record.view.iter().flat_map(|view| patch_outcomes(view, record.state())) {
+        words.push_str("; ");
+        words.push_str(&outcome);
+    }
     words
 }
 
@@ -200,6 +205,7 @@ pub async fn show(record: &Record, look: LeftoverCheck<'_>, format: Format) -> R
     line(&format!("journal {}", record.path.display()))?;
     for (index, view) in record.view.iter().flat_map(|view| &view.steps).enumerate() {
         let how = match &view.state {
+            StepState::Pending if view.attempts > 0 => "not finished".to_owned(),
             StepState::Pending => "not reached".to_owned(),
             StepState::Running(_) => "under way".to_owned(),
             StepState::Ended(outcome, took) => {

@@ -4,6 +4,7 @@
 mod fleet;
 mod intent;
 mod network;
+mod patch;
 
 use crate::stage::Stage;
 use network::Network;

@@ -15,6 +15,7 @@ mod faults;
 mod first_screen;
 mod handover;
 mod hosts;
+mod overdue_lock;
 mod probes;
 mod recorder;
 mod rehearsed;

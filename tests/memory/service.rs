@@ -94,7 +94,7 @@ async fn the_patch_command_is_a_step_of_its_own_and_its_lines_are_in_the_log() {
         assert!(notes.iter().any(|note| note.contains(back)), "{back}: {notes:?}");
     }
     assert!(
-        outcome(&view, StepKind::Patch).contains("it said: broken"),
+        outcome(&view, StepKind::Patch).contains("ends with \"broken\""),
         "{}",
         outcome(&view, StepKind::Patch)
     );

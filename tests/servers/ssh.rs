@@ -5,6 +5,7 @@ mod login;
 mod machine;
 mod names;
 mod options;
+mod patch;
 mod runs;
 mod server;
 mod sudo;

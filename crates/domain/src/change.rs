@@ -1,9 +1,11 @@
 //! What a run asks of a cluster, a host or a disk. One type for permits, the journal, the undo, and what is left changed.
 
 mod borrowed;
+mod patch;
 mod recorded;
 
 pub use borrowed::{BudgetSpec, MARK, ObjectKey, TemporaryChange};
+pub use patch::{PatchHistory, PatchState};
 pub use recorded::RecordedChanges;
 
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -108,9 +110,9 @@ impl Change {
         }
     }
 
-    /// Whether it is recorded for an undo: it has an inverse, or is one.
+    /// Whether it is recorded for an undo: it has an inverse, is one, or is a patch that an abort must wait for.
     pub fn is_recorded(&self) -> bool {
-        self.inverse().is_some() || matches!(self, Self::Uncordon(_) | Self::ReturnLock)
+        self.inverse().is_some() || matches!(self, Self::Uncordon(_) | Self::ReturnLock | Self::Patch { .. })
     }
 
     /// Whether it is on one of these nodes, or on none at all.

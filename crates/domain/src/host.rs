@@ -49,7 +49,7 @@ impl NoLogin {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFinding {
     /// Stable name of the check (`kexec`, `soft-reboot`, `scheduled-shutdown`, `inhibitor`, `package-manager`,
-    /// `kubeadm`, `privilege`, `system`, `shutdown-job`, `boot-room`, `certificates`).
+    /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `boot-room`, `certificates`).
     pub check: String,
     /// Whether the reboot should not be asked for while this holds; the others are worth a look.
     pub blocks: bool,

@@ -38,7 +38,8 @@ pub fn course(view: &RunView, has_asked: bool) -> Vec<OnResume> {
 fn one(view: &RunView, steps: &[&StepView], step: &StepView, has_asked: bool) -> OnResume {
     if !step.state.has_passed() {
         // steps before a reboot that was asked for are not begun any more, however they ended
-        let is_passed = has_asked && is_before_reboot(step.step.kind);
+        let is_after_patch = step.step.kind == StepKind::Recheck && is_patching(view);
+        let is_passed = has_asked && is_before_reboot(step.step.kind) && !is_after_patch;
         return if is_passed && step.step.kind != StepKind::Lock { OnResume::Keep } else { OnResume::Go };
     }
     let is_left_out = matches!(&step.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _));
@@ -66,7 +67,12 @@ fn one(view: &RunView, steps: &[&StepView], step: &StepView, has_asked: bool) ->
 
 /// Whether the upgrade of its node was begun and has not failed: kubeadm goes on in a unit of the host while nobody is there, so
 /// that the run goes on from there, whatever the node looks like meanwhile. A reboot that is still to come needs all looks anew.
+///
+/// A patch command that may still be running counts as an upgrade too: a preflight would fail on the run's own package manager.
 pub fn is_upgrading(view: &RunView) -> bool {
+    if is_patching(view) {
+        return true;
+    }
     let is_work = |step: &&StepView| {
         matches!(step.step.kind, StepKind::Kubeadm | StepKind::Kubelet) && step.attempts > 0
     };
@@ -75,6 +81,12 @@ pub fn is_upgrading(view: &RunView) -> bool {
         Some(state) => state.is_done() && !view.steps.iter().any(|step| step.step.kind == StepKind::Reboot),
         None => false,
     }
+}
+
+/// Returns whether the run stopped in its patch step without observing the end of the command.
+fn is_patching(view: &RunView) -> bool {
+    let is_open = |step: &StepView| step.step.kind == StepKind::Patch && !step.state.has_passed();
+    view.is_patch_in_flight() && view.steps.iter().any(is_open)
 }
 
 fn is_before_reboot(kind: StepKind) -> bool {

@@ -236,6 +236,9 @@ pub enum RunChange {
         step: usize,
         what: Change,
         is_made: bool,
+        /// The new state of a patch command. An event that has one is journaled.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        patch: Option<crate::change::PatchState>,
     },
     Deleted {
         step: usize,

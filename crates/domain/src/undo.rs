@@ -4,7 +4,10 @@
 //! never ended. Each step of an undo looks before it changes anything, as a recorded change may never have arrived.
 
 mod loss;
+mod patch;
 mod roll;
+
+pub use patch::{patch_blocks_uncordon, patch_outcomes};
 
 use super::change::{Change, TemporaryChange};
 use super::ids::{NodeName, PodKey};
@@ -155,6 +158,7 @@ pub fn undo(view: &RunView) -> Undo {
     // before the node takes pods again
     let at_work = view.nodes.iter().filter(|node| NodeTrace { view, node }.is_upgrading());
     undo.steps.extend(at_work.map(await_kubeadm));
+    undo.steps.extend(patch::wait_step(view));
     undo.steps.extend(inverses(view).iter().filter_map(|change| step_for(change, view)));
     if let Some(step) = command_after(view) {
         // the lock is given back last
@@ -175,6 +179,7 @@ pub fn undo(view: &RunView) -> Undo {
         undo.stays.extend(cannot_be_undone(&trace));
         undo.stays.extend(loss::stays(&trace, true));
     }
+    undo.stays.extend(patch_outcomes(view, RunState::Aborted));
     undo.stays.extend(still_full(view));
     undo
 }
@@ -211,7 +216,8 @@ pub fn brief(view: &RunView) -> String {
     let turns = turns.filter_map(|turn| turn.child.as_deref()).map(brief).filter(|words| !words.is_empty());
     let borrowed = view.borrowed.iter().map(TemporaryChange::brief);
     let lock = is_locked(view).then(|| "the lock is held".to_owned());
-    borrowed.chain(nodes).chain(turns).chain(lock).collect::<Vec<_>>().join(", ")
+    let patch = view.is_patch_in_flight().then(|| "the patch command may still be running".to_owned());
+    borrowed.chain(nodes).chain(patch).chain(turns).chain(lock).collect::<Vec<_>>().join(", ")
 }
 
 /// Whether a node may have been cordoned by the run although no answer says so: only the cluster can tell.
@@ -282,6 +288,7 @@ pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
             }
         }
     }
+    left.extend(patch_outcomes(view, end).into_iter().map(LeftChange::told));
     left
 }
 

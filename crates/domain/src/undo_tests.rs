@@ -267,7 +267,7 @@ fn a_change_is_undone_from_its_announcement_until_its_inverse_is_made() {
         (Change::Uncordon(node.clone()), true, None),
     ];
     for (what, is_made, is_unsure) in course {
-        tell(&mut view, RunChange::Recorded { step: 1, what, is_made });
+        tell(&mut view, RunChange::Recorded { step: 1, what, is_made, patch: None });
         let is_undone = kinds(&undo(&view)) == [StepKind::Uncordon, StepKind::Unlock];
         assert_eq!(is_undone.then(|| is_cordon_unsure(&view, &node)), is_unsure, "{:?}", view.changes());
     }

@@ -112,10 +112,6 @@ impl Running {
         self.status
     }
 
-    pub(super) fn signal(&self) -> Option<String> {
-        self.signal.clone()
-    }
-
     async fn collect(mut self) -> (CommandOutput, bool) {
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         while let Some(piece) = self.next().await {

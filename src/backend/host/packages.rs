@@ -10,6 +10,7 @@ use super::readiness::{finding, said};
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::backend::error::Error;
 use crate::domain::host::HostFinding;
+use crate::domain::node::NodeRow;
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 
@@ -38,6 +39,12 @@ const KUBEADM: [&str; 6] = ["upgrade apply", "upgrade node", "init", "join", "re
 const MOST: usize = 100;
 
 impl Hosts {
+    /// Describes the package manager or kubeadm process that is changing the host, if there is one.
+    pub async fn package_activity(&self, node: &NodeRow) -> Result<Option<String>, Error> {
+        let findings = self.changes(&self.target(node), false).await?;
+        Ok(findings.into_iter().find(|finding| finding.blocks).map(|finding| finding.text))
+    }
+
     pub(super) async fn changes(
         &self,
         target: &HostTarget,

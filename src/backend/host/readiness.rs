@@ -44,7 +44,12 @@ impl Hosts {
         }
         findings.extend(self.next_boot(&target).await?);
         findings.extend(self.shutdowns(&target).await?);
-        findings.extend(self.changes(&target, as_root).await?);
+        let changes = self.changes(&target, as_root).await?;
+        // packages are expected to be half-configured while a package manager is running
+        if !changes.iter().any(|finding| finding.blocks) {
+            findings.extend(self.unfinished_packages(&target).await?);
+        }
+        findings.extend(changes);
         findings.extend(self.boot_room(&target).await?);
         findings.extend(self.returns(&target, node, as_root).await?);
         findings.extend(self.expiry(&target, node, as_root, clock::now()).await?);

@@ -2,10 +2,12 @@
 //!
 //! `kubeadm upgrade` must not be cut off half-way (systemd-run(1), journalctl(1)).
 
+use super::output::display_line;
 use super::{CommandOutput, Hosts};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
+use crate::domain::ids::RunId;
 use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
 use crate::domain::secret::scrub;
@@ -18,6 +20,18 @@ pub struct Unit {
     invocation: String,
 }
 
+/// Returns the name of the unit in which a run executes a task. It is also safe to use as a file name.
+pub fn unit_name(run: &RunId, task: &str) -> String {
+    format!("pitstop-{run}-{task}").replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "_")
+}
+
+/// Returns the arguments that start a transient unit, to be followed by its command.
+pub(super) fn systemd_run(unit: &str, options: &[&str]) -> Vec<String> {
+    let name = format!("--unit={unit}");
+    let head = ["systemd-run", "--quiet", "--no-ask-password", &name];
+    head.iter().chain(options).chain(&["--"]).map(|word| (*word).to_owned()).collect()
+}
+
 impl Hosts {
     pub async fn begin_unit(
         &self,
@@ -27,20 +41,15 @@ impl Hosts {
         permit: &Permit,
     ) -> Result<(), Error> {
         permit.check(&Change::Patch { node: node.name.clone(), command: scrub(&argv.join(" ")) })?;
-        let name = format!("--unit={unit}");
-        let mut words = vec![
-            "systemd-run",
-            "--quiet",
-            "--no-ask-password",
+        let options = [
             "--remain-after-exit",
-            &name,
             "--setenv=LC_ALL=C",
             "--setenv=DEBIAN_FRONTEND=noninteractive",
             // else Ubuntu restarts services whose libraries are new, on nodes that nobody has drained
             "--setenv=NEEDRESTART_SUSPEND=1",
-            "--",
         ];
-        words.extend(argv.iter().map(String::as_str));
+        let launcher = systemd_run(unit, &options);
+        let words: Vec<&str> = launcher.iter().chain(argv).map(String::as_str).collect();
         self.as_root_there(node, &words).await.map(drop)
     }
 
@@ -54,9 +63,7 @@ impl Hosts {
     pub async fn unit_lines(&self, node: &NodeRow, unit: &Unit) -> Result<Vec<String>, Error> {
         let of = format!("_SYSTEMD_INVOCATION_ID={}", unit.invocation);
         let answer = self.as_root_there(node, &["journalctl", "--no-pager", "-q", "-o", "cat", &of]).await?;
-        // of a line that was written over itself, as progress is, the last state counts
-        let last = |line: &str| line.trim_end().rsplit('\r').next().unwrap_or_default().to_owned();
-        let lines = answer.stdout.lines().map(|line| clean(&scrub(&last(line))));
+        let lines = answer.stdout.lines().map(display_line);
         Ok(lines.filter(|line| !line.trim().is_empty()).collect())
     }
 

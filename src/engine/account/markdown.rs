@@ -55,7 +55,8 @@ pub fn markdown(account: &RunReport) -> String {
 fn steps(page: &mut Markdown, account: &RunReport) {
     let rows = account.steps.iter().map(|step| {
         let name = if step.is_undo { format!("undo: {}", step.label) } else { step.label.to_owned() };
-        let how = step.outcome.as_ref().map_or_else(|| "not reached".to_owned(), outcome);
+        let unfinished = if step.attempts.is_empty() { "not reached" } else { "not finished" };
+        let how = step.outcome.as_ref().map_or_else(|| unfinished.to_owned(), outcome);
         let attempts = step.attempts.len().to_string();
         vec![step.number.to_string(), name, how, span(step.took_ms), attempts]
     });

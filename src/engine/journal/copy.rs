@@ -23,8 +23,9 @@ use std::sync::Arc;
 const LARGEST: u64 = 256 << 20;
 
 /// Events that tell how a run stands; the others are its story.
-const STANDING: [&str; 10] = [
+const STANDING: [&str; 11] = [
     "planned",
+    "recorded",
     "step_started",
     "asked",
     "step_ended",

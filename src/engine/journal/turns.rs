@@ -54,6 +54,7 @@ pub(super) fn attach(record: &mut Record) {
         let is_settled = matches!(child.state(), RunState::Done | RunState::Aborted);
         let has_asked = child.has_asked();
         let Some(mut view) = child.view else { continue };
+        turn.patch = view.patch_state();
         if !is_settled {
             record.has_turns_asked |= has_asked || is_upgrading(&view);
             if view.ended.is_none() && !child.is_alive {

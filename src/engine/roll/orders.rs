@@ -120,7 +120,7 @@ impl Driver {
         let name = name.map_or_else(String::new, |node| node.0.into());
         if let Some(child) = turns.active.get_mut(&step) {
             if child.has_asked() {
-                let text = format!("{name} was asked to reboot: its turn is brought to its end");
+                let text = format!("{name} cannot be postponed: its patch or reboot has started");
                 self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
                 return;
             }

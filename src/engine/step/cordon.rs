@@ -205,7 +205,9 @@ pub(super) async fn uncordon(job: &Job) -> StepEnding {
     };
     let (uid, change) = (row.uid.clone(), Change::Uncordon(node.clone()));
     let cluster = &job.backends().cluster;
-    if !row.cordoned {
+    if row.cordoned {
+        super::patch::deny_uncordon_while_running(job)?;
+    } else {
         let is_open = job.changes().stands(&Change::Cordon(node.clone())) && !job.checkpoint().is_new(&row);
         if is_own_action || is_open {
             // whoever uncordoned it left our notes, and what keeps autoscalers away

@@ -1,17 +1,22 @@
 //! Runs the configured command on the host before its reboot; its lines go to the log as they come.
 
+mod execution;
+
 use super::presence::boot_now;
-use super::reboot::{hosts, read_node};
-use crate::domain::change::Change;
+use super::reboot::read_node;
+use crate::domain::change::PatchState;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{SHORT, Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
 use crate::domain::secret::scrub;
 use crate::domain::shell;
+use crate::domain::text::count;
 use crate::domain::time::brief;
+use crate::domain::undo::patch_blocks_uncordon;
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Settings;
+use execution::PatchExecution;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -23,7 +28,9 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Option<St
         timeout: patch.limit + SHORT,
         may_skip: true,
         undo: Some("cannot be undone: what it changed on the host stays".to_owned()),
-        unchecked: vec!["whether the command may run twice; a retry runs it again".to_owned()],
+        unchecked: vec![
+            "whether the command may run twice; a retry after a failure runs it again".to_owned(),
+        ],
         ..Step::on(
             StepKind::Patch,
             node,
@@ -45,23 +52,60 @@ pub(super) async fn log(job: &Job, mut told: mpsc::Receiver<String>) -> (usize, 
     (lines, last)
 }
 
-/// Runs it. A second try runs it anew: a command that must not be repeated does not belong here.
+/// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs it again.
 pub(super) async fn patch(job: &Job) -> StepEnding {
-    let hosts = hosts(job)?;
-    let Some(patch) = job.backends().settings.service.patch.clone() else {
-        return Err(Report::new(FailureKind::Local, "no patch command is configured any more"));
-    };
+    if is_undo(job) {
+        return wait_before_abort(job).await;
+    }
+    let history = execution::history(job);
+    if history.is_in_flight() {
+        job.asks().await;
+    }
     let row = read_node(job).await?;
-    let argv: Vec<&str> = patch.argv.iter().map(String::as_str).collect();
-    let change = Change::Patch { node: row.name.clone(), command: scrub(&argv.join(" ")) };
-    let began = Instant::now();
-    let (tell, told) = mpsc::channel(64);
-    let work = job.change(&change, hosts.patch(&row, &argv, patch.limit, job.permit(), tell));
-    let (answer, (lines, _)) = futures::join!(work, log(job, told));
-    answer?;
+    let summary = if history.state() == Some(PatchState::Succeeded) {
+        "succeeded before the run was interrupted".to_owned()
+    } else {
+        let (execution, began) = (PatchExecution::current(job, &row)?, Instant::now());
+        execution.ensure_started().await?;
+        let end = execution.follow().await?;
+        if let Some(failure) = end.failure {
+            return Err(failure);
+        }
+        let when = if history.is_in_flight() { "waiting" } else { "running" };
+        format!(
+            "succeeded after {when} for {}, {} of output",
+            brief(began.elapsed()),
+            count(end.lines, "line")
+        )
+    };
     // what was rebooted before the command had ended still needs the reboot
     let boot = job.patiently("reading the boot id", || boot_now(job, &row)).await?;
     job.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
-    let lines = crate::domain::text::count(lines, "line");
-    Ok(Outcome::Done(format!("ended well after {}, {lines} of output in the log", brief(began.elapsed()))))
+    Ok(Outcome::Done(summary))
+}
+
+fn is_undo(job: &Job) -> bool {
+    job.shared.events.look(|view| view.steps.get(job.index).is_some_and(|step| step.is_undo)) == Some(true)
+}
+
+/// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort continues.
+async fn wait_before_abort(job: &Job) -> StepEnding {
+    let row = read_node(job).await?;
+    let end = PatchExecution::current(job, &row)?.follow().await.map_err(|report| {
+        report.hint(format!("{} stays cordoned; uncordon it once the patch command has ended", row.name))
+    })?;
+    Ok(match end.failure {
+        None => Outcome::Done(end.state.describe(&row.name)),
+        Some(_) if end.state == PatchState::NotStarted => Outcome::needless(end.state.describe(&row.name)),
+        Some(failure) => Outcome::Warned(Report { hint: None, ..failure }.line()),
+    })
+}
+
+/// Refuses to uncordon a node during an abort that could not wait for the end of the patch command.
+pub(super) fn deny_uncordon_while_running(job: &Job) -> Result<(), Report> {
+    if job.shared.events.look(patch_blocks_uncordon) != Some(true) {
+        return Ok(());
+    }
+    let message = format!("{} stays cordoned because the patch command may still be running", job.node()?);
+    Err(Report::new(FailureKind::Denied, message).hint("uncordon the node once the command has ended"))
 }

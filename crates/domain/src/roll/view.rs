@@ -1,6 +1,7 @@
 //! A roll as its events add up: which node is done, under way, next, or stuck.
 
 use super::{LeftAlone, RollGroup, RollOptions};
+use crate::change::PatchState;
 use crate::ids::{NodeName, RunId};
 use crate::plan::{Kind, Plan, StepKind};
 use crate::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, StepView};
@@ -23,6 +24,9 @@ pub struct TurnView {
     /// The engineer left it out: what was begun on it is put back, and it does not come again.
     #[serde(default)]
     pub left_out: bool,
+    /// The state of the node's patch command, kept after `child` is dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub patch: Option<PatchState>,
 }
 
 impl TurnView {
@@ -80,6 +84,7 @@ impl RollView {
                 began: None,
                 ended: None,
                 left_out: false,
+                patch: None,
             })
             .collect();
         Some(Self {
@@ -232,6 +237,7 @@ impl RollView {
                     },
                     _ => turn.child = RunView::begin(child).map(Box::new),
                 }
+                turn.patch = turn.child.as_deref().and_then(RunView::patch_state);
             }
             RunChange::Queued { queue, postponed, .. } => {
                 self.queue.clone_from(queue);

@@ -1,13 +1,14 @@
 //! What the events of a run add up to.
 
 use super::{Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, Watched};
-use crate::change::{Change, RecordedChanges, TemporaryChange};
+use crate::change::{Change, PatchHistory, PatchState, RecordedChanges, TemporaryChange};
 use crate::config::DrainOptions;
 use crate::found::LeftDifference;
 use crate::gate::{Gate, Verdict};
 use crate::ids::{NodeName, OpId, PodKey, RunId};
 use crate::plan::{Kind, Step, StepKind};
 use crate::remedy::Resolution;
+use crate::report::FailureKind;
 use crate::roll::RollView;
 use crate::time::Stamp;
 use crate::undo::LeftChange;
@@ -75,6 +76,9 @@ pub struct RunView {
     /// `None` = stored by an earlier version; see [`changes`](Self::changes).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recorded: Option<RecordedChanges>,
+    /// The executions of the patch command; `None` if none was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub patch: Option<Box<PatchHistory>>,
     #[serde(default)]
     pub compared: Vec<LeftDifference>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,6 +123,7 @@ impl RunView {
             window: Opening::Always,
             borrowed: Vec::new(),
             recorded: Some(RecordedChanges::default()),
+            patch: None,
             compared: Vec::new(),
             resolve: plan.resolve.clone(),
             watched: Watched::default(),
@@ -135,6 +140,15 @@ impl RunView {
 
     /// A step announces a change, or has made it.
     pub fn record(&mut self, step: usize, change: &Change, is_made: bool) {
+        if let Some(view) = self.steps.get(step).filter(|view| view.step.kind == StepKind::Patch) {
+            let state = match (is_made, view.asked) {
+                (true, _) => PatchState::Succeeded,
+                (false, true) => PatchState::Requested,
+                // Earlier versions left no record on the host, so its absence does not prove that nothing ran.
+                (false, false) => PatchState::Running,
+            };
+            return self.record_patch(change, state);
+        }
         let mut changes = self.changes();
         if is_made {
             changes.made(change);
@@ -142,6 +156,26 @@ impl RunView {
             changes.announced(change, self.steps.get(step).map_or(0, |view| view.attempts));
         }
         self.recorded = Some(changes);
+    }
+
+    fn record_patch(&mut self, change: &Change, state: PatchState) {
+        let Change::Patch { command, .. } = change else { return };
+        let history = self.patch.get_or_insert_default();
+        history.command.clone_from(command);
+        history.update(state);
+    }
+
+    /// Returns the state of the latest execution of the patch command, or `None` if it never started.
+    pub fn patch_state(&self) -> Option<PatchState> {
+        match &self.patch {
+            Some(history) => history.state(),
+            None => self.has_done(StepKind::Patch).then_some(PatchState::Succeeded),
+        }
+    }
+
+    /// Returns whether the patch command may still be running on its host.
+    pub fn is_patch_in_flight(&self) -> bool {
+        self.patch_state().is_some_and(PatchState::is_in_flight)
     }
 
     /// What was under way when its process ended is open again. Parts of an abort that did not end are planned anew, so that
@@ -208,7 +242,8 @@ impl RunView {
                 }
             }
             RunChange::Asked { step } => self.at(*step, |view| view.asked = true),
-            RunChange::Recorded { step, what, is_made } => self.record(*step, what, *is_made),
+            RunChange::Recorded { what, patch: Some(state), .. } => self.record_patch(what, *state),
+            RunChange::Recorded { step, what, is_made, patch: None } => self.record(*step, what, *is_made),
             RunChange::Deleted { step, pods } => self.at(*step, |view| view.deleted.extend(pods.clone())),
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;
@@ -242,6 +277,12 @@ impl RunView {
         view.state = StepState::Ended(outcome.clone(), Duration::from_millis(took_ms));
         if let Some(changes) = &mut self.recorded {
             changes.ended(view);
+        }
+        // Earlier versions journaled a failed patch command only as the outcome of its step.
+        let is_legacy_patch = view.step.kind == StepKind::Patch && !view.asked && !view.is_undo;
+        let has_failed = matches!(outcome, Outcome::Failed(report) if report.kind == FailureKind::Refused);
+        if let Some(history) = self.patch.as_mut().filter(|_| is_legacy_patch && has_failed) {
+            history.update(PatchState::Failed);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::run::{RunState, RunView};
 use std::time::Duration;
 
 /// The run of a node that is not over as it should be.
-fn open_child(turn: &TurnView) -> Option<&RunView> {
+pub(super) fn open_child(turn: &TurnView) -> Option<&RunView> {
     let child = turn.child.as_deref()?;
     let is_settled = child.ended.is_some() && matches!(child.state, RunState::Done | RunState::Aborted);
     (!is_settled).then_some(child)

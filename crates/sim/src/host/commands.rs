@@ -96,7 +96,7 @@ impl Host {
         let Some((program, arguments)) = words.split_first() else { return Output::default() };
         let name = program.rsplit('/').next().unwrap_or(program);
         match name {
-            "true" | ":" | "sync" => Output::default(),
+            "true" | ":" | "sync" | "cd" => Output::default(),
             "false" => Output::status(1),
             "echo" => Output::line(arguments.join(" ")),
             "cat" => self.cat(arguments, caller),
@@ -173,6 +173,7 @@ impl Host {
             self.faults().upgrading.then(|| "4121 /usr/bin/python3 /usr/bin/unattended-upgrade".to_owned()),
         );
         all.extend(self.inner.software.units.kubeadms(self));
+        all.extend(self.patching_processes());
         Output::text(lines(all))
     }
 
@@ -185,6 +186,10 @@ impl Host {
 
     async fn nested(&self, arguments: &[&str], caller: &Caller) -> Output {
         match arguments {
+            ["-c", _, "pitstop-start", directory, _, command, launcher @ ..] => {
+                self.start_patch(directory, command, !launcher.is_empty())
+            }
+            ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
             ["-c", line, ..] if line.contains("madison kubeadm") => packages::offered(line),
             ["-c" | "-ec" | "-lc", line, ..] => Box::pin(self.run_as(line, caller.is_root)).await,
             _ => Output::failure(2, "sh: only -c is simulated"),

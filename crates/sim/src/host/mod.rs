@@ -7,6 +7,7 @@ mod files;
 mod filter;
 mod kubeadm;
 mod packages;
+mod patch;
 mod server;
 mod shell;
 mod sudo;
@@ -32,6 +33,7 @@ use super::wire::Dial;
 use super::{Credentials, Error};
 pub use files::Files;
 use packages::Software;
+pub use patch::PatchRun;
 
 /// How long a machine had been up when the simulation began.
 const UP_BEFORE: Duration = Duration::from_hours(41 * 24 + 7);
@@ -88,6 +90,8 @@ pub struct HostFaults {
     /// `/run/reboot-required` exists.
     pub reboot_required: bool,
     pub upgrading: bool,
+    /// The name of a package that dpkg reports as half-configured.
+    pub half_configured: Option<String>,
     /// So many seconds a service takes to stop before the host goes down.
     pub stop_job: u64,
     /// Further lines of `/etc/fstab`.

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::commands::{Caller, Output, lines};
+use super::patch::Patches;
 use super::units::Units;
 use super::{Host, UpgradeFault};
 use crate::scenario::{Action, Span};
@@ -17,6 +18,7 @@ const LIST: &str = "/etc/apt/sources.list.d/kubernetes.list";
 pub struct Software {
     state: Mutex<State>,
     pub units: Units,
+    pub patches: Patches,
 }
 
 #[derive(Default)]
@@ -36,7 +38,7 @@ impl Software {
         let minor = version.split('.').nth(1).unwrap_or_default().to_owned();
         let installed = names.iter().map(|name| (name.clone(), version.clone())).collect();
         let state = State { installed, held: names.into_iter().collect(), minor };
-        Self { state: Mutex::new(state), units: Units::default() }
+        Self { state: Mutex::new(state), units: Units::default(), patches: Patches::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -84,7 +86,8 @@ pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> O
                 let status = if state.held.contains(name) { "hi " } else { "ii " };
                 format!("{name} {version}-1.1 {status}")
             };
-            Output::text(lines(state.installed.iter().map(word)))
+            let broken = host.faults().half_configured.map(|name| format!("{name} 1.0 iF "));
+            Output::text(lines(state.installed.iter().map(word).chain(broken)))
         }
         ("sed" | "apt-get" | "apt-mark", _) if !caller.is_root => {
             Output::failure(100, "E: Could not open lock file - open (13: Permission denied)")

@@ -1,7 +1,7 @@
 //! One command on a host, to its end: begun once, followed by whoever comes, its lines in the log.
 
 use super::super::reboot::hosts;
-use crate::backend::host::Unit;
+use crate::backend::host::{Unit, unit_name};
 use crate::domain::change::Change;
 use crate::domain::node::NodeRow;
 use crate::domain::report::{FailureKind, Report};
@@ -13,7 +13,7 @@ use crate::engine::job::Job;
 const MOST: usize = 5;
 
 fn name(job: &Job, task: &str) -> String {
-    format!("pitstop-{}-{task}", job.shared.run)
+    unit_name(&job.shared.run, task)
 }
 
 pub(super) async fn is_there(job: &Job, row: &NodeRow, task: &str) -> Result<bool, Report> {
