@@ -16,6 +16,7 @@ mod first_screen;
 mod handover;
 mod hosts;
 mod prepare;
+mod overdue_lock;
 mod probes;
 mod recorder;
 mod rehearsed;
