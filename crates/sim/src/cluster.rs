@@ -111,15 +111,13 @@ impl Cluster {
         let store = Store::new();
         scenario::populate(&store, &scenario, &machines, tell);
         let faults = Faults::new();
-        for webhook in &scenario.webhooks {
-            faults.deny(webhook.clone());
-        }
+        scenario.webhooks.iter().cloned().for_each(|webhook| faults.deny(webhook));
         let world = world::start(
             store.clone(),
             &machines,
             &scenario,
             pace,
-            ensemble.serving(),
+            ensemble.writable(),
             faults.clone(),
             stop.clone(),
         );
@@ -131,6 +129,7 @@ impl Cluster {
         let options = Options {
             version: scenario.cluster.version.clone(),
             quorum: Some(ensemble.serving()),
+            writable: Some(ensemble.writable()),
             etcd_timeout: pace.of(Options::default().etcd_timeout),
             network: network(&machines, pace),
             provisioner: provisioner(&yard),

@@ -70,6 +70,8 @@ pub struct Options {
     pub version: String,
     /// Whether etcd has quorum; none means always.
     pub quorum: Option<signal::Receiver<bool>>,
+    /// Whether etcd accepts writes; none means always.
+    pub writable: Option<signal::Receiver<bool>>,
     /// How long a request waits for etcd before it fails.
     pub etcd_timeout: Duration,
     /// How often a watch that allows bookmarks gets one.
@@ -87,6 +89,7 @@ impl Default for Options {
         Options {
             version: "v1.33.4".to_owned(),
             quorum: None,
+            writable: None,
             etcd_timeout: Duration::from_secs(7),
             bookmark_every: Duration::from_mins(1),
             network: Network::default(),
@@ -231,6 +234,11 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Refusal> {
     api.faults.authorize(call)?;
     if !(call.is_watch() || call.reads_from_cache()) {
         api.reach_etcd().await?;
+    }
+    let stores = matches!(call.verb, "create" | "update" | "patch")
+        && target.subresource.as_deref() != Some("portforward");
+    if stores && api.options.writable.as_ref().is_some_and(|writable| !*writable.borrow()) {
+        return Err(Status::new(500, "", "etcdserver: mvcc: database space exceeded").into());
     }
     let result = match (call.verb, target.subresource.as_deref()) {
         ("get" | "create", Some("portforward")) => forward::answer(api, call, target),

@@ -17,6 +17,7 @@ use super::service::MemberService;
 use crate::wire::{Severable, refused};
 use pitstop_etcd_api::cluster_server::ClusterServer;
 use pitstop_etcd_api::kv_server::KvServer;
+use pitstop_etcd_api::lease_server::LeaseServer;
 use pitstop_etcd_api::maintenance_server::MaintenanceServer;
 
 /// The client port of one member.
@@ -78,11 +79,16 @@ impl Door {
         let Ok(stream) = acceptor.accept(stream).await else { return };
         let Some(index) = self.ensemble.lock().position(&self.node) else { return };
         let service = MemberService::new(self.ensemble.clone(), index);
+        let (ensemble, node) = (self.ensemble.clone(), self.node.clone());
+        let metrics = move || std::future::ready(super::http::metrics(&ensemble, &node));
         let routes = Routes::new(MaintenanceServer::new(service.clone()))
             .add_service(ClusterServer::new(service.clone()))
+            .add_service(LeaseServer::new(service.clone()))
             .add_service(KvServer::new(service))
-            .prepare();
-        let server = auto::Builder::new(TokioExecutor::new()).http2_only();
+            .prepare()
+            .into_axum_router()
+            .route("/metrics", axum::routing::get(metrics));
+        let server = auto::Builder::new(TokioExecutor::new());
         // Ends with an error whenever a client goes away without a word.
         let _ = server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)).await;
     }

@@ -36,6 +36,7 @@ struct Inner {
     state: Mutex<State>,
     health: watch::Sender<Health>,
     serving: watch::Sender<bool>,
+    writable: watch::Sender<bool>,
     homes: Vec<watch::Sender<Machine>>,
 }
 
@@ -51,9 +52,11 @@ impl Ensemble {
         let state = State::new(&spec, machines);
         let health = watch::Sender::new(state.health());
         let serving = watch::Sender::new(state.is_serving());
+        let writable = watch::Sender::new(state.is_writable());
         let state = Mutex::new(state);
         let homes = machines.iter().map(|(machine, _)| watch::Sender::new(machine.clone())).collect();
-        let inner = Inner { spec, version: version.to_owned(), pace, state, health, serving, homes };
+        let inner =
+            Inner { spec, version: version.to_owned(), pace, state, health, serving, writable, homes };
         let ensemble = Self { inner: Arc::new(inner) };
         for (index, home) in ensemble.inner.homes.iter().enumerate() {
             ensemble.spawn(stop, ensemble.clone().follow(index, home.subscribe()));
@@ -75,6 +78,11 @@ impl Ensemble {
     /// Whether a leader is there that a quorum follows, now and later: what an API server needs.
     pub fn serving(&self) -> watch::Receiver<bool> {
         self.inner.serving.subscribe()
+    }
+
+    /// Whether etcd accepts writes, now and later: it serves requests and has no NOSPACE alarm.
+    pub fn writable(&self) -> watch::Receiver<bool> {
+        self.inner.writable.subscribe()
     }
 
     /// Node of the leader, as the members see it.
@@ -184,8 +192,9 @@ impl Ensemble {
         let mut state = self.lock();
         let result = change(&mut state);
         state.settle();
-        let health = state.health();
+        let (health, writable) = (state.health(), state.is_writable());
         drop(state);
+        self.inner.writable.send_if_modified(|known| std::mem::replace(known, writable) != writable);
         // Told even when the summary is the same: a follower may have gone.
         self.inner.health.send_replace(health);
         self.inner

@@ -79,7 +79,7 @@ async fn health(ensemble: &Ensemble) -> (u16, String) {
     (if is_well { 200 } else { 503 }, format!("{{\"health\":\"{is_well}\",\"reason\":\"{reason}\"}}"))
 }
 
-fn metrics(ensemble: &Ensemble, node: &str) -> String {
+pub(super) fn metrics(ensemble: &Ensemble, node: &str) -> String {
     let (state, spec, now) = (ensemble.lock(), ensemble.spec(), Instant::now());
     let Some(index) = state.position(node) else { return String::new() };
     let member = &state.members[index];
@@ -99,7 +99,7 @@ fn metrics(ensemble: &Ensemble, node: &str) -> String {
     let numbers = [
         ("etcd_debugging_mvcc_current_revision", u64::try_from(state.revision(index, now)).unwrap_or(0)),
         ("etcd_mvcc_db_total_size_in_bytes", member.db_size),
-        ("etcd_mvcc_db_total_size_in_use_in_bytes", member.db_size.min(spec.used_kib * 1024)),
+        ("etcd_mvcc_db_total_size_in_use_in_bytes", state.in_use(index)),
         ("etcd_server_has_leader", u64::from(state.leader.is_some())),
         ("etcd_server_is_leader", u64::from(state.leader == Some(index))),
         ("etcd_server_is_learner", u64::from(member.faults.learner)),

@@ -10,6 +10,7 @@ pub mod http;
 mod membership;
 mod progress;
 mod service;
+mod space;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,8 @@ pub struct EtcdSpec {
     pub size_kib: u64,
     /// Part of it that is in use, in KiB.
     pub used_kib: u64,
+    /// Old revisions in KiB, which count as in use in addition to `used_kib` until a compaction.
+    pub history_kib: u64,
     pub quota_kib: u64,
     /// Node whose member leads at first; the first voter that runs when empty.
     pub leader: String,
@@ -44,6 +47,7 @@ impl Default for EtcdSpec {
         Self {
             size_kib: 20 * 1024,
             used_kib: 13 * 1024,
+            history_kib: 0,
             quota_kib: 2 * 1024 * 1024,
             leader: String::new(),
             writes_per_second: 6,
@@ -69,6 +73,8 @@ pub struct MemberFaults {
     pub lag: u64,
     pub nospace: bool,
     pub corrupt: bool,
+    /// Free space on its data disk in KiB; `None` means plenty.
+    pub disk_free_kib: Option<u64>,
     /// Its key space differs from the others': another `HashKV`.
     pub diverged: bool,
     /// One byte of its snapshots is flipped on the way.

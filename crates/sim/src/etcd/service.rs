@@ -14,13 +14,14 @@ use super::state::{MemberState, State, id};
 use pitstop_etcd_api::alarm_request::AlarmAction;
 use pitstop_etcd_api::cluster_server::Cluster;
 use pitstop_etcd_api::kv_server::Kv;
+use pitstop_etcd_api::lease_server::Lease;
 use pitstop_etcd_api::maintenance_server::Maintenance;
 use pitstop_etcd_api::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
-    DefragmentRequest, DefragmentResponse, DowngradeInfo, HashKvRequest, HashKvResponse, Member,
-    MemberListRequest, MemberListResponse, MemberRemoveRequest, MemberRemoveResponse, MoveLeaderRequest,
-    MoveLeaderResponse, RangeRequest, RangeResponse, ResponseHeader, SnapshotRequest, SnapshotResponse,
-    StatusRequest, StatusResponse,
+    DefragmentRequest, DefragmentResponse, DowngradeInfo, HashKvRequest, HashKvResponse, LeaseGrantRequest,
+    LeaseGrantResponse, Member, MemberListRequest, MemberListResponse, MemberRemoveRequest,
+    MemberRemoveResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest, RangeResponse, ResponseHeader,
+    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 
 /// How long moving the leader takes, at speed 1.
@@ -102,7 +103,7 @@ impl MemberService {
             raft_term: state.term,
             raft_applied_index: state.applied(self.index, now),
             errors,
-            db_size_in_use: i64::try_from(member.db_size.min(spec.used_kib * 1024)).unwrap_or(i64::MAX),
+            db_size_in_use: i64::try_from(state.in_use(self.index)).unwrap_or(i64::MAX),
             is_learner: member.faults.learner,
             storage_version: self.storage_version(),
             db_size_quota: if is_new { i64::try_from(spec.quota_kib * 1024).unwrap_or(i64::MAX) } else { 0 },
@@ -132,7 +133,7 @@ fn as_member(member: &MemberState) -> Member {
 
 #[tonic::async_trait]
 impl Kv for MemberService {
-    /// Holds no keys: what a caller learns is whether the cluster answers.
+    /// A single key is never found. A range returns filler keys that add up to the live data.
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let request = request.into_inner();
         if request.key.is_empty() {
@@ -145,7 +146,9 @@ impl Kv for MemberService {
             self.agree().await?;
         }
         let state = self.ensemble.lock();
-        Ok(Response::new(RangeResponse { header: Some(self.header(&state)), ..RangeResponse::default() }))
+        let page =
+            if request.range_end.is_empty() { RangeResponse::default() } else { state.space.page(&request) };
+        Ok(Response::new(RangeResponse { header: Some(self.header(&state)), ..page }))
     }
 
     async fn compact(
@@ -164,6 +167,24 @@ impl Kv for MemberService {
             }
             state.compact(revision);
             Ok(Response::new(CompactionResponse { header: Some(self.header(state)) }))
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl Lease for MemberService {
+    async fn lease_grant(
+        &self,
+        _: Request<LeaseGrantRequest>,
+    ) -> Result<Response<LeaseGrantResponse>, Status> {
+        self.wake_voter().await?;
+        self.agree().await?;
+        self.ensemble.update(|state| {
+            if !state.is_writable() {
+                return Err(Status::resource_exhausted("etcdserver: mvcc: database space exceeded"));
+            }
+            state.append();
+            Ok(Response::new(LeaseGrantResponse { header: Some(self.header(state)) }))
         })
     }
 }
@@ -213,7 +234,13 @@ impl Maintenance for MemberService {
             let mut named: Vec<(u64, i32)> = state.alarms.iter().copied().filter(is_asked).collect();
             match request.action() {
                 AlarmAction::Get => {}
-                AlarmAction::Deactivate => state.alarms.retain(|alarm| !is_asked(alarm)),
+                AlarmAction::Deactivate => {
+                    state.alarms.retain(|alarm| !is_asked(alarm));
+                    for member in &mut state.members {
+                        member.faults.nospace &=
+                            state.alarms.contains(&(member.id, AlarmType::Nospace.into()));
+                    }
+                }
                 AlarmAction::Activate if request.alarm != i32::from(AlarmType::None) => {
                     named = vec![(request.member_id, request.alarm)];
                     state.alarms.extend(named.iter().copied());
@@ -237,11 +264,7 @@ impl Maintenance for MemberService {
     ) -> Result<Response<DefragmentResponse>, Status> {
         self.wake_voter().await?;
         tokio::time::sleep(self.ensemble.pace().of(DEFRAGMENT)).await;
-        let used = (self.ensemble.spec().used_kib * 1024).next_multiple_of(4096);
-        self.ensemble.update(|state| {
-            let member = &mut state.members[self.index];
-            member.db_size = member.db_size.min(used).max(4 * 4096);
-        });
+        self.ensemble.update(|state| state.defragment(self.index))?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 

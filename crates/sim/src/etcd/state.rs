@@ -6,6 +6,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use super::progress::{CatchUp, Progress};
+use super::space::Space;
 use super::{EtcdSpec, MemberFaults};
 use crate::machine::Machine;
 use pitstop_etcd_api::AlarmType;
@@ -44,6 +45,8 @@ pub struct MemberState {
     pub faults: MemberFaults,
     /// Database file in bytes.
     pub db_size: u64,
+    /// Whether a failed defragmentation left its temporary file behind.
+    pub(super) has_temp_file: bool,
     pub(super) catch_up: Option<CatchUp>,
 }
 
@@ -66,6 +69,7 @@ pub struct State {
     pub leader: Option<usize>,
     pub members: Vec<MemberState>,
     pub alarms: BTreeSet<(u64, i32)>,
+    pub(super) space: Space,
     progress: Progress,
     compacted: i64,
 }
@@ -85,6 +89,7 @@ impl State {
             up: machine.is_on() && !faults.stopped && !faults.unstarted,
             faults: faults.clone(),
             db_size: (spec.size_kib * 1024).next_multiple_of(4096).max(4 * 4096),
+            has_temp_file: false,
             catch_up: None,
         };
         let mut state = Self {
@@ -93,6 +98,7 @@ impl State {
             leader: None,
             members: machines.iter().map(member).collect(),
             alarms: BTreeSet::new(),
+            space: Space::new(spec),
             progress: Progress::new(FIRST_INDEX, FIRST_REVISION, spec.writes_per_second),
             compacted: FIRST_REVISION - COMPACTED_BEHIND,
         };
@@ -166,6 +172,7 @@ impl State {
     pub fn settle(&mut self) {
         let serving = self.is_serving();
         self.progress.set_running(serving, Instant::now());
+        self.enforce_quota();
     }
 
     /// The process of a member starts or ends.
@@ -219,6 +226,7 @@ impl State {
     /// History up to this revision is gone from here on.
     pub fn compact(&mut self, revision: i64) {
         self.compacted = revision;
+        self.space.history = 0;
         self.append();
     }
 

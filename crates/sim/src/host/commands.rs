@@ -5,7 +5,7 @@ use tokio::time::Duration;
 use super::archive::{self, Entry};
 use super::filter;
 use super::shell::{self, Link, Simple};
-use super::{Host, etcd_health, kubeadm, packages, sudo, systemd, units};
+use super::{Host, etcd_disk, etcd_health, kubeadm, packages, sudo, systemd, units};
 use crate::credentials::SSH_USER;
 
 /// Waits for a shutdown on every Ubuntu, under the upgrade's own name.
@@ -108,6 +108,7 @@ impl Host {
             "uptime" => self.uptime_command(arguments),
             "df" => self.df(arguments),
             "du" => self.du(arguments),
+            "find" if arguments.contains(&"db.tmp*") => etcd_disk::temp_files(self, caller),
             "ls" if arguments.first() == Some(&"-d") => self.exists(arguments),
             "ls" if arguments.last() == Some(&"/lib/modules") => Output::line(self.kernel()),
             "tar" => self.tar(arguments, caller),
@@ -327,6 +328,7 @@ impl Host {
             path if path.starts_with('/') => ("/dev/sda3", 81_106_868, 23_447_120, "/"),
             path => return Output::failure(1, format!("df: {path}: No such file or directory")),
         };
+        let used = etcd_disk::free_kib(self, path).map_or(used, |free| all - free);
         let percent = (used * 100_u64).div_ceil(all);
         let left = all - used;
         Output::text(format!("{header}{device:<14} {all:>11} {used:>9} {left:>9} {percent:>7}% {mount}\n"))

@@ -2,6 +2,7 @@
 
 mod archive;
 mod commands;
+mod etcd_disk;
 mod etcd_health;
 mod files;
 mod filter;
