@@ -4,7 +4,8 @@
 
 use super::model::{Model, Pane};
 use super::phase::{SourceState, pulse};
-use crate::domain::etcd::{Alarm, Trouble};
+use crate::domain::etcd::EtcdView;
+use crate::domain::etcd::space::ALARM_KIND;
 use crate::domain::feed::Source;
 use crate::domain::finding::Finding;
 use crate::domain::ids::NodeName;
@@ -29,8 +30,7 @@ pub fn alarm(model: &Model) -> Option<TopProblem> {
         let text = format!("The API server has not answered for {}; what you see is old", spoken(age));
         return Some(TopProblem { is_grave: true, text, key: None });
     }
-    let is_full = |alarm: &Alarm| alarm.trouble == Trouble::NoSpace;
-    if known.cluster.etcd.as_ref().is_some_and(|etcd| etcd.alarms().iter().any(is_full)) {
+    if known.cluster.etcd.as_ref().is_some_and(EtcdView::has_nospace) {
         let text = "etcd is full: the cluster accepts no changes".to_owned();
         let key = if model.focus == Pane::Etcd { "D defragment" } else { "2 open" };
         return Some(TopProblem { is_grave: true, text, key: Some(key.to_owned()) });
@@ -54,7 +54,7 @@ fn words(model: &Model, finding: &Finding) -> String {
     match offender.kind.as_str() {
         "Node" if is_down(model, &offender.name.as_str().into()) => format!("{} down", offender.name),
         "EtcdMember" => format!("etcd on {}", offender.words().split(':').next().unwrap_or_default()),
-        "Node" | "EtcdCluster" | "StaticPod" | "Pod" => offender.words(),
+        "Node" | "EtcdCluster" | ALARM_KIND | "StaticPod" | "Pod" => offender.words(),
         kind => format!("{kind} {}", offender.words()),
     }
 }
@@ -69,7 +69,9 @@ pub fn refusal(model: &Model, node: &NodeName) -> Option<String> {
     let is_read =
         |gate: &String| BEFORE.contains(&gate.as_str()) && (hosts_etcd || !gate.starts_with("etcd"));
     let is_other = |finding: &&Finding| finding.offender.name != node.as_str();
-    let closing = model.known.findings.iter().filter(|finding| finding.gates.iter().any(is_read));
+    let blocks =
+        |finding: &&Finding| finding.offender.kind == ALARM_KIND || finding.gates.iter().any(is_read);
+    let closing = model.known.findings.iter().filter(blocks);
     let all: Vec<String> = closing.filter(is_other).map(|finding| words(model, finding)).collect();
     (!all.is_empty()).then(|| format!("Not safe now: {}", all.join("; ")))
 }
@@ -188,5 +190,14 @@ mod tests {
             refusal(&model, &"cp-1".into()).as_deref(),
             Some("Not safe now: etcd on cp-3 is 6000 entries behind")
         );
+    }
+
+    #[test]
+    fn full_etcd_blocks_a_worker_reboot() {
+        let mut model = samples::model();
+        let full = Offender::new(ALARM_KIND, "etcd", "is full and rejects writes");
+        model.known.findings = vec![finding("etcd-healthy", full)];
+        let refusal = refusal(&model, &"worker-1".into());
+        assert_eq!(refusal.as_deref(), Some("Not safe now: etcd is full and rejects writes"));
     }
 }

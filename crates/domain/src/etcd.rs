@@ -5,6 +5,7 @@ mod hash;
 pub mod place;
 mod quorum;
 pub mod scheduled;
+pub mod space;
 pub mod stored;
 
 pub use alarm::{Alarm, Trouble};
@@ -91,7 +92,7 @@ impl MemberRow {
     }
 
     /// Whether it follows a leader or is one, whatever else ails it.
-    fn serves(&self) -> bool {
+    pub fn serves(&self) -> bool {
         self.speaks() && self.status.as_ref().is_some_and(|status| status.leader != 0)
     }
 

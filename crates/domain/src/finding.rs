@@ -1,9 +1,10 @@
 //! What is not in order: one table says what each finding does to a run, and `check` tells them object by object.
 
+use super::etcd::space::{ALARM_KIND, nospace_alarm};
 use super::gate::{Gate, Offender, Unacceptable, Verdict, unacceptable};
 use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a finding does to a run: the same in every kind of run, in the console and on the command line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -89,6 +90,7 @@ impl Finding {
 }
 
 /// One finding per object, the gravest first. What is on a node that is away is that node's consequence, not a finding of its own.
+/// A full etcd comes first, with its symptoms as consequences.
 pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let failed = || gates.iter().filter(|gate| gate.verdict == Verdict::Failed);
     let all = || failed().flat_map(|gate| gate.offenders.iter().map(move |offender| (gate, offender)));
@@ -101,6 +103,8 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     };
     let mut list: Vec<Finding> = Vec::new();
     let mut folded: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let is_full = nospace_alarm(gates).is_some();
+    let mut symptoms: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (gate, offender) in all() {
         if let Some(node) = offender.node.as_ref().filter(|node| is_away(node.as_str())) {
             let words = format!("{} {}", offender.kind, offender.title());
@@ -108,6 +112,10 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             if !known.contains(&words) {
                 known.push(words);
             }
+            continue;
+        }
+        if let Some(symptom) = nospace_symptom(gate, offender).filter(|_| is_full) {
+            symptoms.entry(symptom).or_default().insert(&offender.name);
             continue;
         }
         let is_same = |known: &&mut Finding| {
@@ -129,8 +137,30 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     for finding in list.iter_mut().filter(|finding| finding.offender.kind == "Node") {
         finding.consequences = folded.remove(&finding.offender.name).unwrap_or_default();
     }
-    list.sort_by_key(|finding| std::cmp::Reverse(finding.weight));
+    list.sort_by_key(|finding| (finding.offender.kind != ALARM_KIND, std::cmp::Reverse(finding.weight)));
+    if let Some(alarm) = list.first_mut().filter(|_| is_full) {
+        alarm.consequences = symptoms.iter().map(|(symptom, names)| summarize(symptom, names)).collect();
+    }
     list
+}
+
+/// Names the symptom if rejected writes explain `offender`: leases cannot be renewed, and API servers cannot start.
+fn nospace_symptom(gate: &Gate, offender: &Offender) -> Option<&'static str> {
+    match gate.name.as_str() {
+        "api" => Some("unready API servers"),
+        "api-endpoints" => Some("outdated API endpoints"),
+        "leaders" => Some("stale leader leases"),
+        "control-planes" | "workers" | "node" if offender.kind == "Lease" => Some("stale node heartbeats"),
+        _ => None,
+    }
+}
+
+/// Formats a symptom with its first few objects: `stale node heartbeats (cp-1, cp-2, cp-3 and 2 more)`.
+fn summarize(symptom: &str, names: &BTreeSet<&str>) -> String {
+    let first: Vec<&str> = names.iter().copied().take(3).collect();
+    let more = names.len() - first.len();
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    format!("{symptom} ({}{more})", first.join(", "))
 }
 
 fn millis(now: Stamp, since: Stamp) -> u64 {

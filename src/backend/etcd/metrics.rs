@@ -18,7 +18,9 @@ pub(super) struct Vitals {
     version: String,
     db_size: u64,
     db_in_use: u64,
-    quota: Option<u64>,
+    pub(super) quota: Option<u64>,
+    /// Active alarms, in the format of `Status.errors`.
+    alarms: Vec<String>,
     committed: u64,
     applied: u64,
     revision: u64,
@@ -68,6 +70,7 @@ impl Vitals {
             return;
         }
         let reason = clean(said["reason"].as_str().unwrap_or_default());
+        self.alarms.extend(reason.strip_prefix("ALARM ").map(|alarm| format!("alarm:{alarm}")));
         self.troubles.push(match reason.strip_prefix("ALARM ") {
             Some(alarm) => format!("alarm {alarm}"),
             None if reason.is_empty() => format!("its health port answers {status}"),
@@ -107,7 +110,7 @@ impl Vitals {
             db_in_use: self.db_in_use,
             quota: self.quota,
             revision: i64::try_from(self.revision).unwrap_or(0),
-            errors: Vec::new(),
+            errors: self.alarms.clone(),
             downgrading: false,
         }
     }

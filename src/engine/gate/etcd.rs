@@ -1,5 +1,6 @@
 //! etcd: quorum without the node, health on two samples, a read through the others, the member's return.
 
+use super::nospace;
 use super::scene::{Samples, absent};
 use super::{GateInput, Judged, Judgement, ReadingPurpose, judged, needless};
 use crate::domain::etcd::{Alarm, EtcdView, KeyspaceHash, LAG_LIMIT, MemberHealth, MemberRow, RESTORE};
@@ -144,12 +145,14 @@ pub(super) fn prefix(view: &EtcdView) -> String {
 /// The voters that are missed, each with what that means; the cluster itself when none is ill.
 pub(super) fn lost(view: &EtcdView, sum: &str) -> Vec<Offender> {
     let ill = view.members.iter().filter(|member| !member.learner && !member.health.is_healthy());
-    let missed = ill.map(|member| about(member, format!("is not healthy: {sum}")));
+    let missed = ill.filter(|member| !member.has_only_nospace());
+    let missed = missed.map(|member| about(member, format!("is not healthy: {sum}")));
     let list: Vec<Offender> = if view.has_lost_quorum() {
         missed.map(|offender| offender.hint(RESTORE)).collect()
     } else {
         missed.collect()
     };
+    let list: Vec<Offender> = nospace::offender(view).into_iter().chain(list).collect();
     if list.is_empty() { vec![whole(view, sum.to_owned())] } else { list }
 }
 
@@ -193,7 +196,11 @@ pub(super) fn healthy(scene: &GateInput) -> Judged {
     if let Some(why) = &scene.other_store {
         return needless(why);
     }
-    let view = view(scene)?;
+    let view = match (view(scene), nospace::alarm(scene)) {
+        // The health ports report the alarm even if the member list cannot be read.
+        (Err(_), Some(alarm)) => return judged(vec![alarm], String::new()),
+        (view, _) => view?,
+    };
     let mut offenders: Vec<Offender> = view.clusters().flat_map(|cluster| ailments(scene, cluster)).collect();
     if let Some(samples) = &scene.etcd {
         match stability(scene, samples) {
@@ -209,7 +216,9 @@ pub(super) fn healthy(scene: &GateInput) -> Judged {
 fn ailments(scene: &GateInput, view: &EtcdView) -> Vec<Offender> {
     let mut offenders: Vec<Offender> =
         view.disagreement.iter().map(|words| whole(view, words.clone())).collect();
+    offenders.extend(nospace::offender(view));
     for member in &view.members {
+        let member = &nospace::without_alarm(member);
         let concerns = concerns(scene, view, member);
         if !concerns.is_empty() {
             offenders.push(about(member, concerns.join("; ")));

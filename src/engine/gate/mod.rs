@@ -15,6 +15,7 @@ mod locks;
 mod loss;
 mod network;
 mod nodes;
+mod nospace;
 mod pods;
 pub mod scene;
 mod table;

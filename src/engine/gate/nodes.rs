@@ -2,7 +2,7 @@
 
 use super::baseline::ONCE;
 use super::scene::absent;
-use super::{GateInput, Judged, judged, needless};
+use super::{GateInput, Judged, judged, needless, nospace};
 use crate::backend::kube::NotReadyCount;
 use crate::domain::gate::Offender;
 use crate::domain::ids::NodeName;
@@ -50,6 +50,13 @@ pub(super) fn complaint(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
         let what = format!("has a clock that is {} ahead: its heartbeats cannot be dated", brief(ahead));
         return Some(about(what).hint("correct its clock (NTP)"));
     }
+    if age > fresh
+        && let Some(alarm) = nospace::alarm(scene)
+    {
+        // The kubelet cannot renew its lease while etcd rejects writes, so restarting it would not help.
+        let lease = Offender::new("Lease", name.as_str(), format!("was not renewed for {}", brief(age)));
+        return Some(Offender { hint: alarm.hint, ..lease.within("kube-node-lease") });
+    }
     (age > fresh)
         .then(|| about(format!("is Ready, but its last heartbeat is {} old", brief(age))).since(Some(beat)))
 }
@@ -67,7 +74,8 @@ fn with_beats(scene: &GateInput, offenders: Vec<Offender>, evidence: String) -> 
 pub(super) fn target(scene: &GateInput) -> Judged {
     scene.nodes()?;
     let row = scene.target().ok_or_else(|| absent("there is no such node"))?;
-    let mut offenders: Vec<Offender> = complaint(row, scene).into_iter().collect();
+    let mut offenders: Vec<Offender> =
+        nospace::alarm(scene).into_iter().chain(complaint(row, scene)).collect();
     offenders.extend(changed(row, scene));
     if let (super::ReadingPurpose::Settle { checkpoint, .. }, true) = (&scene.purpose, offenders.is_empty()) {
         let is_another = checkpoint.returned.is_some() && row.ready_since > checkpoint.returned;

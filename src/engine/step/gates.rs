@@ -2,6 +2,7 @@
 
 use crate::backend::clock::now;
 use crate::domain::checklist::{summary, worse};
+use crate::domain::etcd::space::nospace_alarm;
 use crate::domain::gate::{Gate, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, StepKind};
@@ -60,7 +61,8 @@ pub(super) fn not_passed(gates: &[Gate]) -> Option<Report> {
     };
     let causes: Vec<String> = closed.iter().map(cause).collect();
     let report = causes.iter().fold(Report::new(FailureKind::Denied, message), Report::because);
-    let cure = closed.iter().flat_map(|gate| &gate.offenders).find_map(|offender| offender.hint.clone());
+    let offenders = closed.iter().flat_map(|gate| &gate.offenders);
+    let cure = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
     // what did not answer names its own cure
     let is_answered = closed.iter().any(|gate| gate.verdict != Verdict::Unknown);
     let cure = cure.or_else(|| is_answered.then(|| "fix that, then retry".to_owned()));
@@ -72,6 +74,9 @@ pub(super) fn not_passed(gates: &[Gate]) -> Option<Report> {
 
 /// What is wrong, in one line: `kube-scheduler is missing on cp-2; etcd …`. The causes name the gates.
 pub(super) fn reasons(closed: &[&Gate]) -> String {
+    if let Some(alarm) = nospace_alarm(closed.iter().copied()) {
+        return alarm.words();
+    }
     let of = |gate: &&Gate| gate.offenders.first().map_or_else(|| gate.evidence.clone(), Offender::words);
     let mut all: Vec<String> = closed.iter().map(of).collect();
     all.dedup();

@@ -58,7 +58,8 @@ fn deny_under_alarm(node: &NodeName, world: GuardInput<'_>) -> Result<(), Report
     let (Some(etcd), Some(cluster)) = (world.etcd(), world.cluster) else { return Ok(()) };
     let alarmed = |members| Some((members, EtcdView::alarms(members).into_iter().next()?));
     let Some((members, alarm)) = etcd.clusters().find_map(alarmed) else { return Ok(()) };
-    if !cluster.hosts_control_plane_or_etcd(node) {
+    // A worker cannot even be cordoned while etcd rejects writes.
+    if !cluster.hosts_control_plane_or_etcd(node) && !etcd.has_nospace() {
         return Ok(());
     }
     let (label, words) = (members.label(), alarm.words(&members.name_of(alarm.member)));
