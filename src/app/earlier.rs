@@ -91,8 +91,7 @@ async fn look_at(global: &Global, record: Record) -> Vec<OpenChange> {
     let here = Global { context: Some(record.header.context.clone()), ..global.clone() };
     let reached = async {
         let backends = backends(&Environment::new(&here)?).await?;
-        let namespace = backends.settings.lease_namespace.clone();
-        Ok::<_, Report>(open_changes::verify(&backends.cluster, &namespace, &record).await)
+        Ok::<_, Report>(crate::engine::leftovers::verify(&backends, &record).await)
     };
     match tokio::time::timeout(REACH, reached).await {
         Ok(Ok(left)) => left,

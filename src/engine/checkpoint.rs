@@ -1,5 +1,6 @@
 //! What a run saves from one step for a later one; kept in the journal with every change.
 
+use super::step::defragment::ControlPlanePart;
 use crate::domain::apps::AppBefore;
 use crate::domain::baseline::Baseline;
 use crate::domain::change::{Change, RecordedChanges, TemporaryChange};
@@ -121,6 +122,9 @@ pub struct Checkpoint {
     /// How many milliseconds pods took to stop, by whose they were: `ReplicaSet/shop/web-5d9`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stops: BTreeMap<String, Vec<u64>>,
+    /// The API servers and leader leases that were healthy before a defragmentation; `None` if not recorded yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy_before_defrag: Option<BTreeSet<ControlPlanePart>>,
     pub snapshot: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub snapshots_beside: BTreeMap<String, PathBuf>,

@@ -21,6 +21,7 @@ pub mod job;
 pub mod journal;
 pub mod kinds;
 pub mod known;
+pub mod leftovers;
 pub mod locate;
 pub mod lock;
 pub mod open_changes;

@@ -1,5 +1,8 @@
 //! The plan of a defragmentation: as it would be typed, and refused where no member may be busy.
 
+mod findings;
+mod runs;
+
 use crate::stage::Stage;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{GuardInput, Request, demand};
@@ -15,7 +18,7 @@ async fn planned(stage: &Stage) -> (Plan, Result<(), Report>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_member_is_asked_itself_and_the_leader_hands_over_first() {
+async fn each_member_has_its_own_step() {
     let (plan, allowed) = planned(&Stage::new("default")).await;
     assert_eq!(allowed, Ok(()));
     let turns: Vec<_> = plan.steps.iter().filter(|step| step.kind == StepKind::Defragment).collect();
@@ -24,8 +27,15 @@ async fn each_member_is_asked_itself_and_the_leader_hands_over_first() {
         let node = step.node.as_ref().expect("a node");
         assert!(step.command.contains(&format!("etcd-{node} ")), "{}", step.command);
     }
-    let hand_over: Vec<bool> = turns.iter().map(|step| step.command.contains("move-leader")).collect();
-    assert_eq!(hand_over, [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn steps_do_not_depend_on_sizes_alarms_or_leadership() {
+    let mut stage = Stage::new("default");
+    let (healthy, _) = planned(&stage).await;
+    let full = Stage::new("[etcd]\nleader = \"cp-2\"\nquota_kib = 16384\n");
+    stage.backends.etcd.clone_from(&full.backends.etcd);
+    assert_eq!(planned(&stage).await.0.steps, healthy.steps);
 }
 
 #[tokio::test(start_paused = true)]

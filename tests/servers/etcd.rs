@@ -1,5 +1,6 @@
 //! The etcd port against real etcd members (mutual TLS on loopback), and against one that lies.
 
+mod defrag;
 mod large;
 mod liar;
 mod members;

@@ -3,6 +3,7 @@
 //! The console shows it before an abort, the engine carries it out, and the list of past runs tells it of runs that
 //! never ended. Each step of an undo looks before it changes anything, as a recorded change may never have arrived.
 
+pub mod defrag;
 mod loss;
 mod roll;
 
@@ -175,15 +176,8 @@ pub fn undo(view: &RunView) -> Undo {
         undo.stays.extend(cannot_be_undone(&trace));
         undo.stays.extend(loss::stays(&trace, true));
     }
-    undo.stays.extend(still_full(view));
+    undo.stays.extend(words(defrag::left(view)));
     undo
-}
-
-/// An alarm that the run was to end, and has not.
-fn still_full(view: &RunView) -> Option<String> {
-    let mut due = view.steps.iter().filter(|step| step.step.kind == StepKind::Disarm);
-    let is_left = due.any(|step| step.step.not_applicable.is_none() && !has_ended_well(step));
-    is_left.then(|| "etcd is still full and takes no writes; to go on: pitstop defrag".to_owned())
 }
 
 /// `None` = it is not made, as its node is away.
@@ -254,7 +248,7 @@ pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
             LeftChange::told(format!("your command after the run has not run: {}", step.command))
         }),
     );
-    left.extend(still_full(view).filter(|_| end != RunState::Done).map(LeftChange::told));
+    left.extend(defrag::left(view));
     for node in &view.nodes {
         let trace = NodeTrace { view, node };
         let is_the_purpose = end == RunState::Done && view.kind.rules().leaves_cordoned;

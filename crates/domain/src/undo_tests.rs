@@ -103,10 +103,15 @@ fn kubeadm_is_waited_for_however_its_step_was_left() {
 }
 
 #[test]
-fn an_alarm_that_was_to_end_is_still_there() {
+fn unfinished_defrag_does_not_claim_that_etcd_is_still_full() {
     let full = |step: Step| run(Kind::Defrag, vec![done(StepKind::Compact), StepView::new(step, false)]);
     let view = full(step(StepKind::Disarm));
-    assert!(undo(&view).stays.iter().any(|line| line.contains("still full")));
+    assert!(undo(&view).stays.iter().any(|line| line.contains("did not confirm that etcd accepts writes")));
+    let mut released = view.clone();
+    released.left = vec!["etcd is still full and takes no writes; to go on: pitstop defrag".to_owned()];
+    released.open = vec![None];
+    let changes: Vec<_> = released.left().into_iter().map(|entry| entry.change).collect();
+    assert_eq!(changes, [Some(defrag::disarm())], "the stored claim is replaced by one that can be checked");
     assert!(left(&view, RunState::Aborted).iter().any(|line| line.contains("pitstop defrag")));
     let needless = Step { not_applicable: Some("there is no alarm".into()), ..step(StepKind::Disarm) };
     assert_eq!(undo(&full(needless)).stays, Vec::<String>::new());

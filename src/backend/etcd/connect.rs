@@ -10,6 +10,7 @@ use crate::backend::{local, pipe};
 use crate::domain::report::FailureKind;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
+use crate::proto::lease_client::LeaseClient;
 use crate::proto::maintenance_client::MaintenanceClient;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -50,6 +51,10 @@ impl MemberLink {
 
     pub(super) fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone())
+    }
+
+    pub(super) fn lease(&self) -> LeaseClient<Channel> {
+        LeaseClient::new(self.channel.clone())
     }
 
     pub(super) fn kv(&self) -> KvClient<Channel> {
@@ -203,6 +208,17 @@ impl Etcd {
             },
         };
         over(stream, &slot.label).await.map(|channel| MemberLink { channel, route: way.route })
+    }
+
+    /// Opens a connection to a member's client port for HTTP/1.1 requests.
+    pub(super) async fn http_stream(&self, slot: &MemberSlot, way: &MemberWay) -> Result<Stream, Error> {
+        let stream = self.stream(slot, way.route, way.authority()).await?;
+        if way.is_plain() {
+            return Ok(stream);
+        }
+        let mut tls = ClientConfig::clone(&*self.tls().await?);
+        tls.alpn_protocols.clear();
+        Ok(Box::new(shake_hands(stream, &Arc::new(tls), &self.server_name(way), &slot.label).await?))
     }
 
     /// The name that the member's certificate must bear.

@@ -59,6 +59,24 @@ impl Etcd {
         Ok(self.memory().assemble_heard(&heard, no_certificate, clock::now()))
     }
 
+    /// Reads the quota that a member enforces from its metrics, on the client port or else on the health port.
+    pub(super) async fn enforced_quota(&self, slot: &Arc<MemberSlot>) -> Option<u64> {
+        let (link, _) = self.link(slot).await.ok()?;
+        let way = slot.ways.iter().find(|way| way.route == link.route)?;
+        let client_port = async {
+            let (_, text) = fetch(self.http_stream(slot, way).await.ok()?, "/metrics").await.ok()?;
+            Vitals::read(&text).quota
+        };
+        if let Ok(Some(quota)) = timeout(DEADLINE, client_port).await {
+            return Some(quota);
+        }
+        let port = self.found()?.health_port.filter(|_| way.route != EtcdRoute::Direct)?;
+        let address = with_port(&way.address, port);
+        let (_, text) =
+            timeout(DEADLINE, self.get(slot, way.route, &address, "/metrics")).await.ok()?.ok()?;
+        Vitals::read(&text).quota
+    }
+
     /// What one member's health port says, by the first way that leads there.
     async fn vitals(&self, slot: &Arc<MemberSlot>, port: u16) -> Result<HealthHeard, Error> {
         let mut failed: Option<Error> = None;

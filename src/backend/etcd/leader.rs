@@ -28,6 +28,14 @@ pub enum ReadVia {
     Own,
 }
 
+/// Returns the voters on other nodes that can take over leadership. A NOSPACE alarm does not prevent that.
+pub(super) fn successors<'a>(view: &'a EtcdView, node: &'a NodeName) -> impl Iterator<Item = &'a MemberRow> {
+    view.members.iter().filter(move |member| {
+        let is_elsewhere = member.node.as_ref().is_some_and(|host| host != node);
+        is_elsewhere && !member.learner && (member.health.is_healthy() || member.has_only_nospace())
+    })
+}
+
 impl Etcd {
     /// Moves the leadership away from a node, in each cluster that it leads; the names of the members that lead then.
     pub async fn move_leader(&self, away_from: &NodeName, permit: &Permit) -> Result<String, Error> {
@@ -45,10 +53,16 @@ impl Etcd {
     async fn move_leader_here(&self, away_from: &NodeName, permit: &Permit) -> Result<String, Error> {
         permit.check(&Change::MoveLeader(away_from.clone()))?;
         let view = self.look_whole("move the leadership of").await?;
-        self.hand_over(away_from, &view).await
+        let applied = |member: &&MemberRow| member.status.as_ref().map(|status| status.applied);
+        self.hand_over(away_from, &view, successors(&view, away_from).max_by_key(applied)).await
     }
 
-    pub(super) async fn hand_over(&self, away_from: &NodeName, view: &EtcdView) -> Result<String, Error> {
+    pub(super) async fn hand_over(
+        &self,
+        away_from: &NodeName,
+        view: &EtcdView,
+        target: Option<&MemberRow>,
+    ) -> Result<String, Error> {
         let fail = |kind: FailureKind, why: String| {
             Error::new(kind, "move the etcd leader away from", away_from.as_str(), why)
         };
@@ -58,11 +72,7 @@ impl Etcd {
         if leader.node.as_ref() != Some(away_from) {
             return Ok(leader.label());
         }
-        let may_lead = |member: &&MemberRow| {
-            member.id != leader.id && !member.learner && member.health.is_healthy() && member.node.is_some()
-        };
-        let applied = |member: &&MemberRow| member.status.as_ref().map(|status| status.applied);
-        let Some(target) = view.members.iter().filter(may_lead).max_by_key(applied) else {
+        let Some(target) = target else {
             return Err(fail(FailureKind::Denied, "no other healthy voter could lead".to_owned()));
         };
         let slot = self.slot_of(leader).ok_or_else(|| {

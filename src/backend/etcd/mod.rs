@@ -17,6 +17,7 @@ mod removal;
 mod room;
 mod slots;
 mod snapshot;
+mod space;
 mod stored;
 mod tls;
 mod view;
@@ -25,6 +26,7 @@ pub use leader::ReadVia;
 pub use look::observe_etcd;
 pub use options::{Access, EtcdOptions};
 pub use room::DatabaseSize;
+pub use space::{EtcdCluster, LiveData};
 
 use super::dial::Dialer;
 use super::error::Error;

@@ -1,14 +1,17 @@
 //! Gives back the room that databases do not need any more, and ends the alarm about it.
 
-use super::Etcd;
+use super::leader::successors;
+use super::{Etcd, MemberSlot};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
-use crate::domain::etcd::{EtcdView, Trouble};
+use crate::domain::etcd::{EtcdView, MemberRow, Trouble};
 use crate::domain::guard::Permit;
 use crate::domain::ids::NodeName;
 use crate::domain::report::FailureKind;
+use crate::domain::undo::defrag::disarm;
 use crate::proto::alarm_request::AlarmAction;
-use crate::proto::{AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest};
+use crate::proto::{AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, LeaseGrantRequest};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -16,6 +19,7 @@ use tonic::Code;
 const DEFRAGMENT: Duration = Duration::from_mins(10);
 const COMPACT: Duration = Duration::from_mins(2);
 const BACK: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(200));
+const WRITE: Duration = Duration::from_secs(15);
 const OP: &str = "defragment the database of";
 
 /// What a database took before and takes now, in bytes.
@@ -27,26 +31,22 @@ pub struct DatabaseSize {
 }
 
 impl Etcd {
-    /// Defragments the members on a node, one cluster after the other. One that leads hands the leadership over first. Nothing is asked
-    /// of a member that the others cannot do without now; it answers nobody while it works.
-    pub async fn defragment(&self, node: &NodeName, permit: &Permit) -> Result<Vec<DatabaseSize>, Error> {
+    /// Defragments this cluster's member on `node`, which blocks the member meanwhile. A leader first transfers
+    /// leadership if another voter can take it. Fails without a change if the quorum cannot spare the member.
+    pub async fn defragment(&self, node: &NodeName, permit: &Permit) -> Result<DatabaseSize, Error> {
         permit.check(&Change::Defragment(format!("defragment etcd on {node}")))?;
-        let mut rooms = Vec::new();
-        for etcd in std::iter::once(self).chain(&self.others()) {
-            rooms.extend(etcd.defragment_here(node).await?);
-        }
-        Ok(rooms)
-    }
-
-    async fn defragment_here(&self, node: &NodeName) -> Result<Option<DatabaseSize>, Error> {
         let fail = |kind, why: String| Error::new(kind, OP, node.as_str(), why);
         let mut view = self.look_whole(OP).await?;
-        if view.members.len() > 1 && view.leader().is_some_and(|leader| leader.node.as_ref() == Some(node)) {
-            self.hand_over(node, &view).await?;
-            view = self.look_whole(OP).await?;
+        if view.leader().is_some_and(|leader| leader.node.as_ref() == Some(node)) {
+            // Members are defragmented in name order. Prefer one that is done, else the last, to move leadership least.
+            let order = |member: &&MemberRow| (member.node.as_ref() < Some(node), member.node.clone());
+            if let Some(target) = successors(&view, node).max_by_key(order) {
+                self.hand_over(node, &view, Some(target)).await?;
+                view = self.look_whole(OP).await?;
+            }
         }
-        // a learner does not serve this
-        let Some(member) = view.on_node(node).filter(|member| !member.learner) else { return Ok(None) };
+        let member =
+            view.on_node(node).ok_or_else(|| fail(FailureKind::NotFound, "no such member".to_owned()))?;
         view.spares(member).map_err(|why| fail(FailureKind::Denied, why))?;
         let slot =
             self.slot_of(member).ok_or_else(|| fail(FailureKind::NotFound, "no known node".to_owned()))?;
@@ -60,7 +60,7 @@ impl Etcd {
             let view = self.look_whole(OP).await?;
             let is_back = view.on_node(node).is_some_and(|member| view.spares(member).is_ok());
             if let (true, Some(after)) = (is_back, size(&view)) {
-                return Ok(Some(DatabaseSize { member: member.label(), before, after }));
+                return Ok(DatabaseSize { member: member.label(), before, after });
             }
             if Instant::now() >= end {
                 return Err(fail(
@@ -72,54 +72,65 @@ impl Etcd {
         }
     }
 
-    /// Drops the history of keys, which the API servers do every few minutes and cannot while a database is full.
+    /// Compacts this cluster's key history, which the API servers cannot do while etcd is full.
     pub async fn compact(&self, permit: &Permit) -> Result<(), Error> {
         permit.check(&Change::Defragment("compact the history of etcd".to_owned()))?;
-        for etcd in std::iter::once(self).chain(&self.others()) {
-            let view = etcd.look_whole("compact").await?;
-            let leader = view
-                .leader()
-                .and_then(|leader| Some((leader.status.as_ref()?.revision, etcd.slot_of(leader)?)));
-            let Some((revision, slot)) = leader else {
-                return Err(Error::new(
-                    FailureKind::Unreachable,
-                    "compact",
-                    etcd.name(),
-                    "no leader can be reached",
-                ));
-            };
-            let (link, _) = etcd.link(&slot).await?;
-            let asked = async move {
-                match link.kv().compact(CompactionRequest { revision, physical: true }).await {
-                    // somebody did it meanwhile
-                    Err(status) if status.code() == Code::OutOfRange => Ok(()),
-                    answer => answer.map(|_| ()),
-                }
-            };
-            etcd.call_once(&slot, "compact", COMPACT, asked).await.map_err(|(error, _)| error)?;
-        }
-        Ok(())
+        let (view, slot) = self.find_leader("compact").await?;
+        let revision =
+            view.leader().and_then(|leader| leader.status.as_ref()).map_or(0, |status| status.revision);
+        let (link, _) = self.link(&slot).await?;
+        let asked = async move {
+            match link.kv().compact(CompactionRequest { revision, physical: true }).await {
+                // This revision is already compacted.
+                Err(status) if status.code() == Code::OutOfRange => Ok(()),
+                answer => answer.map(|_| ()),
+            }
+        };
+        self.call_once(&slot, "compact", COMPACT, asked).await.map_err(|(error, _)| error)
     }
 
-    /// Ends the alarms about full databases; how many there were.
+    /// Disarms this cluster's NOSPACE alarms and returns their number.
     pub async fn disarm(&self, permit: &Permit) -> Result<usize, Error> {
-        permit.check(&Change::Defragment("end the alarm NOSPACE of etcd".to_owned()))?;
-        let mut ended = 0;
-        for etcd in std::iter::once(self).chain(&self.others()) {
-            let view = etcd.look_whole("end the alarms of").await?;
-            let Some(slot) = view.leader().and_then(|leader| etcd.slot_of(leader)) else { continue };
-            for alarm in view.alarms().into_iter().filter(|alarm| alarm.trouble == Trouble::NoSpace) {
-                let request = AlarmRequest {
-                    action: AlarmAction::Deactivate.into(),
-                    member_id: alarm.member.unwrap_or_default(),
-                    alarm: AlarmType::Nospace.into(),
-                };
-                let (link, _) = etcd.link(&slot).await?;
-                let asked = async move { link.maintenance().alarm(request).await };
-                etcd.call_once(&slot, "end an alarm of", COMPACT, asked).await.map_err(|(error, _)| error)?;
-                ended += 1;
-            }
+        const OP: &str = "disarm the alarms of";
+        permit.check(&disarm())?;
+        let (view, slot) = self.find_leader(OP).await?;
+        let mut disarmed = 0;
+        for alarm in view.alarms().into_iter().filter(|alarm| alarm.trouble == Trouble::NoSpace) {
+            let request = AlarmRequest {
+                action: AlarmAction::Deactivate.into(),
+                member_id: alarm.member.unwrap_or_default(),
+                alarm: AlarmType::Nospace.into(),
+            };
+            let (link, _) = self.link(&slot).await?;
+            let asked = async move { link.maintenance().alarm(request).await };
+            self.call_once(&slot, OP, COMPACT, asked).await.map_err(|(error, _)| error)?;
+            disarmed += 1;
         }
-        Ok(ended)
+        Ok(disarmed)
+    }
+
+    /// Tests that this cluster accepts writes by granting a lease that expires after five seconds. Every member
+    /// stores the lease and checks its quota, as for a key. A rejected write fails with [`FailureKind::Denied`].
+    pub async fn test_write(&self, permit: &Permit) -> Result<(), Error> {
+        permit.check(&Change::Defragment("test a write to etcd".to_owned()))?;
+        let (_, slot) = self.find_leader("write to").await?;
+        let rejection = self.ask(&slot, "write to", WRITE, |link| async move {
+            match link.lease().lease_grant(LeaseGrantRequest { ttl: 5 }).await {
+                Err(status) if status.code() == Code::ResourceExhausted => Ok(Some(status)),
+                response => response.map(|_| None),
+            }
+        });
+        match rejection.await? {
+            None => Ok(()),
+            Some(status) => Err(Error::new(FailureKind::Denied, "write to", &slot.label, status.message())),
+        }
+    }
+
+    async fn find_leader(&self, op: &'static str) -> Result<(EtcdView, Arc<MemberSlot>), Error> {
+        let view = self.look_whole(op).await?;
+        match view.leader().filter(|leader| leader.speaks()).and_then(|leader| self.slot_of(leader)) {
+            Some(slot) => Ok((view, slot)),
+            None => Err(Error::new(FailureKind::Unreachable, op, "etcd", "no leader can be reached")),
+        }
     }
 }

@@ -7,6 +7,7 @@ mod archive;
 mod ask;
 mod auth;
 mod boot_room;
+mod disk;
 mod exec;
 mod expiry;
 mod facts;

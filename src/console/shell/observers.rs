@@ -12,7 +12,7 @@ use crate::domain::node::NodeRow;
 use crate::domain::open_change::OpenState;
 use crate::domain::table::Table;
 use crate::engine::known::recall;
-use crate::engine::open_changes::verify;
+use crate::engine::leftovers::verify;
 use crate::engine::{Backends, journal, locate};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -189,7 +189,7 @@ async fn tell_standing(backends: Backends, mut runs: Vec<RunId>, to: mpsc::Sende
             let Ok(record) = journal::find(&backends.settings.state_dir, Some(run.as_str())) else {
                 continue;
             };
-            let left = verify(&backends.cluster, &backends.settings.lease_namespace, &record).await;
+            let left = verify(&backends, &record).await;
             let is_open = left.iter().any(|one| matches!(one.now, Some(OpenState::Unknown(_))));
             if to.send(Msg::Stands(run.clone(), left)).await.is_err() {
                 return;

@@ -63,7 +63,8 @@ pub(in crate::engine) async fn take_of_run(job: &Job) -> Result<(), Report> {
     let read = || job.backends().cluster.lease_read(&settings.lease_namespace);
     let row = job.patiently("reading the maintenance lock", read).await?;
     if row.is_some_and(|row| row.run.as_ref() == Some(&job.shared.run)) {
-        take(job).await?;
+        // Dispatch by kind of run, because a defragmentation cannot take the lock while etcd is full.
+        super::perform(job).await?;
     }
     Ok(())
 }

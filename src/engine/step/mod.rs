@@ -44,7 +44,9 @@ use futures::future::BoxFuture;
 
 pub fn perform(job: &Job) -> BoxFuture<'_, StepEnding> {
     match job.step.kind {
+        StepKind::Preflight if job.shared.plan.kind == Kind::Defrag => defragment::preflight(job).boxed(),
         StepKind::Preflight => preflight::preflight(job).boxed(),
+        StepKind::Lock if job.shared.plan.kind == Kind::Defrag => defragment::lock(job).boxed(),
         StepKind::Lock => lock::take(job).boxed(),
         StepKind::Backup => backup::backup(job).boxed(),
         StepKind::Predict if job.shared.plan.kind == Kind::Roll => roll::predict(job).boxed(),

@@ -149,6 +149,17 @@ impl Members {
         assert!(matches!(ended, Some(Ok(_))));
     }
 
+    /// Restarts all members with other flags, and waits until one leads.
+    pub async fn restart_with(&mut self, flags: &[&str]) {
+        self.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        let initial = self.initial_cluster();
+        for index in 0..self.all.len() {
+            self.stop(index);
+            self.launch(index, &initial, "existing");
+            self.until(&self.etcd(), |view| healthy(view) == self.all.len() && view.leader().is_some()).await;
+        }
+    }
+
     pub fn index_of(&self, name: &str) -> usize {
         self.all.iter().position(|member| member.name == name).expect("a member of that name")
     }

@@ -2,7 +2,6 @@
 
 use super::members::{Members, healthy};
 use super::reboot::paced;
-use crate::ended::{all, to_its_end};
 use crate::rows;
 use pitstop::backend::etcd::Etcd;
 use pitstop::domain::cluster::ClusterState;
@@ -10,11 +9,10 @@ use pitstop::domain::config::Policy;
 use pitstop::domain::etcd::{EtcdView, parse_version};
 use pitstop::domain::gate::{Gate, Verdict};
 use pitstop::domain::guard::{ConfirmLevel, GuardInput, Request, demand};
-use pitstop::domain::ids::{NodeName, OpId};
-use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::ids::NodeName;
+use pitstop::domain::plan::Kind;
 use pitstop::domain::report::{FailureKind, Report};
-use pitstop::domain::run::RunState;
-use pitstop::engine::{PlanInput, plan, start, upgrade_plan};
+use pitstop::engine::upgrade_plan;
 use std::time::Duration;
 
 /// What the ladder says to the reboot of a node.
@@ -65,32 +63,6 @@ async fn a_full_database_denies_the_reboot_and_says_why() {
     let cancel = tokio_util::sync::CancellationToken::new();
     let file = etcd.snapshot(None, &dir, |_, _| {}, &cancel, &permit).await.expect("snapshot");
     assert!(file.meta.has_quorum, "{file:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_full_database_is_defragmented_and_takes_writes_again() {
-    let members = Members::start_with(3, &["--quota-backend-bytes=8388608"]).await;
-    let value = vec![b'x'; 1024 * 1024];
-    assert!((0..40).take_while(|_| members.put(0, "/registry/same", &value)).count() < 40, "never full");
-    let (mut stage, _) = paced(&members, "[size]\ncontrol_planes = 3\nworkers = 1\n");
-    stage.backends.settings.snapshot_dir = members.path("snapshots");
-    let etcd = stage.backends.etcd.clone().expect("etcd");
-    let full = members.until(&etcd, |view| !view.alarms().is_empty() && view.leader().is_some()).await;
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
-    let planned = plan(&Request::new(Kind::Defrag, Vec::new()), &facts);
-    let turns = planned.steps.iter().filter(|step| step.kind == StepKind::Defragment);
-    let turns: Vec<_> = turns.map(|step| step.node.clone().expect("a node")).collect();
-    assert_eq!((turns.len(), turns.last()), (3, full.leader().and_then(|leader| leader.node.as_ref())));
-
-    let view =
-        to_its_end(start(stage.backends.clone(), planned, rows::permit(Kind::Defrag, &[]), OpId(1), true))
-            .await;
-    assert_eq!(view.state, RunState::Done, "{}", all(&view));
-    assert!(members.put(0, "/registry/new", b"written"));
-    let now = members.until(&etcd, |view| healthy(view) == 3).await;
-    let size =
-        |view: &EtcdView| view.members.iter().filter_map(|row| Some(row.status.as_ref()?.db_size)).max();
-    assert!(size(&now) < size(&full).map(|size| size / 2), "{now:?}");
 }
 
 /// What the databases of all members say that is not so by the list of members.

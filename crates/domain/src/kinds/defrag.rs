@@ -7,13 +7,13 @@ use crate::report::{FailureKind, Report};
 
 pub(super) static RULES: KindRules = KindRules {
     name: "defrag",
-    about: "Defragment etcd's databases: one member at a time, the leader last",
+    about: "Defragment etcd's databases: one member at a time",
     asks: "Defragment etcd",
     does: "start",
     done: "the databases are smaller",
-    consequence: "each member pauses while its database is rewritten (about 1 s for 100 MiB); the others keep serving",
+    consequence: "each member, and any API server that uses only that member, pauses while its database is rewritten (about 1s per 100 MiB)",
     command: "pitstop defrag",
-    result: |_| "etcd's databases are defragmented".to_owned(),
+    result: |_| "the defragmentation is complete".to_owned(),
     permits: |change| matches!(change, Change::Defragment(_) | Change::Around(_) | Change::File(_)),
     denies: |_, world, permit_for| {
         let clusters = world.etcd().filter(|_| permit_for.begins()).into_iter().flat_map(EtcdView::clusters);

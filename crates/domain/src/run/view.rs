@@ -320,7 +320,8 @@ impl RunView {
 
     pub fn left(&self) -> Vec<LeftChange> {
         let open = self.open.iter().cloned().chain(std::iter::repeat(None));
-        self.left.iter().cloned().zip(open).map(|(words, change)| LeftChange { words, change }).collect()
+        let stored = self.left.iter().cloned().zip(open).map(|(words, change)| LeftChange { words, change });
+        crate::undo::defrag::refresh(self, stored.collect())
     }
 
     pub fn has_done(&self, kind: StepKind) -> bool {

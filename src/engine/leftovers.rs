@@ -1,0 +1,47 @@
+//! Checks what an earlier run left behind against both the Kubernetes API and etcd.
+
+use super::journal::Record;
+use super::settings::Backends;
+use super::{locate, open_changes};
+use crate::domain::etcd::EtcdView;
+use crate::domain::open_change::{OpenChange, OpenState};
+use crate::domain::report::{FailureKind, Report};
+use crate::domain::undo::defrag::disarm;
+use futures::FutureExt as _;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Returns what `record`'s run left behind, each entry with its current state. Read-only.
+pub async fn verify(backends: &Backends, record: &Record) -> Vec<OpenChange> {
+    let mut entries =
+        open_changes::verify(&backends.cluster, &backends.settings.lease_namespace, record).await;
+    let position = record.open().iter().position(|left| left.change == Some(disarm()));
+    if let Some(entry) = position.and_then(|position| entries.get_mut(position))
+        && open_changes::is_of(&backends.cluster, record).await
+    {
+        let found = |what: &str, now| OpenChange { what: what.to_owned(), now: Some(now) };
+        *entry = match tokio::time::timeout(TIMEOUT, has_alarm(backends).boxed()).await {
+            Ok(Ok(true)) => found("etcd is full and rejects writes; run pitstop defrag", OpenState::Still),
+            Ok(Ok(false)) => found("etcd has no NOSPACE alarm any more", OpenState::PutBack),
+            Ok(Err(report)) => found(&entry.what, OpenState::Unknown(report.line())),
+            Err(_) => found(&entry.what, OpenState::Unknown("etcd did not respond in time".to_owned())),
+        };
+    }
+    entries
+}
+
+async fn has_alarm(backends: &Backends) -> Result<bool, Report> {
+    let etcd =
+        backends.etcd.as_ref().ok_or_else(|| Report::new(FailureKind::Local, "etcd is not configured"))?;
+    locate(backends, &backends.cluster.node_objects().await?).await;
+    let view = etcd.look().await?;
+    // A member without a leader may not have seen the latest alarms.
+    let is_current = |cluster: &EtcdView| cluster.members.iter().any(|member| cluster.is_led_by(member));
+    match view.clusters().any(EtcdView::has_nospace) {
+        false if !view.clusters().all(is_current) => {
+            Err(Report::new(FailureKind::Unreachable, "etcd has no reachable leader"))
+        }
+        has_alarm => Ok(has_alarm),
+    }
+}

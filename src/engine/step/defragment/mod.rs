@@ -1,0 +1,149 @@
+//! Defragments etcd one member at a time, and clears a NOSPACE alarm.
+//!
+//! The steps depend only on the request and the member list. Sizes, alarms and leadership change while a run is in
+//! progress or interrupted, so each step decides at run time whether it has anything to do.
+
+mod alarm;
+mod checks;
+mod control_plane;
+mod member;
+
+pub(super) use alarm::{compact, disarm};
+pub(in crate::engine) use checks::checks;
+pub use control_plane::ControlPlanePart;
+pub(super) use member::defragment;
+
+use super::gates::{not_passed, open_gates};
+use crate::backend::error::Error;
+use crate::backend::etcd::{Etcd, EtcdCluster};
+use crate::domain::etcd::EtcdView;
+use crate::domain::gate::{Gate, Verdict};
+use crate::domain::guard::Request;
+use crate::domain::ids::NodeName;
+use crate::domain::lock::LockChoice;
+use crate::domain::plan::{SHORT, Step, StepKind};
+use crate::domain::report::{FailureKind, Report};
+use crate::domain::run::Outcome;
+use crate::engine::facts::PlanInput;
+use crate::engine::job::{Job, StepEnding};
+use crate::engine::settings::Backends;
+use futures::FutureExt as _;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const MEMBER_TIMEOUT: Duration = Duration::from_mins(20);
+
+/// Returns the steps for the requested nodes, or for all voting members if the request names none.
+pub(in crate::engine) fn steps(request: &Request, facts: &PlanInput) -> Vec<Step> {
+    let members = facts.cluster.etcd.iter().flat_map(EtcdView::all_members);
+    let mut nodes: BTreeSet<&NodeName> =
+        members.filter(|member| !member.learner).filter_map(|member| member.node.as_ref()).collect();
+    if nodes.is_empty() {
+        nodes.extend(&facts.cluster.etcd_hosts);
+    }
+    nodes.retain(|node| request.nodes.is_empty() || request.nodes.contains(node));
+    let preflight = Step {
+        gates: checks::NAMES.map(str::to_owned).to_vec(),
+        timeout: SHORT,
+        ..Step::new(
+            StepKind::Preflight,
+            "check the quorum, and each member's quota and free disk space",
+            "etcdctl endpoint status --cluster -w table",
+        )
+    };
+    let Some(first) = nodes.first() else { return vec![preflight] };
+    let without_lock = (request.lock == LockChoice::Without).then(|| "runs without it".to_owned());
+    let lock = |step: Step| Step { not_applicable: without_lock.clone(), ..step };
+    let compact = Step {
+        timeout: MEMBER_TIMEOUT,
+        ..Step::new(StepKind::Compact, "if etcd is full, compact its key history", "etcdctl compact REVISION")
+    };
+    let disarm = Step {
+        timeout: nodes.iter().map(|_| MEMBER_TIMEOUT).sum(),
+        ..Step::new(
+            StepKind::Disarm,
+            "if etcd is full, verify that every member is below its quota, disarm the NOSPACE alarm and test a write",
+            "etcdctl alarm disarm",
+        )
+    };
+    let mut steps = vec![
+        preflight,
+        lock(super::lock::plan(first, &facts.settings)),
+        super::backup::plan(None, facts, false),
+        compact,
+    ];
+    steps.extend(nodes.iter().copied().map(member_step));
+    steps.extend([disarm, lock(super::lock::plan_return(first, &facts.settings))]);
+    steps
+}
+
+fn member_step(node: &NodeName) -> Step {
+    let what = format!(
+        "defragment etcd on {node}, then wait for the API servers; a leader transfers leadership first"
+    );
+    Step {
+        gates: [checks::QUORUM, checks::DISK, "api", "leaders"].map(str::to_owned).to_vec(),
+        timeout: MEMBER_TIMEOUT,
+        may_skip: true,
+        ..Step::on(StepKind::Defragment, node, what, "etcdctl defrag --command-timeout=10m  # on that member")
+    }
+}
+
+/// Refuses the run unless [`checks()`] pass.
+pub(super) async fn preflight(job: &Job) -> StepEnding {
+    let gates = checks(job.backends(), &job.shared.plan.nodes).boxed().await;
+    require(job, &gates).await?;
+    control_plane::baseline(job).await?;
+    Ok(Outcome::Done(open_gates(&gates, "")))
+}
+
+/// Takes the maintenance lock, unless etcd is full and cannot store it.
+pub(super) async fn lock(job: &Job) -> StepEnding {
+    let is_full = || async { read(job.backends()).await.is_ok_and(|clusters| blocks_api_writes(&clusters)) };
+    if !is_full().await {
+        let taken = super::lock::take(job).await;
+        if taken.is_ok() || !is_full().await {
+            return taken;
+        }
+    }
+    Ok(Outcome::needless("etcd is full and cannot store the lock"))
+}
+
+/// Reports `gates`, those that could not be checked as warnings, and fails unless all of them are open.
+async fn require(job: &Job, gates: &[Gate]) -> Result<(), Report> {
+    for gate in gates {
+        if gate.verdict == Verdict::NotApplicable {
+            job.warn(gate.evidence.clone()).await;
+        } else {
+            job.show(gate.clone()).await;
+        }
+    }
+    not_passed(gates).map_or(Ok(()), Err)
+}
+
+async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
+    let etcd: &Etcd = backends.etcd.as_ref().ok_or_else(|| {
+        Error::new(FailureKind::Local, "reach", "etcd", "it is not configured")
+            .hint("see [cluster.X.etcd] in the configuration")
+    })?;
+    etcd.clusters().boxed().await
+}
+
+/// Reads all etcd clusters before a change.
+///
+/// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would block
+/// the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still releases it.
+async fn refresh(job: &Job) -> Result<Vec<EtcdCluster>, Report> {
+    let clusters = job.patiently("reading the status of etcd", || read(job.backends())).await?;
+    if blocks_api_writes(&clusters) && job.shared.renewer().is_some_and(|renewer| renewer.gone().is_none()) {
+        job.shared.keep(None);
+        job.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is cleared")
+            .await;
+    }
+    Ok(clusters)
+}
+
+/// Whether the main cluster, which stores the leases, is full.
+fn blocks_api_writes(clusters: &[EtcdCluster]) -> bool {
+    clusters.first().is_some_and(|main| main.view.is_full())
+}

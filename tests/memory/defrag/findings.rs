@@ -1,0 +1,76 @@
+//! How `check` and refused runs report a full etcd.
+
+use super::runs::FULL;
+use crate::rows::permit;
+use crate::stage::Stage;
+use pitstop::domain::config::Policy;
+use pitstop::domain::finding::findings;
+use pitstop::domain::guard::{GuardInput, Request, demand};
+use pitstop::domain::ids::OpId;
+use pitstop::domain::plan::Kind;
+use pitstop::domain::run::{Outcome, RunChange};
+use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
+use pitstop::engine::{PlanInput, plan, start};
+use std::time::Duration;
+
+const ALARM: &str = "etcd is full and rejects writes (alarm NOSPACE on cp-1, cp-2, cp-3)";
+
+/// Returns a cluster whose leases have expired because etcd is full.
+async fn full_cluster() -> Stage {
+    let stage = Stage::new(FULL);
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    stage
+}
+
+async fn check(stage: &Stage) -> Vec<String> {
+    let scene = GateInput::read(&stage.backends, None, ReadingPurpose::Check).await;
+    findings(&judge(&scene), scene.clock).iter().map(|finding| finding.line(scene.clock)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_reports_one_finding_with_its_symptoms() {
+    let lines = check(&full_cluster().await).await;
+    let [line] = &lines[..] else { panic!("{lines:#?}") };
+    for part in [
+        ALARM,
+        "stale leader leases (kube-controller-manager",
+        "stale node heartbeats (cp-1",
+        "pitstop defrag",
+    ] {
+        assert!(line.contains(part), "{line}");
+    }
+    assert!(!line.contains("restart kubelet"), "{line}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_keeps_problems_that_the_alarm_does_not_explain() {
+    let stage = full_cluster().await;
+    stage.sim.ensemble().change_faults("cp-3", |faults| faults.lag = 9000);
+    let lines = check(&stage).await;
+    assert!(lines[0].contains(ALARM), "{lines:#?}");
+    assert!(
+        lines[1..].iter().any(|line| line.starts_with("EtcdMember cp-3") && line.contains("behind")),
+        "{lines:#?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_worker_reboot_names_the_alarm_first() {
+    let stage = full_cluster().await;
+    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let denied = demand(&Policy::default(), &request, GuardInput::of(&facts.cluster)).expect_err("denied");
+    assert!(denied.message.contains("NOSPACE") && denied.message.contains("pitstop defrag"), "{denied}");
+
+    // The preflight catches an alarm that is raised after the confirmation.
+    let permit = permit(Kind::Reboot, &["worker-1"]);
+    let mut run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+    let report = loop {
+        let change = run.events.recv().await.expect("a failed step").change;
+        if let RunChange::StepEnded { outcome: Outcome::Failed(report), .. } = change {
+            break report;
+        }
+    };
+    assert_eq!(report.message, ALARM);
+    assert!(report.hint.is_some_and(|hint| hint.ends_with("pitstop defrag")));
+}
