@@ -8,6 +8,7 @@ mod ask;
 mod auth;
 mod boot_room;
 mod dpkg;
+mod disk;
 mod exec;
 mod expiry;
 mod facts;

@@ -16,6 +16,7 @@ mod locks;
 mod loss;
 mod network;
 mod nodes;
+mod nospace;
 mod pods;
 pub mod scene;
 mod table;
