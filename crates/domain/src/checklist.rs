@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpectedCount {
     Nodes,
     ControlPlanes,
@@ -20,7 +20,7 @@ pub enum ExpectedCount {
 }
 
 /// A component that the configuration adds.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentSpec {
     pub name: String,
     pub namespace: String,
@@ -50,6 +50,12 @@ pub struct ExpectedComponent {
     /// Its pods have another template than before: somebody has changed it meanwhile.
     #[serde(default)]
     pub is_changed: bool,
+    /// Whether it is a group of static pods or a DaemonSet, which are counted without configuration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_built_in: bool,
+    /// Whether it could not be counted because it is not configured on this machine. `now` is meaningless then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unknown: bool,
 }
 
 impl ExpectedComponent {
@@ -61,22 +67,25 @@ impl ExpectedComponent {
             is_counted: false,
             template: String::new(),
             is_changed: false,
+            is_built_in: false,
+            is_unknown: false,
         }
     }
 
     pub fn is_fine(&self) -> bool {
-        self.now.ready >= self.now.expected
-            || self.before.is_some_and(|before| self.now.ready >= before.ready)
+        self.is_complete()
+            || !self.is_unknown && self.before.is_some_and(|before| self.now.ready >= before.ready)
     }
 
     pub fn is_complete(&self) -> bool {
-        self.now.ready >= self.now.expected
+        !self.is_unknown && self.now.ready >= self.now.expected
     }
 
     /// `kube-proxy 12 of 12, before 12 of 12`.
     pub fn words(&self) -> String {
         let Count { ready, expected } = self.now;
         match self.before {
+            _ if self.is_unknown => format!("{} not counted (not configured on this machine)", self.name),
             Some(before) => {
                 format!("{} {ready} of {expected}, before {} of {}", self.name, before.ready, before.expected)
             }
@@ -94,6 +103,9 @@ pub fn count(
     let masters = nodes.values().filter(|row| row.is_control_plane()).count();
     let mut list = static_pods(nodes, pods, masters);
     list.extend(daemon_sets(pods, daemons, nodes.len()));
+    for component in &mut list {
+        component.is_built_in = true;
+    }
     list.extend(others(pods));
     list.sort_by(|a, b| a.name.cmp(&b.name));
     list.extend(specs.iter().map(|spec| {
@@ -211,7 +223,9 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
     for gone in before {
         if !now.iter().any(|component| component.name == gone.name) {
             let count = Count { ready: 0, expected: gone.now.expected };
-            now.push(ExpectedComponent { now: count, before: Some(gone.now), ..gone.clone() });
+            // A configured component is listed even without pods, so a missing one is no longer configured.
+            let is_unknown = !gone.is_built_in && !gone.is_counted && gone.template.is_empty();
+            now.push(ExpectedComponent { now: count, before: Some(gone.now), is_unknown, ..gone.clone() });
         }
     }
     now
@@ -234,7 +248,7 @@ pub fn summary(list: &[ExpectedComponent]) -> String {
 }
 
 pub fn worse(list: &[ExpectedComponent]) -> Vec<String> {
-    list.iter().filter(|one| !one.is_fine()).map(ExpectedComponent::words).collect()
+    list.iter().filter(|one| !one.is_fine() && !one.is_unknown).map(ExpectedComponent::words).collect()
 }
 
 #[cfg(test)]
@@ -342,6 +356,20 @@ mod tests {
         let after = compare(&before, tally(&[], &nodes(), &later, &[]));
         assert_eq!(summary(&after), "2 components complete; changed meanwhile: coredns");
         assert!(worse(&after).is_empty());
+    }
+
+    #[test]
+    fn component_without_local_configuration_is_unknown_rather_than_zero() {
+        let spec = ComponentSpec {
+            name: "frontend".into(),
+            namespace: "kube-system".into(),
+            selector: Selector::default(),
+            expected: ExpectedCount::Count(3),
+        };
+        let before = tally(&[spec], &nodes(), &pods(), &[]);
+        let after = compare(&before, tally(&[], &nodes(), &pods(), &[]));
+        assert_eq!(worse(&after), [""; 0]);
+        assert!(summary(&after).ends_with("; frontend not counted (not configured on this machine)"));
     }
 
     #[test]

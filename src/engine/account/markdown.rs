@@ -134,9 +134,10 @@ fn probes(page: &mut Markdown, account: &RunReport) {
 fn components(page: &mut Markdown, account: &RunReport) {
     let of = |count: Count| format!("{} of {}", count.ready, count.expected);
     let rows = account.components.iter().map(|one| {
-        let verdict = if one.is_fine() { "" } else { "fewer than before" };
+        let verdict = if one.is_fine() || one.is_unknown { "" } else { "fewer than before" };
         let before = one.before.map_or_else(|| "not counted".to_owned(), of);
-        vec![one.name.clone(), before, of(one.now), verdict.to_owned()]
+        let now = if one.is_unknown { "not counted".to_owned() } else { of(one.now) };
+        vec![one.name.clone(), before, now, verdict.to_owned()]
     });
     page.table("Checklist", &["component", "before", "counted last", ""], rows);
 }
