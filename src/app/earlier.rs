@@ -1,14 +1,14 @@
 //! `pitstop runs`: earlier runs, looked at, gone on with, put back.
 
 use super::options;
-use crate::cli::{EarlierRunArgs, Global, Runs};
+use crate::cli::{EarlierRunArgs, Global, PatchFlags, Runs};
 use crate::config;
 use crate::connect::{Environment, backends};
 use crate::domain::open_change::OpenChange;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::RunState;
 use crate::engine::journal::{self, Record};
-use crate::engine::{Backends, elsewhere, open_changes};
+use crate::engine::{Backends, elsewhere, open_changes, spec};
 use crate::headless::{Exit, handover, notice, run, runs, takeover};
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -20,8 +20,11 @@ pub(super) async fn runs(global: &Global, command: Runs) -> Result<Exit, Report>
     let look =
         |record: &Record| -> BoxFuture<'_, Vec<OpenChange>> { Box::pin(look_at(global, record.clone())) };
     match command {
-        Runs::Resume(earlier) => Box::pin(take_over(global, &earlier, false)).await,
-        Runs::Abort(earlier) => Box::pin(take_over(global, &earlier, true)).await,
+        Runs::Resume { run, patch_command } => {
+            let patch = PatchFlags { patch_command, patch_timeout: None };
+            Box::pin(take_over(global, &run, patch, false)).await
+        }
+        Runs::Abort(earlier) => Box::pin(take_over(global, &earlier, PatchFlags::default(), true)).await,
         Runs::Handover { id, output } => {
             let record = find(global, Some(&id)).await?;
             let context = Some(record.header.context.clone());
@@ -43,13 +46,37 @@ pub(super) async fn runs(global: &Global, command: Runs) -> Result<Exit, Report>
                 notice(&format!("runs of other machines are unknown: {}", report.line()));
                 Vec::new()
             });
-            runs::list(elsewhere::merged(journal::list(&state), there), &look, output.into()).await
+            let mut records = elsewhere::merged(journal::list(&state), there);
+            for record in records.iter_mut().flatten() {
+                Box::pin(watch_holder(global, record)).await;
+            }
+            runs::list(records, &look, output.into()).await
         }
         Runs::Show { id, output } => {
-            runs::show(&find(global, id.as_deref()).await?, &look, output.into()).await
+            runs::show(&Box::pin(find_watched(global, id.as_deref())).await?, &look, output.into()).await
         }
-        Runs::Report { id, output } => runs::report(&find(global, id.as_deref()).await?, output.into()),
+        Runs::Report { id, output } => {
+            runs::report(&Box::pin(find_watched(global, id.as_deref())).await?, output.into())
+        }
     }
+}
+
+/// Determines whether the process that holds the lock for a run on another machine is still alive.
+async fn watch_holder(global: &Global, record: &mut Record) {
+    if record.lock.is_none() {
+        return;
+    }
+    let global = Global { context: Some(record.header.context.clone()), ..global.clone() };
+    match async { backends(&Environment::new(&global)?).await }.await {
+        Ok(backends) => elsewhere::watch_holder(&backends, record, |text| notice(&text)).await,
+        Err(report) => notice(&format!("cannot watch the lock: {}", report.line())),
+    }
+}
+
+async fn find_watched(global: &Global, id: Option<&str>) -> Result<Record, Report> {
+    let mut record = find(global, id).await?;
+    watch_holder(global, &mut record).await;
+    Ok(record)
 }
 
 /// Asks the cluster, where that can be reached.
@@ -101,26 +128,38 @@ async fn look_at(global: &Global, record: Record) -> Vec<OpenChange> {
     }
 }
 
-async fn take_over(global: &Global, earlier: &EarlierRunArgs, aborts: bool) -> Result<Exit, Report> {
+async fn take_over(
+    global: &Global,
+    earlier: &EarlierRunArgs,
+    patch: PatchFlags,
+    aborts: bool,
+) -> Result<Exit, Report> {
     let record = journal::find(&config::state_dir(), Some(&earlier.id));
     let mut here = global.clone();
     if let (Ok(record), None) = (&record, &here.context) {
         // the run knows its cluster
         here.context = Some(record.header.context.clone());
     }
-    let environment = Environment::new(&here)?;
+    let environment = Environment { patch, ..Environment::new(&here)? };
     let backends = backends(&environment).await?;
-    let record = match elsewhere::to_take_over(&backends, &earlier.id, record, |text| notice(&text)).await {
+    let mut record = match elsewhere::to_take_over(&backends, &earlier.id, record, |text| notice(&text)).await
+    {
         Err(report) if report.kind == FailureKind::NotFound => {
             return Err(takeover::elsewhere(&backends, &earlier.id).await.unwrap_or(report));
         }
         record => record?,
     };
+    record.approval = earlier.approve.clone();
+    if environment.patch.patch_command.is_some() && !spec::patch_matches(&backends, &record) {
+        let message = format!("--patch-command differs from what run {} was started with", record.header.run);
+        return Err(Report::new(FailureKind::Denied, message)
+            .hint("omit the flag to use the run's own command, or abort the run and start a new one"));
+    }
     let policy = environment.policy(backends.cluster.context());
     let options = options(global, &environment, earlier.yes, false, earlier.output)?;
     if aborts {
-        takeover::abort(backends, &policy, &record, &options).await
+        takeover::abort(backends, &policy, &mut record, &options).await
     } else {
-        takeover::resume(backends, &policy, &record, &options).await
+        takeover::resume(backends, &policy, &mut record, &options).await
     }
 }

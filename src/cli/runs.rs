@@ -1,5 +1,6 @@
 //! `pitstop runs`: earlier runs.
 
+use super::patch::Words;
 use super::{Output, complete};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -41,7 +42,13 @@ pub enum Runs {
         output: Output,
     },
     /// Resume an interrupted run; no reboot and no eviction is repeated
-    Resume(EarlierRunArgs),
+    Resume {
+        #[command(flatten)]
+        run: EarlierRunArgs,
+        /// The patch command that the run was started with, if its journal omits a secret or comes from another machine
+        #[arg(long, value_name = "COMMAND", value_parser = Words::parse)]
+        patch_command: Option<Words>,
+    },
     /// Hand a run over: it ends after the step under way, and a colleague can resume it from any machine
     Handover {
         /// Its id, or the beginning of it
@@ -64,6 +71,9 @@ pub struct EarlierRunArgs {
     /// Confirm all steps now; in a protected context add --context
     #[arg(short, long)]
     pub yes: bool,
+    /// Approve commands from the in-cluster copy, using the digest that was printed with them; --yes does not approve them
+    #[arg(long, value_name = "DIGEST")]
+    pub approve: Option<String>,
     /// Output format; json = one event a line
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,

@@ -20,6 +20,7 @@ use crate::domain::power::PowerReading;
 use crate::domain::rehearsal::Rehearsal;
 use crate::domain::remedy::Analysis;
 use crate::domain::report::Report;
+use crate::domain::review::TakeoverReviews;
 use crate::domain::rolling_update::RollingUpdate;
 use crate::domain::run::{RunCommand, RunEvent, RunView};
 use crate::domain::time::Stamp;
@@ -45,6 +46,9 @@ pub struct UnfinishedRun {
     pub undo: Vec<String>,
     /// Why it cannot be gone on with; `None` = it can.
     pub obstacle: Option<String>,
+    /// What the user must see before taking over a run that comes from the in-cluster copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reviews: Option<Box<TakeoverReviews>>,
 }
 
 impl UnfinishedRun {
@@ -150,6 +154,9 @@ pub enum Effect {
         permit: Permit,
         /// Whether it is only to put things back.
         aborts: bool,
+        /// The digest of the review that the confirmation dialog showed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        approval: Option<String>,
     },
     Command {
         op: OpId,

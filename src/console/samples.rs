@@ -145,5 +145,6 @@ pub fn earlier_run(node: &str) -> crate::console::msg::UnfinishedRun {
         has_asked: false,
         undo: vec![format!("uncordon {node}, if this run cordoned it (kubectl uncordon {node})")],
         obstacle: None,
+        reviews: None,
     }
 }

@@ -2,7 +2,7 @@
 
 use super::copier::read;
 use super::journal::Record;
-use super::lock::{WATCH_LIMIT, watch_idle};
+use super::lock::{watch_duration, watch_idle};
 use super::open_changes::is_of;
 use super::settings::Backends;
 use crate::backend::clock::now;
@@ -20,14 +20,34 @@ pub async fn runs(backends: &Backends) -> Result<Vec<Result<Record, Report>>, Er
     let record = |(name, bytes): (String, Vec<u8>)| {
         let mut record = read(&name, &bytes, &settings.context)?.record()?;
         record.lock = lock.clone().filter(|lock| is_held(lock, &record)).map(Box::new);
-        record.is_alive = record.lock.as_ref().is_some_and(|lock| !lock.is_expired(now()));
+        // A holder counts as alive until `watch_holder` has seen otherwise.
+        record.is_alive = record.lock.is_some();
         Ok(record)
     };
     Ok(copies?.entries.into_iter().map(record).collect())
 }
 
+/// Watches the lock of a run that another machine holds, and marks the run as interrupted if the lock is not renewed. Returns at
+/// the first renewal. `notify` is called before waiting.
+pub async fn watch_holder(backends: &Backends, record: &mut Record, notify: impl FnOnce(String)) {
+    let Some(lock) = record.lock.as_deref().filter(|_| record.is_alive) else { return };
+    let (settings, duration) = (&backends.settings, brief(watch_duration(lock)));
+    notify(format!("checking whether {} still renews the lock (up to {duration})", lock.holder));
+    let (namespace, poll) = (&settings.lease_namespace, settings.timing.poll);
+    match watch_idle(&backends.cluster, lock, namespace, poll, &CancellationToken::new()).await {
+        Ok(Some(_)) => (record.is_alive, record.is_idle) = (false, true),
+        Err(error) if error.kind != FailureKind::Denied => tracing::warn!("cannot watch the lock: {error}"),
+        // The holder renewed or released the lock, and may have written a newer copy.
+        Ok(None) | Err(_) => {
+            if let Ok(Some(newer)) = find(backends, record.header.run.as_str()).await {
+                *record = newer;
+            }
+        }
+    }
+}
+
 /// Whether a process holds it for this run, or did until it fell silent.
-fn is_held(lock: &LeaseRow, record: &Record) -> bool {
+pub(super) fn is_held(lock: &LeaseRow, record: &Record) -> bool {
     lock.run.as_ref() == Some(&record.header.run) && lock.failure_note.is_none()
 }
 
@@ -95,6 +115,19 @@ pub async fn to_take_over(
     here: Result<Record, Report>,
     tell: impl FnOnce(String),
 ) -> Result<Record, Report> {
+    let mut record = Box::pin(find_stopped(backends, id, here, tell)).await?;
+    if record.is_imported() {
+        record.cluster_nodes = backends.cluster.node_objects().await.unwrap_or_default();
+    }
+    Ok(record)
+}
+
+async fn find_stopped(
+    backends: &Backends,
+    id: &str,
+    here: Result<Record, Report>,
+    tell: impl FnOnce(String),
+) -> Result<Record, Report> {
     if here.as_ref().is_ok_and(|here| here.is_alive) {
         return here;
     }
@@ -112,7 +145,7 @@ pub async fn to_take_over(
         Err(report) if report.kind == FailureKind::NotFound => (None, Some(report)),
         Err(report) => return Err(report),
     };
-    let record = match (newest(here, there), missing) {
+    let mut record = match (newest(here, there), missing) {
         (Some(record), _) => record,
         (None, Some(report)) => return Err(report),
         (None, None) => return Err(Report::new(FailureKind::NotFound, format!("there is no run {id:?}"))),
@@ -128,8 +161,11 @@ pub async fn to_take_over(
     }
     let namespace = &backends.settings.lease_namespace;
     let lock = backends.cluster.lease_read(namespace).await?.filter(|lock| is_held(lock, &record));
-    let Some(lock) = lock else { return Ok(record) };
-    let span = brief(lock.lasts.min(WATCH_LIMIT));
+    let Some(lock) = lock else {
+        record.is_alive = false;
+        return Ok(record);
+    };
+    let span = brief(watch_duration(&lock));
     tell(format!("{} has this run: watching for {span} that nobody renews its lock", lock.holder));
     let poll = backends.settings.timing.poll;
     let watched = watch_idle(&backends.cluster, &lock, namespace, poll, &CancellationToken::new()).await;

@@ -24,8 +24,9 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunChange, RunEvent};
 use crate::domain::time::Stamp;
 use crate::engine::checkpoint::Checkpoint;
+use crate::engine::spec::RunSpec;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -60,6 +61,15 @@ pub struct JournalHeader {
     pub program: String,
     pub pid: u32,
     pub at: Stamp,
+    /// The run's specification. Only the first header of a top-level run has one, and none written by older versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Box<RunSpec>>,
+    /// Whether this header came from the in-cluster copy. Set whenever a copy is read, regardless of its content.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imported: bool,
+    /// Digests of the commands and destinations that were trusted on this machine. Removed whenever a copy is read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub approved: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -179,6 +189,12 @@ impl<D: Disk> JournalPages<D> {
 
 pub fn directory(state_dir: &Path) -> PathBuf {
     state_dir.join("runs")
+}
+
+/// Returns whether `run` is safe to use as a file name in the journal directory and to print.
+pub fn is_run_id(run: &RunId) -> bool {
+    let id = run.as_str();
+    !id.is_empty() && !id.starts_with('.') && !id.contains(|ch: char| ch.is_control() || "/\\".contains(ch))
 }
 
 fn trouble(path: &Path, what: &str, error: &std::io::Error) -> Report {

@@ -180,7 +180,13 @@ pub(super) fn refusal(refused: LeaseRefused) -> Error {
     }
 }
 
-pub(super) const WATCH_LIMIT: Duration = Duration::from_mins(1);
+const WATCH_LIMIT: Duration = Duration::from_mins(1);
+
+/// Returns how long a lease must stay unchanged before its holder counts as stopped. Holders renew after a third of the lease
+/// duration, so half of a long lease is enough.
+pub(super) fn watch_duration(row: &LeaseRow) -> Duration {
+    row.lasts.min(WATCH_LIMIT).max(row.lasts / 2)
+}
 
 /// Watches a lease for as long as a renewal counts, by the clock of this machine that nobody sets: the wall clocks of two
 /// machines may differ, and a holder that lives renews it meanwhile. One whose renewals count longer than we care to
@@ -197,7 +203,7 @@ pub(super) async fn watch_idle(
     if row.lasts > WATCH_LIMIT && !row.is_expired(now()) {
         return Err(refusal(LeaseRefused::Held(Box::new(row.clone()))));
     }
-    let end = Instant::now() + row.lasts.min(WATCH_LIMIT);
+    let end = Instant::now() + watch_duration(row);
     loop {
         tokio::select! {
             biased;

@@ -17,6 +17,7 @@ pub mod facts;
 pub mod forecast;
 pub mod found;
 pub mod gate;
+pub mod handover;
 pub mod job;
 pub mod journal;
 pub mod kinds;
@@ -34,13 +35,14 @@ mod roll_context;
 pub mod rolling_updates;
 pub mod service;
 pub mod settings;
+pub mod spec;
 pub mod step;
 mod system_pods;
 
 #[cfg(test)]
 mod testing;
 
-pub use driver::{Run, may_take_over, put_back, resume, start};
+pub use driver::{Run, may_take_over, put_back, resume, start, verified_plan};
 pub use facts::PlanInput;
 pub use kinds::plan;
 pub use locate::locate;

@@ -129,7 +129,8 @@ fn elsewhere(record: &Record) -> Option<String> {
     Some(match &record.lock {
         _ if record.view.as_ref().is_some_and(|view| view.ended.is_some()) => format!("by {holder}"),
         Some(lock) if record.is_alive => format!("under way: {}", lock.words(now())),
-        _ => format!("by {holder}, silent for {}", brief(now().since(last_sign(record)))),
+        Some(_) => format!("by {holder}, who no longer renews the lock"),
+        None => format!("by {holder}, who no longer holds the lock"),
     })
 }
 

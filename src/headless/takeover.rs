@@ -2,7 +2,7 @@
 //! left changed.
 
 use super::plan::lock_of_others;
-use super::prompt::LinePrompt;
+use super::prompt::{self, LinePrompt};
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
 use super::{Exit, Format, line, notice};
 use crate::domain::config::Policy;
@@ -11,9 +11,10 @@ use crate::domain::ids::OpId;
 use crate::domain::plan::Kind;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunState, RunView};
+use crate::domain::shell;
 use crate::domain::undo::{Undo, undo};
 use crate::engine::journal::{self, Record};
-use crate::engine::{Backends, PlanInput, may_take_over, put_back, resume as go_on};
+use crate::engine::{Backends, PlanInput, may_take_over, put_back, resume as go_on, spec, verified_plan};
 
 fn alive(record: &Record) -> Result<(), Report> {
     if !record.is_alive {
@@ -27,10 +28,44 @@ fn alive(record: &Record) -> Result<(), Report> {
     Err(Report::new(FailureKind::Denied, words).hint("go to that one. If it is stuck, end it first"))
 }
 
+/// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
+/// not approve them.
+async fn approve(
+    backends: &Backends,
+    record: &mut Record,
+    aborts: bool,
+    options: &RunOptions,
+    prompt: &mut LinePrompt,
+) -> Result<(), Report> {
+    let review = spec::review(backends, record, aborts)?;
+    review.details.iter().for_each(|detail| notice(detail));
+    if review.unapproved.is_empty() {
+        return Ok(());
+    }
+    let is_approved = record.approval.as_ref() == Some(&review.digest);
+    if !is_approved && !prompt::is_possible() {
+        let verb = if aborts { "abort" } else { "resume" };
+        let mut args =
+            vec!["pitstop", "runs", verb, record.header.run.as_str(), "--approve", &review.digest, "--yes"];
+        args.extend(options.context.iter().flat_map(|context| ["--context", context]));
+        let hint =
+            format!("review them, then approve them (with the same other flags): {}", shell::line(args));
+        return Err(spec::approval_required(record, &review).hint(hint));
+    }
+    notice("from the in-cluster copy, and not in the local configuration:");
+    review.unapproved.iter().for_each(|item| notice(&format!("  {item}")));
+    let question = "Anyone who can edit the pitstop ConfigMap can change these. Type approve to use them:";
+    if !is_approved && prompt.ask(question).await?.as_deref() != Some("approve") {
+        return Err(Report::new(FailureKind::Cancelled, "the values were not approved; nothing was changed"));
+    }
+    record.approval = Some(review.digest);
+    Ok(())
+}
+
 pub async fn resume(
     backends: Backends,
     policy: &Policy,
-    record: &Record,
+    record: &mut Record,
     options: &RunOptions,
 ) -> Result<Exit, Report> {
     alive(record)?;
@@ -43,10 +78,12 @@ pub async fn resume(
         }
         facts => facts?,
     };
+    spec::check_against_cluster(record, &backends, &facts.cluster)?;
+    let mut prompt = LinePrompt::new();
+    approve(&backends, record, false, options, &mut prompt).await?;
     let lock = lock_of_others(&backends, &request, Some(&record.header.run)).await;
     let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
     let permit_for = PermitFor::GoOn { has_asked: record.has_asked() };
-    let mut prompt = LinePrompt::new();
     let ask = ConfirmationInput { permit_for, policy, request: &request, world };
     let permit = confirm(ask, options, &mut prompt).await?;
     // a roll that was confirmed beforehand goes on by itself from node to node, and is held as any other
@@ -58,19 +95,21 @@ pub async fn resume(
 pub async fn abort(
     backends: Backends,
     policy: &Policy,
-    record: &Record,
+    record: &mut Record,
     options: &RunOptions,
 ) -> Result<Exit, Report> {
     alive(record)?;
     may_take_over(record, &backends.settings, true)?;
+    let mut prompt = LinePrompt::new();
+    approve(&backends, record, true, options, &mut prompt).await?;
     let request = record.request();
     if options.format == Format::Text {
-        for text in words(&record.view.as_ref().map(undo).unwrap_or_default(), record.view.as_ref()) {
+        let view = verified_plan(&backends, record)?.map(|(_, view)| view);
+        for text in words(&view.as_ref().map(undo).unwrap_or_default(), view.as_ref()) {
             line(&text)?;
         }
     }
     let world = GuardInput::default();
-    let mut prompt = LinePrompt::new();
     let ask = ConfirmationInput { permit_for: PermitFor::PutBack, policy, request: &request, world };
     let permit = confirm(ask, options, &mut prompt).await?;
     let state_dir = backends.settings.state_dir.clone();

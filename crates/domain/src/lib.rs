@@ -46,6 +46,7 @@ pub mod remedy;
 pub mod report;
 pub mod restore;
 pub mod resume;
+pub mod review;
 pub mod roll;
 pub mod rolling_update;
 pub mod rollout;

@@ -32,10 +32,19 @@ pub struct LeaseRow {
     pub lasts: Duration,
     #[serde(rename = "tombstone")]
     pub failure_note: Option<String>,
+    /// When a watch first saw this renewal, by the local clock. `None` if the lease was only read once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed: Option<Stamp>,
 }
 
 impl LeaseRow {
-    /// Whether nobody keeps it alive any more. A lease that was never renewed counts as expired.
+    /// Returns whether a watch has seen no renewal for the lease's duration. Does not depend on the holder's clock.
+    pub fn is_stale(&self, now: Stamp) -> bool {
+        self.observed.is_some_and(|observed| now.since(observed) > self.lasts)
+    }
+
+    /// Returns whether the renewal time written by the holder has expired at `now`. Clock skew makes this unreliable, so it is
+    /// never evidence that a holder has stopped; use [`is_stale`](Self::is_stale) or watch the lease.
     pub fn is_expired(&self, now: Stamp) -> bool {
         self.renewed.is_none_or(|renewed| now.since(renewed) > self.lasts)
     }
@@ -81,7 +90,7 @@ impl LeaseRow {
         }
         if let Some(left) = &self.failure_note {
             text.push_str(&format!(", left behind: {left}"));
-        } else if self.is_expired(now) {
+        } else if self.is_stale(now) {
             text.push_str(", not renewed any more");
         }
         text
@@ -104,6 +113,7 @@ mod tests {
             renewed: Some(Stamp(0)),
             lasts: Duration::from_secs(30),
             failure_note: None,
+            observed: Some(Stamp(60_000)),
         };
         let frozen = Stamp(60_000);
         for now in [Stamp(0), frozen] {
@@ -134,9 +144,13 @@ mod tests {
             renewed: Some(Stamp(60_000)),
             lasts: Duration::from_secs(30),
             failure_note: None,
+            observed: Some(Stamp(60_000)),
         };
         assert!(!row.is_expired(Stamp(90_000)) && row.is_expired(Stamp(90_001)));
         assert_eq!(row.words(Stamp(90_000)), "ann@desk, run reboot-cp-1 on cp-1, step drain, since 90s");
         assert!(row.words(Stamp(100_000)).ends_with("not renewed any more"));
+        let skewed = LeaseRow { renewed: Some(Stamp(-3_600_000)), ..row };
+        assert!(!skewed.is_stale(Stamp(90_000)) && skewed.is_stale(Stamp(90_001)));
+        assert!(!LeaseRow { observed: None, ..skewed }.is_stale(Stamp(900_000)));
     }
 }

@@ -62,6 +62,7 @@ impl LeaseWire {
             renewed: self.spec.renew_time,
             lasts: Duration::from_secs(self.spec.lease_duration_seconds.unwrap_or(0)),
             failure_note: note(step::FAILURE_NOTE),
+            observed: None,
         })
     }
 }

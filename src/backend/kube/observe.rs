@@ -337,6 +337,8 @@ impl ObserverState {
             Delta::Upsert(lock) => lock.0,
             Delta::Remove(_) => None,
         };
+        let observed = Some(crate::backend::clock::now());
+        let lock = lock.map(|row| crate::domain::lock::LeaseRow { observed, ..row });
         self.out.send(Observation::Lock(lock)).await;
     }
 

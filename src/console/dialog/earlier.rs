@@ -36,11 +36,15 @@ pub fn build(model: &Model, earlier_run: &UnfinishedRun, aborts: bool) -> Result
     let level =
         demand_for(permit_for(earlier_run, aborts), &model.setup.policy, &earlier_run.request, world)?;
     let name = earlier_run.request.nodes.first().map_or("", |node| node.as_str());
-    let title = if aborts {
-        format!("Undo the {} of {name}?", earlier_run.request.kind)
-    } else {
-        format!("Resume the {} of {name}?", earlier_run.request.kind)
+    let review = earlier_run.reviews.as_ref().map(|reviews| reviews.get(aborts));
+    let verb = match (review.is_some_and(|review| !review.unapproved.is_empty()), aborts) {
+        (false, true) => "Undo",
+        (false, false) => "Resume",
+        (true, true) => "Approve these commands and undo",
+        (true, false) => "Approve these commands and resume",
     };
+    let title = format!("{verb} the {} of {name}?", earlier_run.request.kind);
+    let approval = review.map(|review| review.digest.clone());
     Ok(Confirm {
         level,
         title,
@@ -52,7 +56,7 @@ pub fn build(model: &Model, earlier_run: &UnfinishedRun, aborts: bool) -> Result
         also: Vec::new(),
         prompt: Prompt::new(model.now),
         scroll: 0,
-        earlier: Some(Earlier { run: earlier_run.run.clone(), aborts }),
+        earlier: Some(Earlier { run: earlier_run.run.clone(), aborts, approval }),
         request: earlier_run.request.clone(),
     })
 }
@@ -60,6 +64,16 @@ pub fn build(model: &Model, earlier_run: &UnfinishedRun, aborts: bool) -> Result
 fn facts(earlier_run: &UnfinishedRun, aborts: bool) -> Vec<Fact> {
     let mut facts = vec![Fact::plain("run", format!("{}: {}", earlier_run.run, earlier_run.words))];
     let label = |at: usize, label: &'static str| if at == 0 { label } else { "" };
+    if let Some(review) = earlier_run.reviews.as_ref().map(|reviews| reviews.get(aborts)) {
+        let unapproved = review.unapproved.iter().enumerate();
+        facts.extend(
+            unapproved.map(|(at, text)| Fact::toned(FactTone::Bad, label(at, "approve"), text.as_str())),
+        );
+        let details = review.details.iter().enumerate();
+        facts.extend(
+            details.map(|(at, text)| Fact::toned(FactTone::Attention, label(at, "copy"), text.as_str())),
+        );
+    }
     if aborts {
         let undo = earlier_run.undo.iter().enumerate();
         facts.extend(undo.map(|(at, text)| Fact::plain(label(at, "will"), text.as_str())));

@@ -179,6 +179,9 @@ pub struct Earlier {
     pub run: RunId,
     /// Whether what it left is put back; else it is gone on with.
     pub aborts: bool,
+    /// The digest of the review that the dialog shows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approval: Option<String>,
 }
 
 /// Asks before a run's own command.

@@ -39,7 +39,7 @@ fn held(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     facts.extend(lock.since.map(|since| Fact::plain("since", ago(model, since))));
     let renewed = lock.renewed.map_or("never".to_owned(), |at| ago(model, at));
     let lasts = format!("{renewed}; valid for {}", brief(lock.lasts));
-    let is_alive = !lock.is_expired(model.now) && lock.failure_note.is_none();
+    let is_alive = !lock.is_stale(model.now) && lock.failure_note.is_none();
     facts.push(Fact::toned(if is_alive { FactTone::Good } else { FactTone::Attention }, "renewed", lasts));
     facts.extend(lock.failure_note.iter().map(|why| Fact::toned(FactTone::Bad, "left behind", &**why)));
     let ways: &[&str] = if is_ours {

@@ -182,7 +182,9 @@ impl Executor {
             Effect::Start { op, request, permit, automatic } => {
                 self.start(op, &request, permit, automatic, model)
             }
-            Effect::TakeOver { op, run, permit, aborts } => self.take_over(op, run, permit, aborts),
+            Effect::TakeOver { op, run, permit, aborts, approval } => {
+                self.take_over(op, run, permit, aborts, approval)
+            }
             Effect::Command { op, command } => self.command(op, command),
             Effect::Follow(run) => {
                 self.follow(run);
@@ -292,13 +294,22 @@ impl Executor {
         });
     }
 
-    fn take_over(&mut self, op: OpId, run: RunId, permit: Permit, aborts: bool) -> Option<Msg> {
+    fn take_over(
+        &mut self,
+        op: OpId,
+        run: RunId,
+        permit: Permit,
+        aborts: bool,
+        approval: Option<String>,
+    ) -> Option<Msg> {
         let Some(link) = &self.link else { return Some(Msg::RunLost(op, no_cluster())) };
         let (backends, to) = (link.backends.clone(), self.to.clone());
         let work = async move {
             let here = journal::find(&backends.settings.state_dir, Some(run.as_str()));
-            let tell = move |text| drop(to.try_send(log(Level::Info, Some(op), text)));
-            let record = elsewhere::to_take_over(&backends, run.as_str(), here, tell).await?;
+            let tell = |text| drop(to.try_send(log(Level::Info, Some(op), text)));
+            let mut record = elsewhere::to_take_over(&backends, run.as_str(), here, tell).await?;
+            record.approval = approval;
+            super::past::check_reviewed(&backends, &record, aborts, &to).await?.into_iter().for_each(tell);
             if aborts {
                 engine::put_back(backends, &record, permit, op, false)
             } else {

@@ -4,12 +4,14 @@ use crate::console::msg::{Msg, UnfinishedRun};
 use crate::console::past::{Past, PastRun};
 use crate::console::view::title_of;
 use crate::domain::plan::StepKind;
+use crate::domain::report::{FailureKind, Report};
 use crate::domain::resume::obstacle;
+use crate::domain::review::{TakeoverReview, TakeoverReviews};
 use crate::domain::run::{Outcome, StepState};
 use crate::domain::undo::{brief, undo};
 use crate::engine::journal::{self, Record};
 use crate::engine::rehearsals::past_upgrades;
-use crate::engine::{Backends, elsewhere};
+use crate::engine::{Backends, elsewhere, spec};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -70,16 +72,54 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
         has_asked: record.has_asked(),
         undo: steps.chain(plan.stays).collect(),
         obstacle: view.map_or_else(|| Some("it was killed before it did anything".to_owned()), obstacle),
+        reviews: None,
     }
+}
+
+/// Describes a run that comes from the in-cluster copy, including what the user must review or why it cannot be resumed.
+fn reviewed_run(backends: &Backends, record: &Record) -> UnfinishedRun {
+    let mut run = unfinished_run(record);
+    let resume = spec::review(backends, record, false).unwrap_or_else(|report| {
+        run.obstacle.get_or_insert(report.line());
+        TakeoverReview::default()
+    });
+    let abort = spec::review(backends, record, true).unwrap_or_default();
+    UnfinishedRun { reviews: Some(Box::new(TakeoverReviews { resume, abort })), ..run }
+}
+
+/// Checks that the dialog showed the current review of an imported run. If not, updates the console's entry and fails, so that
+/// the user confirms again. Returns the notes about a local run, which the dialog does not show.
+pub(super) async fn check_reviewed(
+    backends: &Backends,
+    record: &Record,
+    aborts: bool,
+    to: &mpsc::Sender<Msg>,
+) -> Result<Vec<String>, Report> {
+    let review = spec::review(backends, record, aborts)?;
+    let needs_review = record.is_imported() || !review.unapproved.is_empty();
+    if !needs_review {
+        return Ok(review.details);
+    }
+    if record.approval == Some(review.digest) {
+        return Ok(Vec::new());
+    }
+    drop(to.send(Msg::Unfinished(vec![reviewed_run(backends, record)])).await);
+    let message = format!("run {} has details that you have not reviewed", record.header.run);
+    Err(Report::new(FailureKind::Denied, message).hint("open the run again to review and confirm them"))
 }
 
 /// Tells of runs that other machines left, where nobody has them any more.
 pub(super) async fn tell_left_elsewhere(backends: Backends, to: mpsc::Sender<Msg>) {
     let Ok(there) = elsewhere::runs(&backends).await else { return };
     let here = journal::list(&backends.settings.state_dir);
-    let newest = elsewhere::merged(here, there).into_iter().flatten();
-    let left = newest.filter(|record| record.copy.is_some() && record.is_unsettled());
-    let left: Vec<UnfinishedRun> = left.map(|record| unfinished_run(&record)).collect();
+    let mut left = Vec::new();
+    for mut record in elsewhere::merged(here, there).into_iter().flatten() {
+        elsewhere::watch_holder(&backends, &mut record, drop).await;
+        if record.is_imported() && record.is_unsettled() && record.header.context == backends.settings.context
+        {
+            left.push(reviewed_run(&backends, &record));
+        }
+    }
     if !left.is_empty() {
         // whoever is gone needs to hear nothing
         let _ = to.send(Msg::Unfinished(left)).await;

@@ -100,7 +100,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
             let moved = now.resolve != confirm.request.resolve;
             Ok((build(model, now)?, moved))
         }),
-        Some(Earlier { run, aborts }) => match earlier_run(model, run) {
+        Some(Earlier { run, aborts, .. }) => match earlier_run(model, run) {
             Some(earlier_run) => earlier::build(model, &earlier_run, *aborts).map(|fresh| (fresh, false)),
             None => return Vec::new(),
         },
@@ -160,7 +160,7 @@ fn take_over(model: &mut Model, confirm: Confirm, which: Earlier) -> Vec<Effect>
     model.dialogs.retain(|dialog| !matches!(dialog, Dialog::Page(_)));
     let words = if which.aborts { "The undo begins" } else { "Resumed" };
     flash(model, Level::Info, words.to_owned());
-    vec![Effect::TakeOver { op, run: which.run, permit, aborts: which.aborts }]
+    vec![Effect::TakeOver { op, run: which.run, permit, aborts: which.aborts, approval: which.approval }]
 }
 
 fn request_now(model: &Model, confirm: &Confirm) -> Result<Request, Report> {

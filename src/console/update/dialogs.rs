@@ -163,7 +163,7 @@ fn is_for_lock(key: Key) -> bool {
 fn lock_page(model: &mut Model, key: Key) -> Vec<Effect> {
     let is_left = model.known.cluster.lock.as_ref().is_some_and(|lock| {
         let is_ours = lock.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id));
-        !is_ours && (lock.failure_note.is_some() || lock.is_expired(model.now))
+        !is_ours && (lock.failure_note.is_some() || lock.is_stale(model.now))
     });
     if model.setup.policy.read_only {
         flash(model, Level::Warn, "this console is read-only");

@@ -126,6 +126,7 @@ fn lock(renewed: i64, failure_note: Option<&str>) -> Observation {
         renewed: Some(Stamp(NOW.0 + renewed)),
         lasts: Duration::from_mins(1),
         failure_note: failure_note.map(str::to_owned),
+        observed: Some(Stamp(NOW.0 + renewed)),
     }))
 }
 

@@ -131,7 +131,7 @@ fn lock<'a>(look: &FrameStyle, model: &Model) -> Option<Line<'a>> {
         return None;
     }
     let holder = &lease.holder;
-    let words = match (&lease.failure_note, lease.is_expired(model.now)) {
+    let words = match (&lease.failure_note, lease.is_stale(model.now)) {
         (Some(_), _) => format!("Lock left behind by {holder}"),
         (None, true) => format!("Lock of {holder} has expired"),
         (None, false) => {

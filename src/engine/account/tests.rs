@@ -26,6 +26,9 @@ fn header(at: i64) -> JournalHeader {
         program: "0".into(),
         pid: 7,
         at: Stamp(at),
+        spec: None,
+        imported: false,
+        approved: std::collections::BTreeSet::new(),
     }
 }
 

@@ -6,11 +6,13 @@
 mod attempt;
 mod beside;
 mod ending;
+mod imported;
 mod orders;
 mod probes;
 mod takeover;
 mod window;
 
+pub use imported::verified_plan;
 pub(super) use probes::alarm as probe_alarm;
 pub(super) use takeover::take_over_within;
 pub use takeover::{may_take_over, put_back, resume};
@@ -24,6 +26,7 @@ use super::rehearsals;
 use super::roll::RollStep;
 use super::roll_context::RollContext;
 use super::settings::Backends;
+use super::spec::RunSpec;
 use crate::backend::clock::now;
 use crate::domain::guard::{Confirmation, Permit};
 use crate::domain::ids::{OpId, RunId};
@@ -36,6 +39,7 @@ use attempt::Attempt;
 use beside::RunProbes;
 use futures::FutureExt;
 use orders::Decision;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -92,13 +96,18 @@ fn begin(
 pub(super) fn run_id(plan: &Plan) -> RunId {
     let time = jiff::Timestamp::from_millisecond(now().0)
         .map_or_else(|_| "0".to_owned(), |at| at.strftime("%Y%m%dT%H%M%S").to_string());
+    RunId(format!("{}{time}-{:04x}", run_id_prefix(plan), rand::random::<u16>()))
+}
+
+/// Returns the `KIND-NODE-` part of the ID of a run with this plan.
+pub(super) fn run_id_prefix(plan: &Plan) -> String {
     let object = match (&plan.resolve, plan.nodes.first()) {
         (Some(chosen), _) => chosen.budget.name.clone(),
         (None, Some(node)) => node.0.clone(),
         (None, None) if plan.kind == Kind::Move => "cluster".to_owned().into(),
         (None, None) => "etcd".to_owned().into(),
     };
-    RunId(format!("{}-{object}-{time}-{:04x}", plan.kind, rand::random::<u16>()))
+    format!("{}-{object}-", plan.kind)
 }
 
 /// The first line of a journal, or of another process in it.
@@ -120,6 +129,9 @@ fn header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit) -> jou
         program: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),
         at: now(),
+        spec: None,
+        imported: false,
+        approved: BTreeSet::new(),
     }
 }
 
@@ -136,7 +148,10 @@ struct RunStart {
 impl RunStart {
     async fn run(self, orders: mpsc::Receiver<RunCommand>, is_automatic: bool, cancel: CancellationToken) {
         let settings = &self.backends.settings;
-        let header = header(&self.id, &self.plan, &self.backends, &self.permit);
+        let mut header = header(&self.id, &self.plan, &self.backends, &self.permit);
+        if self.plan.parent.is_none() {
+            header.spec = Some(Box::new(RunSpec::capture(&self.plan, &self.backends)));
+        }
         let (journal, trouble) = match journal::Journal::create(&settings.state_dir, header) {
             Ok(journal) => (Some(journal), None),
             Err(report) => (None, Some(report)),

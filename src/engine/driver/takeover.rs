@@ -3,22 +3,23 @@
 //! The same journal goes on, under the same run id: its lock and its cordon are ours, because they carry that id. At most one
 //! process has a journal, so that no two can drive one run.
 
+use super::imported::{distrust, open_with_settings, verified_plan};
 use super::{Driver, Run, header};
-use crate::backend::dial::Dialer;
 use crate::backend::error::Error;
 use crate::domain::guard::Permit;
 use crate::domain::ids::{NodeName, OpId};
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::resume::{course, is_upgrading, obstacle};
+use crate::domain::resume::obstacle;
 use crate::domain::run::{RunChange, RunCommand, RunState, RunView};
 use crate::engine::event_log::EventLog;
 use crate::engine::job::{RunContext, pause};
-use crate::engine::journal::{self, Journal, JournalLine, Record};
+use crate::engine::journal::{self, Journal, JournalHeader, JournalLine, Record};
 use crate::engine::roll_context::RollContext;
 use crate::engine::settings::{Backends, Settings};
 use crate::engine::step::take_lock_of_run;
 use futures::FutureExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -114,14 +115,6 @@ fn may_be_taken(record: &Record, settings: &Settings, aborts: bool) -> Result<()
     why.map_or(Ok(()), |why| Err(no(format!("run {run} cannot be {verb}: {why}"))))
 }
 
-/// Opens its journal, which may have to come from the cluster first.
-fn open(record: &Record, settings: &Settings) -> Result<(Journal, Record), Report> {
-    match &record.copy {
-        Some(copy) => Journal::reopen(&copy.install(&settings.state_dir)?),
-        None => Journal::reopen(&record.path),
-    }
-}
-
 fn take_over(
     mut backends: Backends,
     record: &Record,
@@ -131,28 +124,29 @@ fn take_over(
 ) -> Result<Run, Report> {
     let TakeoverWays { is_automatic, aborts, of_roll } = ways;
     let watched = record.lock.clone().filter(|_| record.is_idle);
-    let (journal, mut record) = open(record, &backends.settings)?;
-    if of_roll.is_none() {
-        let kept = &record.last_header().probes;
-        backends.probes = backends.probes.with(kept, &backends.cluster, &Dialer::tcp());
-    }
+    // The run of a node inherits the settings that its roll has restored.
+    let (journal, mut record, approved) = if of_roll.is_some() {
+        Journal::reopen(&record.path).map(|(journal, record)| (journal, record, BTreeSet::new()))?
+    } else {
+        may_take_over(record, &backends.settings, aborts)?;
+        open_with_settings(&mut backends, record, aborts)?
+    };
     let settings = &backends.settings;
     may_be_taken(&record, settings, aborts)?;
-    if of_roll.is_none() {
-        deny_part_of_roll(&record, settings)?;
-    }
     let damaged = || Report::new(FailureKind::Local, format!("{}: it holds no plan", record.path.display()));
-    let view = record.view.take().ok_or_else(damaged)?;
-    let plan = record.plan().cloned().ok_or_else(damaged)?;
+    let (plan, view) = verified_plan(&backends, &record)?.ok_or_else(damaged)?;
     let id = record.header.run.clone();
-    journal.write(&JournalLine::Header(header(&id, &plan, &backends, &permit)), true)?;
+    let header = JournalHeader { approved, ..header(&id, &plan, &backends, &permit) };
+    journal.write(&JournalLine::Header(header), true)?;
     let by = settings.holder.clone();
     let confirmed = permit.confirmation().name().to_owned();
-    let has_asked = record.has_asked();
-    if !has_asked {
+    let mut course = record.course();
+    if !record.has_asked() {
         record.checkpoint.reboot_requested = None;
     }
-    let course = course(&view, has_asked || is_upgrading(&view));
+    if record.is_imported() {
+        distrust(&plan, &mut course, &mut record.checkpoint);
+    }
 
     let (commands, orders) = mpsc::channel(16);
     let (tell, events) = mpsc::channel(256);
@@ -165,17 +159,13 @@ fn take_over(
     hold_to(&shared, &record, &view);
     let mut driver = Driver::new(Arc::new(shared), orders, is_automatic);
     driver.course = course;
-    let known = super::beside::baselines(&record.events);
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
     let work = async move {
         driver.shared.events.emit(resumed).await;
         let end = match driver.take_lock().await {
             Err(report) => driver.cannot_go_on(report).await,
             Ok(()) if aborts => driver.put_back().await,
-            Ok(()) => {
-                driver.measure(&known).await;
-                driver.go_on_with().await
-            }
+            Ok(()) => driver.go_on_with(record).boxed().await,
         };
         driver.finish(end).await;
     };
@@ -201,7 +191,14 @@ fn hold_to(shared: &RunContext, record: &Record, view: &RunView) {
 }
 
 impl Driver {
-    async fn go_on_with(&mut self) -> RunState {
+    async fn go_on_with(&mut self, record: Record) -> RunState {
+        if record.is_imported()
+            && let Err(report) = self.check_imported(&record).await
+        {
+            return self.cannot_go_on(report).await;
+        }
+        self.measure(&super::beside::baselines(&record.events)).await;
+        drop(record);
         match self.same_nodes().await {
             Ok(()) => self.steps().await,
             Err(report) => self.cannot_go_on(report).await,

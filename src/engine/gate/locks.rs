@@ -111,11 +111,13 @@ fn held(scene: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option
         format!("(the maintenance lock) is held by {words}")
     };
     let offender = about(what).of(row.holder.clone()).since(row.since);
-    let is_dead = row.failure_note.is_some() || row.is_expired(scene.clock);
+    let is_dead = row.failure_note.is_some() || row.is_stale(scene.at);
     Some(if is_dead {
         offender.hint("take it over with --adopt-lock, or clear it with pitstop runs unlock")
     } else {
-        offender.hint("wait for that run to end")
+        offender.hint(
+            "wait for that run to end; if its process has stopped, use --adopt-lock or pitstop runs unlock",
+        )
     })
 }
 

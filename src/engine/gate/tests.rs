@@ -318,6 +318,7 @@ fn locks_of_others_close_the_gate_and_our_own_does_not() {
         renewed: Some(NOW),
         lasts: Duration::from_mins(1),
         failure_note: None,
+        observed: None,
     };
     let mut held = scene();
     held.cluster.lock = Some(lease);

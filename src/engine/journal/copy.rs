@@ -3,15 +3,15 @@
 //! It is the gzipped text of the files, each beginning with its header, without secrets and without what a later line replaces. Of
 //! nodes that are done only the steps are kept. What a journal grows by is read once.
 
-use super::{Record, directory, record, trouble};
+use super::{Record, directory, is_run_id, record, trouble};
 use crate::domain::ids::RunId;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::RunState;
 use crate::domain::secret::{REMOVED, is_secret_name, scrub};
+use crate::domain::text::clean;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
-use serde::Deserialize;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -92,7 +92,8 @@ impl JournalPart {
                 (_, Some(event)) if !STANDING.contains(&event) => LineNeed::Story,
                 _ => LineNeed::Standing,
             };
-            children.extend(event["child_run"].as_str().map(str::to_owned));
+            let child = event["child_run"].as_str().filter(|run| is_run_id(&RunId::from(*run)));
+            children.extend(child.map(str::to_owned));
             self.is_done = event["event"] == "finished" && event["state"] == RunState::Done.word();
             if value["line"] == "header" {
                 self.names = serde_json::from_value(value["nodes"].clone()).unwrap_or_default();
@@ -176,7 +177,14 @@ impl JournalPacker {
 /// Takes out what names itself, or looks like, a secret; whether anything was. Names of objects are none.
 fn remove_secrets(value: &mut Value, key: &str, names: &[String]) -> bool {
     match value {
-        Value::String(text) if matches!(key, "name" | "namespace" | "run") || names.contains(text) => false,
+        // A specification is redacted when it is captured.
+        Value::Object(_) if key == "spec" => false,
+        Value::String(text)
+            if matches!(key, "name" | "namespace" | "run" | "child_run" | "parent")
+                || names.contains(text) =>
+        {
+            false
+        }
         Value::String(text) => {
             let clean = if is_secret_name(key) { REMOVED.to_owned() } else { scrub(text) };
             let is_changed = clean != *text;
@@ -201,10 +209,34 @@ pub struct JournalCopy {
     place: PathBuf,
 }
 
-#[derive(Deserialize)]
-struct HeaderStart {
-    line: String,
-    run: RunId,
+/// Removes control characters from all text. The specification is kept intact and escaped when it is shown.
+fn sanitize(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = clean(text),
+        Value::Array(items) => items.iter_mut().for_each(sanitize),
+        Value::Object(fields) => fields.values_mut().for_each(sanitize),
+        _ => {}
+    }
+}
+
+/// Rewrites one line of a copy for local use, and returns it with its run ID if it is a header.
+fn import_line(line: &str, context: &str) -> Result<(String, Option<RunId>), String> {
+    // Invalid JSON is reported, with its line number, when the journal is parsed.
+    let Ok(mut value) = serde_json::from_str::<Value>(line) else { return Ok((line.to_owned(), None)) };
+    let spec = value.as_object_mut().ok_or("a line is not a JSON object")?.remove("spec");
+    sanitize(&mut value);
+    if value["line"] != "header" {
+        return Ok((value.to_string(), None));
+    }
+    let run = RunId::from(value["run"].as_str().unwrap_or_default());
+    if !is_run_id(&run) {
+        return Err(format!("{:?} is not a valid run ID", run.as_str()));
+    }
+    value["spec"] = spec.unwrap_or_default();
+    value["context"] = context.into();
+    value["imported"] = true.into();
+    value["approved"] = Value::Array(Vec::new());
+    Ok((value.to_string(), Some(run)))
 }
 
 impl JournalCopy {
@@ -222,21 +254,12 @@ impl JournalCopy {
         }
         let mut parts: Vec<(RunId, String)> = Vec::new();
         for line in text.lines() {
-            let header =
-                serde_json::from_str::<HeaderStart>(line).ok().filter(|begins| begins.line == "header");
-            let mut line = line.to_owned();
-            if let Some(HeaderStart { run, .. }) = header {
-                // it becomes the name of a file
-                if run.as_str().contains(['/', '\\', '\0']) || run.as_str().starts_with('.') {
-                    return Err(damaged(format!("{:?} is no run", run.as_str())));
+            let (line, header) = import_line(line, context).map_err(damaged)?;
+            if let Some(run) = header.filter(|run| parts.last().is_none_or(|(last, _)| last != run)) {
+                if parts.iter().any(|(known, _)| *known == run) {
+                    return Err(damaged(format!("it contains run {run} twice")));
                 }
-                if let Ok(mut value) = serde_json::from_str::<Value>(&line) {
-                    value["context"] = context.into();
-                    line = value.to_string();
-                }
-                if parts.last().is_none_or(|(last, _)| *last != run) {
-                    parts.push((run, String::new()));
-                }
+                parts.push((run, String::new()));
             }
             let Some((_, text)) = parts.last_mut() else {
                 return Err(damaged("this is not a journal of pitstop".to_owned()));
@@ -255,7 +278,13 @@ impl JournalCopy {
         record::parse(&self.place, text.as_bytes(), false, Some(self))
     }
 
-    pub(super) fn turn(self: &Arc<Self>, run: &RunId) -> Result<Option<Record>, Report> {
+    /// Returns the IDs of the journals in this copy, starting with the top-level run.
+    pub fn runs(&self) -> impl Iterator<Item = &RunId> {
+        self.parts.iter().map(|(run, _)| run)
+    }
+
+    /// Parses the journal of a roll's node run. Returns `None` if this copy does not contain it.
+    pub fn turn(self: &Arc<Self>, run: &RunId) -> Result<Option<Record>, Report> {
         let found = self.parts.iter().find(|(known, _)| known == run);
         found.map(|(_, text)| record::parse(&self.place, text.as_bytes(), false, Some(self))).transpose()
     }

@@ -5,8 +5,10 @@ use crate::domain::change::Change;
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
 use crate::domain::lock::LeaseRow;
+use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Plan};
 use crate::domain::report::{FailureKind, Report};
+use crate::domain::resume::{OnResume, course, is_upgrading};
 use crate::domain::run::{Progress, RunChange, RunEvent, RunState, RunView};
 use crate::domain::time::Stamp;
 use crate::domain::undo::{self, LeftChange};
@@ -51,6 +53,10 @@ pub struct Record {
     pub lock: Option<Box<LeaseRow>>,
     /// The lock was watched, and nobody renews it.
     pub is_idle: bool,
+    /// The digest of the review that the user approved for this takeover.
+    pub approval: Option<String>,
+    /// The cluster's current nodes, used for the commands shown in a rebuilt plan. Empty if they were not read.
+    pub cluster_nodes: Vec<NodeRow>,
     /// Length of the whole lines, in bytes.
     pub(super) length: u64,
 }
@@ -72,6 +78,8 @@ impl Record {
             copy: None,
             lock: None,
             is_idle: false,
+            approval: None,
+            cluster_nodes: Vec::new(),
             length: u64::try_from(length).unwrap_or(u64::MAX),
         }
     }
@@ -82,6 +90,19 @@ impl Record {
             Some(view) if view.ended.is_some() || self.is_alive => view.state,
             _ => RunState::Interrupted,
         }
+    }
+
+    /// Returns whether the journal originates from the in-cluster copy, even if it has since been installed locally.
+    pub fn is_imported(&self) -> bool {
+        self.header.imported
+    }
+
+    /// Returns what a resume does with each step of the plan.
+    pub fn course(&self) -> Vec<OnResume> {
+        self.view
+            .as_ref()
+            .map(|view| course(view, self.has_asked() || is_upgrading(view)))
+            .unwrap_or_default()
     }
 
     pub fn is_unfinished(&self) -> bool {

@@ -21,6 +21,9 @@ fn header(run: &str) -> JournalHeader {
         program: "0".into(),
         pid: 1,
         at: Stamp(1000),
+        spec: None,
+        imported: false,
+        approved: std::collections::BTreeSet::new(),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{JournalCopy, Record, read, trouble};
 use crate::domain::ids::RunId;
 use crate::domain::plan::Kind;
-use crate::domain::report::Report;
+use crate::domain::report::{FailureKind, Report};
 use crate::domain::resume::is_upgrading;
 use crate::domain::run::RunState;
 use std::path::Path;
@@ -12,6 +12,9 @@ use std::sync::Arc;
 /// The journal of the run of a roll's node; `None` = there is none, or its process ended before the first line was whole, when
 /// nothing had been done yet.
 pub fn turn(directory: &Path, run: &RunId) -> Result<Option<Record>, Report> {
+    if !super::is_run_id(run) {
+        return Err(Report::new(FailureKind::Denied, format!("{:?} is not a valid run ID", run.as_str())));
+    }
     let path = directory.join(format!("{run}.jsonl"));
     let text = match std::fs::read(&path) {
         Ok(text) => text,

@@ -17,7 +17,7 @@ mod replace;
 mod resolve;
 mod roll;
 
-pub(crate) use roll::child;
+pub(crate) use roll::{child, roll_in_order};
 
 pub fn plan(request: &Request, facts: &PlanInput) -> Plan {
     let mut plan = bare(request, facts);

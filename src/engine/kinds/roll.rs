@@ -78,6 +78,12 @@ fn steps(request: &Request, facts: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
     steps
 }
 
+/// Plans the steps of a roll whose node order is already fixed. The result has no options besides the steps.
+pub(crate) fn roll_in_order(request: &Request, facts: &PlanInput, roll: &Roll) -> Plan {
+    let steps = steps(request, facts, roll, &request.nodes);
+    step::hooks::put_around(Plan::new(Kind::Roll, request.nodes.clone(), steps), facts)
+}
+
 fn turn_step(turn: &Turn, at: usize, all: usize, options: &RollOptions, facts: &PlanInput) -> Step {
     let node = &turn.node;
     let with = match turn.group {

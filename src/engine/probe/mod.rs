@@ -11,9 +11,7 @@ use crate::backend::clock::now;
 use crate::backend::dial::Dialer;
 use crate::backend::kube::Cluster;
 use crate::backend::probe::Asker;
-use crate::domain::probe::{
-    Digest, Meter, ProbeReading, ProbeSpec, ProbeTarget, ProbeVerdict, compare, named_apart,
-};
+use crate::domain::probe::{Digest, Meter, ProbeReading, ProbeSpec, ProbeVerdict, compare, named_apart};
 use crate::domain::report::Report;
 use crate::domain::time::Stamp;
 use std::collections::BTreeMap;
@@ -94,13 +92,14 @@ impl ProbeRunner {
         given.filter_map(|(spec, _)| spec.target.plain()).collect()
     }
 
-    /// The same probes, and the ones at these addresses that are not among them: as an earlier process of a run was given them.
-    /// An address that cannot be used any more is left out.
+    /// Returns the definitions of the probes.
+    pub fn specs(&self) -> impl Iterator<Item = &ProbeSpec> {
+        self.room.probes.iter().map(|(spec, _)| spec)
+    }
+
+    /// Returns a runner with these probes and `more`. An added probe that cannot be set up is skipped.
     #[must_use]
-    pub fn with(&self, addresses: &[String], cluster: &Cluster, dialer: &Dialer) -> Self {
-        let is_known = |target: &ProbeTarget| self.room.probes.iter().any(|(spec, _)| spec.target == *target);
-        let targets = addresses.iter().filter_map(|text| ProbeTarget::parse(text).ok());
-        let more: Vec<ProbeSpec> = targets.filter(|target| !is_known(target)).map(ProbeSpec::new).collect();
+    pub fn with(&self, more: Vec<ProbeSpec>, cluster: &Cluster, dialer: &Dialer) -> Self {
         if more.is_empty() {
             return self.clone();
         }

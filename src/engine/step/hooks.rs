@@ -60,7 +60,8 @@ fn filled(command: &Patch, nodes: &[NodeName]) -> Result<Vec<String>, Report> {
 /// Runs it. What comes after a run is run also when that was told to stop.
 pub(super) async fn run(job: &Job) -> StepEnding {
     let Some(command) = of(&job.backends().settings.service, job.step.kind).cloned() else {
-        return Ok(Outcome::needless("no such command is configured any more"));
+        return Err(Report::new(FailureKind::Local, "this hook is not configured on this machine")
+            .hint("run it manually, or set it in [cluster.X.around]"));
     };
     let argv = filled(&command, &job.shared.plan.nodes)?;
     let change = Change::Around(scrub(&shell::line(&argv)));

@@ -11,7 +11,7 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
 use crate::domain::time::brief;
 use crate::engine::job::{Job, StepEnding};
-use crate::engine::lock::{LeaseRenewer, WATCH_LIMIT, refusal, taken, watch_idle};
+use crate::engine::lock::{LeaseRenewer, refusal, taken, watch_duration, watch_idle};
 use crate::engine::settings::Settings;
 use std::sync::Arc;
 
@@ -145,7 +145,7 @@ async fn attempt(job: &Job, mut claim: LeaseClaim) -> Result<crate::backend::kub
 }
 
 async fn watch(job: &Job, row: &LeaseRow, namespace: &str) -> Result<Option<LeaseRow>, Error> {
-    let span = brief(row.lasts.min(WATCH_LIMIT));
+    let span = brief(watch_duration(row));
     job.say(format!("the lock of {} looks abandoned: watching for {span} that nobody renews it", row.holder));
     let poll = job.backends().settings.timing.poll;
     watch_idle(&job.backends().cluster, row, namespace, poll, &job.cancel).await

@@ -25,6 +25,7 @@ pub fn locked(is_alive: bool) -> Model {
         renewed: Some(ago(if is_alive { 4 } else { 340 })),
         lasts: Duration::from_secs(30),
         failure_note: None,
+        observed: Some(ago(if is_alive { 4 } else { 340 })),
     });
     model
 }
@@ -67,6 +68,7 @@ pub fn left_behind() -> Model {
         has_asked: false,
         undo: vec!["uncordon cp-2, if this run cordoned it (kubectl uncordon cp-2)".to_owned()],
         obstacle: None,
+        reviews: None,
     };
     send(&mut model, Msg::Unfinished(vec![earlier_run]));
     let now = left.map(|(what, now)| OpenChange { what: what.to_owned(), now });

@@ -235,6 +235,7 @@ fn moved_along(model: &mut Model, kind: StepKind) {
         renewed: Some(ago(3)),
         lasts: Duration::from_secs(30),
         failure_note: None,
+        observed: None,
     };
     let Some(row) = model.known.cluster.nodes.get(&NODE.into()).cloned() else { return };
     let seen = match kind {

@@ -135,7 +135,15 @@ impl ClusterState {
                 apply(&mut self.jobs, delta);
                 self.is_listed(KeptTable::Jobs);
             }
-            Observation::Lock(lock) => self.lock = lock,
+            Observation::Lock(mut lock) => {
+                // Listing the lease again is not a renewal.
+                if let Some((new, old)) =
+                    lock.as_mut().zip(self.lock.as_ref()).filter(|(new, old)| new.is_still(old))
+                {
+                    new.observed = old.observed.or(new.observed);
+                }
+                self.lock = lock;
+            }
             Observation::ApiServers(addresses) => self.served_at(addresses),
             Observation::EtcdHosts(hosts) => self.etcd_hosts = hosts,
             Observation::Trouble(kept, Some(report)) => {

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// How often and how long a probe asks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbePace {
     pub interval: Duration,
     pub timeout: Duration,
@@ -38,7 +38,7 @@ impl Default for ProbePace {
 
 /// How much may go wrong before a run does not go on by itself any more: shares of the answers in a sliding window,
 /// on top of what went wrong in the baseline already.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
     /// Percent of the answers that may fail.
     pub failed: u8,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 impl RollingUpdate {
     /// Names whoever is at work: a holder of our lock, a tool's marks or objects, else who cordons.
     pub(super) fn drivers(&mut self, now: Stamp, seen: &ClusterState, news: &mut Vec<TimelineEntry>) {
-        let lease = seen.lock.as_ref().filter(|lease| !lease.is_expired(now) && lease.failure_note.is_none());
+        let lease = seen.lock.as_ref().filter(|lease| !lease.is_stale(now) && lease.failure_note.is_none());
         let is_ours = |run: &str| run.starts_with("roll-");
         let run = lease.and_then(|lease| lease.run.as_ref()).filter(|run| is_ours(run.as_str()));
         // a lease that cannot be read is not one that nobody renews

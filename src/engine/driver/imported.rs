@@ -1,0 +1,110 @@
+//! Prepares a run for takeover: restores its settings, and replaces or re-checks what an in-cluster copy cannot be trusted with.
+
+use super::Driver;
+use crate::backend::dial::Dialer;
+use crate::domain::plan::{Kind, Plan, StepKind};
+use crate::domain::report::Report;
+use crate::domain::resume::OnResume;
+use crate::domain::run::RunView;
+use crate::engine::checkpoint::Checkpoint;
+use crate::engine::facts::PlanInput;
+use crate::engine::journal::{self, Journal, Record};
+use crate::engine::settings::Backends;
+use crate::engine::spec::{self, RestoredSettings};
+use std::collections::BTreeSet;
+
+/// Opens the journal of a top-level run and applies its specification to `backends`. Also returns the digests of the trusted
+/// values. An in-cluster copy is installed only after it is verified and approved.
+pub(super) fn open_with_settings(
+    backends: &mut Backends,
+    reviewed: &Record,
+    aborts: bool,
+) -> Result<(Journal, Record, BTreeSet<String>), Report> {
+    let first = spec::restore(backends, reviewed, aborts, BTreeSet::new())?;
+    if reviewed.approval.as_ref() != Some(&first.review.digest) {
+        deny_unapproved(reviewed, &first)?;
+    }
+    let (journal, mut record) = match &reviewed.copy {
+        Some(copy) => Journal::reopen(&copy.install(&backends.settings.state_dir)?)?,
+        None => Journal::reopen(&reviewed.path)?,
+    };
+    record.cluster_nodes = reviewed.cluster_nodes.clone();
+    // The file may have changed between the review and taking its lock.
+    let restored = spec::restore(backends, &record, aborts, first.trusted)?;
+    deny_unapproved(&record, &restored)?;
+    backends.probes = backends.probes.with(restored.probes, &backends.cluster, &Dialer::tcp());
+    backends.settings = restored.settings;
+    Ok((journal, record, restored.trusted))
+}
+
+fn deny_unapproved(record: &Record, restored: &RestoredSettings) -> Result<(), Report> {
+    if restored.review.unapproved.is_empty() {
+        return Ok(());
+    }
+    Err(spec::approval_required(record, &restored.review).hint("resume or abort it again to review them"))
+}
+
+/// Returns the plan and view of `record`, with rebuilt steps if it is imported. Returns `None` if it has no plan.
+pub fn verified_plan(backends: &Backends, record: &Record) -> Result<Option<(Plan, RunView)>, Report> {
+    let (Some(mut plan), Some(mut view)) = (record.plan().cloned(), record.view.clone()) else {
+        return Ok(None);
+    };
+    if record.is_imported() {
+        let directory = journal::directory(&backends.settings.state_dir);
+        let roll = record.header.parent.as_ref().map(|roll| journal::turn(&directory, roll)).transpose()?;
+        plan.steps = spec::rebuild_steps(record, roll.flatten().as_ref(), backends)?;
+        for (shown, step) in view.steps.iter_mut().zip(&plan.steps) {
+            shown.step = step.clone();
+        }
+    }
+    Ok(Some((plan, view)))
+}
+
+/// Schedules the checks that an imported journal could otherwise skip, and drops the local paths that it names.
+pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Checkpoint) {
+    let will_run = |kind: StepKind| {
+        let mut steps = plan.steps.iter().zip(course.iter());
+        steps.any(|(step, action)| {
+            step.kind == kind && step.not_applicable.is_none() && *action != OnResume::Keep
+        })
+    };
+    let (will_back_up, will_reboot) = (will_run(StepKind::Backup), will_run(StepKind::Reboot));
+    checkpoint.rechecked = None;
+    if will_back_up {
+        // The backup step would encrypt, upload and delete these files.
+        (checkpoint.snapshot, checkpoint.archive) = (None, None);
+        checkpoint.snapshots_beside.clear();
+    }
+    for (step, action) in plan.steps.iter().zip(course) {
+        let is_repeated = match step.kind {
+            StepKind::Residual => will_reboot,
+            kind => kind == StepKind::Drain && plan.kind == Kind::Drain,
+        };
+        if is_repeated && *action == OnResume::Keep {
+            *action = OnResume::Look;
+        }
+    }
+}
+
+impl Driver {
+    /// Checks an imported journal against the live cluster, and replaces the node address that it recorded.
+    pub(super) async fn check_imported(&self, record: &Record) -> Result<(), Report> {
+        let backends = &self.shared.backends;
+        let facts = tokio::select! {
+            biased;
+            // The first step notices the interrupt and changes nothing.
+            () = self.cancel.cancelled() => return Ok(()),
+            facts = Box::pin(PlanInput::read_patiently(backends.clone())) => facts?,
+        };
+        if record.header.parent.is_none() {
+            spec::check_against_cluster(record, backends, &facts.cluster)?;
+        }
+        self.shared.save(|checkpoint| {
+            if let Some(saved) = &mut checkpoint.node
+                && let Some(live) = facts.cluster.nodes.get(&saved.name)
+            {
+                (saved.address, saved.addresses) = (live.address.clone(), live.addresses.clone());
+            }
+        })
+    }
+}
