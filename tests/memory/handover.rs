@@ -3,7 +3,10 @@
 
 mod fleet;
 mod intent;
+mod liveness;
 mod network;
+mod spec;
+mod tampering;
 
 use crate::stage::Stage;
 use network::Network;

@@ -1,0 +1,372 @@
+//! The in-cluster copy is data: editing it cannot make a resume or an abort run anything that the user did not approve.
+
+use super::spec::{SMALL, approved, configured, effects, follow, interrupted, request, roll, unconfigured};
+use super::{bob, found, take_over, tamper};
+use crate::desk;
+use crate::stage::Stage;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use flate2::Compression;
+use futures::FutureExt;
+use pitstop::console::shell::ConnectBackends;
+use pitstop::domain::guard::Request;
+use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::report::Report;
+use pitstop::domain::review::TakeoverReview;
+use pitstop::domain::roll::RollAction;
+use pitstop::domain::run::RunState;
+use pitstop::engine::journal::{self, JournalCopy};
+use pitstop::engine::spec::{check_against_cluster, review};
+use pitstop::engine::{Backends, PlanInput};
+use pitstop::sim::store::resources::CONFIG_MAPS;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+fn decode(entry: &Value) -> Vec<Value> {
+    let bytes = STANDARD.decode(entry.as_str().expect("a string")).expect("base64");
+    let mut text = String::new();
+    flate2::read::MultiGzDecoder::new(&bytes[..]).read_to_string(&mut text).expect("gzip");
+    text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+fn encode(lines: &[Value]) -> Vec<u8> {
+    let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Compression::none());
+    encoder.write_all(text.as_bytes()).expect("written");
+    encoder.finish().expect("gzip")
+}
+
+fn read_copy(stage: &Stage, id: &str) -> Vec<Value> {
+    let map = stage.sim.store().get(&CONFIG_MAPS, "kube-system", "pitstop").expect("the copies");
+    decode(&map["binaryData"][format!("{id}.v1.gz")])
+}
+
+fn write_copy(stage: &Stage, id: &str, lines: &[Value]) {
+    tamper(stage, |map| map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into());
+}
+
+fn review_of(backends: &Backends, lines: &[Value]) -> Result<TakeoverReview, Report> {
+    review(backends, &JournalCopy::unpack(&encode(lines), "prod", "the copy")?.record()?, false)
+}
+
+/// Returns the JSON pointer of every scalar in `value`.
+fn leaves(value: &Value, pointer: &str) -> Vec<String> {
+    let nested = |key: &str, value| leaves(value, &format!("{pointer}/{}", key.replace('/', "~1")));
+    match value {
+        Value::Array(items) => {
+            items.iter().enumerate().flat_map(|(at, item)| nested(&at.to_string(), item)).collect()
+        }
+        Value::Object(fields) => fields.iter().flat_map(|(key, field)| nested(key, field)).collect(),
+        _ => vec![pointer.to_owned()],
+    }
+}
+
+/// Alters every field in turn. An alteration is kept if the approval of the honest copy still covers it, and the copy with
+/// all kept alterations is then resumed.
+async fn assert_alterations_are_harmless(request: &Request) {
+    let honest = configured(SMALL);
+    follow(&honest, super::begin(&honest.backends, request).await, |_| false).await;
+    let stage = configured(SMALL);
+    let id = interrupted(&stage, request, StepKind::Drain).await;
+    let mut colleague = unconfigured(bob(&stage));
+    // An inspect step would pass the arguments of its command to this program.
+    colleague.settings.service.program = vec!["touch".to_owned()];
+    let payload = json!(format!("touch {}", stage.dir.path().join("trace/injected").display()));
+    let mut lines = read_copy(&stage, &id);
+    lines.retain(|line| line["event"]["event"] != "gate_read");
+    let digest = review_of(&colleague, &lines).expect("an honest copy").digest;
+    let (mut seen, mut kept, mut rejected) = (BTreeSet::new(), 0, 0);
+    let mut run = Value::Null;
+    for at in 0..lines.len() {
+        if lines[at]["line"] == "header" {
+            run = lines[at]["run"].clone();
+        }
+        let kind = format!("{run} {} {}", lines[at]["line"], lines[at]["event"]["event"]);
+        // The saved state describes the cluster; a wrong one stops the run, which would hide the other alterations.
+        let is_state = lines[at]["line"] == "memory";
+        for pointer in
+            leaves(&lines[at], "").into_iter().filter(|pointer| seen.insert(format!("{kind}{pointer}")))
+        {
+            let field = lines[at].pointer_mut(&pointer).expect("a field");
+            let altered = match &*field {
+                Value::Bool(value) => json!(!value),
+                Value::Number(number) => json!(number.as_i64().unwrap_or_default() + 1),
+                _ if pointer.ends_with("/kind") => json!("inspect"),
+                _ => payload.clone(),
+            };
+            let original = std::mem::replace(field, altered);
+            let is_accepted = review_of(&colleague, &lines).is_ok_and(|review| review.digest == digest);
+            *if is_accepted { &mut kept } else { &mut rejected } += 1;
+            if !is_accepted || is_state && !original.is_null() {
+                *lines[at].pointer_mut(&pointer).expect("a field") = original;
+            }
+        }
+    }
+    assert!(kept > 100 && rejected > 100, "{kept} kept, {rejected} rejected");
+    write_copy(&stage, &id, &lines);
+    let mut record = found(&colleague, &id).await.expect("a copy");
+    record.approval = Some(digest);
+    let view = follow(&stage, take_over(&colleague, &record, false).await.expect("resumed"), |_| false).await;
+    assert_eq!(view.state, RunState::Done, "{view:#?}");
+    assert_eq!(effects(&stage), effects(&honest));
+    // The before hook has already run, so the specification may claim anything about it.
+    let shown = view.steps.iter().filter(|step| step.step.kind != StepKind::Before);
+    let injected: Vec<_> = shown.filter(|step| step.step.command.contains("injected")).collect();
+    assert!(injected.is_empty(), "{injected:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn altering_any_field_of_a_reboot_runs_nothing_unapproved() {
+    assert_alterations_are_harmless(&request(Kind::Reboot, &["worker-1"])).await;
+}
+
+fn command_roll() -> Request {
+    roll(RollAction::Command("renew".to_owned()), &["worker-1", "worker-2"])
+}
+
+#[tokio::test(start_paused = true)]
+async fn altering_any_field_of_a_roll_runs_nothing_unapproved() {
+    assert_alterations_are_harmless(&command_roll()).await;
+}
+
+/// Returns the last line with this event, or of this type.
+fn last<'a>(lines: &'a mut [Value], name: &str) -> &'a mut Value {
+    lines
+        .iter_mut()
+        .rfind(|line| line["event"]["event"] == name || line["line"] == name)
+        .expect("such a line")
+}
+
+fn step<'a>(lines: &'a mut [Value], kind: &str) -> &'a mut Value {
+    let steps = last(lines, "planned")["event"]["plan"]["steps"].as_array_mut().expect("steps");
+    steps.iter_mut().find(|step| step["kind"] == kind).expect("such a step")
+}
+
+fn add_event(lines: &mut Vec<Value>, mut event: Value) {
+    (event["op"], event["at"], event["run"]) = (json!(1), json!(1), last(lines, "header")["run"].clone());
+    lines.push(json!({"line": "event", "event": event}));
+}
+
+type Edit = fn(&mut Vec<Value>);
+
+#[tokio::test(start_paused = true)]
+async fn inconsistent_copies_are_refused_and_not_installed() {
+    let stage = configured(SMALL);
+    let id = interrupted(&stage, &command_roll(), StepKind::Drain).await;
+    let cases: [(Edit, &str); 9] = [
+        (|lines| step(lines, "settle")["kind"] = json!("inspect"), "the kind of step"),
+        (|lines| step(lines, "verify")["not_applicable"] = json!("no"), "(check twice)"),
+        (
+            |lines| last(lines, "planned")["event"]["plan"]["roll"]["place"]["role"] = json!("; id"),
+            "the role",
+        ),
+        (|lines| last(lines, "planned")["event"]["plan"]["drain"]["force"] = json!(true), "the options"),
+        (|lines| last(lines, "turn_began")["event"]["child_run"] = json!("../../x"), "not a valid run ID"),
+        (|lines| last(lines, "header")["parent"] = json!("another"), "is not its run for worker-1"),
+        (|lines| lines.push(json!(["header", "x"])), "not a JSON object"),
+        (
+            |lines| {
+                add_event(
+                    lines,
+                    json!({"event": "step_ended", "step": 10, "outcome": {"done": ""}, "took_ms": 1}),
+                )
+            },
+            "progress of step 11",
+        ),
+        (
+            |lines| {
+                let mut header = last(lines, "header").clone();
+                header["run"] = json!("victim");
+                lines.push(header);
+            },
+            "unrelated run victim",
+        ),
+    ];
+    let (honest, colleague) = (read_copy(&stage, &id), bob(&stage));
+    for (edit, reason) in cases {
+        let mut lines = honest.clone();
+        edit(&mut lines);
+        write_copy(&stage, &id, &lines);
+        for aborts in [false, true] {
+            let taken = async { take_over(&colleague, &found(&colleague, &id).await?, aborts).await };
+            let refused = taken.await.err().unwrap_or_else(|| panic!("{reason}: accepted"));
+            assert!(refused.message.contains(reason), "{reason}: {refused}");
+        }
+        assert!(journal::list_all(&colleague.settings.state_dir).is_empty(), "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn consistent_edits_are_shown_or_need_approval() {
+    let stage = configured(SMALL);
+    let id = interrupted(&stage, &request(Kind::Reboot, &["cp-2"]), StepKind::Drain).await;
+    let cases: [(Edit, &str, bool); 6] = [
+        (|lines| lines[0]["probes"] = json!(["http://127.0.0.1:9/"]), "probe: http://127.0.0.1:9/", true),
+        (
+            |lines| lines[0]["spec"]["values"]["upload"]["args"]["plain"] = json!(["/mnt/other"]),
+            "/mnt/other",
+            true,
+        ),
+        (
+            |lines| {
+                let args = json!({"plain": ["sh", "-c", "true\nid"]});
+                lines[0]["spec"]["values"]["reboot"] = json!({"args": args, "timeout_seconds": 1});
+            },
+            r"sh -c 'true\nid'",
+            true,
+        ),
+        (
+            |lines| {
+                let owner = json!({"api_version": "apps/v1", "kind": "Deployment", "namespace": "shop", "name": "web", "uid": "u"});
+                let change = json!({"debt": "owner_scaled", "owner": owner, "before": 0, "ours": 3});
+                last(lines, "memory")["memory"]["debts"] = json!([change]);
+            },
+            "--replicas=0",
+            true,
+        ),
+        (
+            |lines| {
+                let order = json!({"accept": {"step": 0, "gate": "api", "reason": "fine"}});
+                add_event(lines, json!({"event": "decided", "step": 0, "order": order, "by": "eve"}));
+            },
+            "accepted check: api (fine), by eve",
+            false,
+        ),
+        (
+            |lines| {
+                lines[0]["spec"]["request"]["drain"]["disable_eviction"] = json!(true);
+                last(lines, "planned")["event"]["plan"]["drain"]["disable_eviction"] = json!(true);
+            },
+            "--disable-eviction",
+            false,
+        ),
+    ];
+    let (honest, colleague) = (read_copy(&stage, &id), bob(&stage));
+    let original = review_of(&colleague, &honest).expect("an honest copy");
+    assert_eq!(original.unapproved, [""; 0], "the colleague has the same configuration");
+    for (edit, text, needs_approval) in cases {
+        let mut lines = honest.clone();
+        edit(&mut lines);
+        let review = review_of(&colleague, &lines).unwrap_or_else(|report| panic!("{text}: {report}"));
+        let shown = if needs_approval { &review.unapproved } else { &review.details };
+        assert!(shown.iter().any(|line| line.contains(text)), "{text}: {review:#?}");
+        assert_ne!(review.digest, original.digest);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_cannot_make_the_backup_upload_a_local_file() {
+    let stage = configured(SMALL);
+    let id = interrupted(&stage, &request(Kind::Reboot, &["cp-2"]), StepKind::Drain).await;
+    let private = stage.dir.path().join("private.tar");
+    std::fs::write(&private, "private").expect("written");
+    let mut lines = read_copy(&stage, &id);
+    last(&mut lines, "memory")["memory"]["archive"] = json!(private);
+    write_copy(&stage, &id, &lines);
+    let colleague = bob(&stage);
+    let run = take_over(&colleague, &found(&colleague, &id).await.expect("a copy"), false).await;
+    assert_eq!(follow(&stage, run.expect("resumed"), |_| false).await.state, RunState::Done);
+    let record = journal::find(&colleague.settings.state_dir, Some(&id)).expect("a journal");
+    assert!(record.changes.iter().all(|announced| !announced.change.words().contains("private")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_calls_a_control_plane_node_a_worker_is_refused() {
+    let stage = Stage::new(SMALL);
+    let id = interrupted(&stage, &roll(RollAction::Reboot, &["cp-1", "cp-2"]), StepKind::Taint).await;
+    let mut lines = read_copy(&stage, &id);
+    let plan = lines.iter_mut().find(|line| line["event"]["event"] == "planned").expect("a plan");
+    plan["event"]["plan"]["roll"]["turns"][1]["group"] = json!("workers");
+    write_copy(&stage, &id, &lines);
+    let colleague = bob(&stage);
+    let record = found(&colleague, &id).await.expect("a copy");
+    let cluster = PlanInput::read(&colleague).await.expect("facts").cluster;
+    let refused = check_against_cluster(&record, &colleague, &cluster).expect_err("refused");
+    assert!(refused.message.ends_with("as a worker"), "{refused}");
+    let (view, warnings) = take_over(&colleague, &record, false).await.expect("started").finished().await;
+    assert!(view.state == RunState::Failed && warnings.contains(&refused.line()), "{warnings:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn installed_copy_stays_untrusted_and_approvals_stay_local() {
+    let stage = configured(SMALL);
+    let id = interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
+    let colleague = unconfigured(bob(&stage));
+    let copy = found(&colleague, &id).await.expect("a copy").copy.expect("from the cluster");
+    copy.install(&colleague.settings.state_dir).expect("installed");
+    let mut record = found(&colleague, &id).await.expect("a journal");
+    assert!(record.copy.is_none(), "the local file is used");
+    for approval in [None, Some("0".repeat(32))] {
+        record.approval = approval;
+        let refused = take_over(&colleague, &record, false).await.err().expect("refused");
+        assert!(refused.causes.iter().any(|cause| cause.ends_with("uname -r")), "{refused}");
+    }
+    let run = take_over(&colleague, &approved(&colleague, &id, false).await, false).await.expect("approved");
+    assert_eq!(follow(&stage, run, |step| step.kind == StepKind::Cordon).await.state, RunState::Interrupted);
+
+    let mut third = unconfigured(bob(&stage));
+    third.settings.state_dir = stage.dir.path().join("third");
+    let starter = unconfigured(stage.backends.clone());
+    for (backends, needs_approval) in [(&colleague, false), (&starter, false), (&third, true)] {
+        let review =
+            review(backends, &found(backends, &id).await.expect("a journal"), false).expect("a review");
+        assert_eq!(!review.unapproved.is_empty(), needs_approval, "{review:#?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn finished_patch_needs_no_approval() {
+    let mut stage = Stage::new(SMALL);
+    stage.backends.settings.service.patch = Some(super::spec::command(&["uname", "-r"]));
+    let id = interrupted(&stage, &request(Kind::Reboot, &["cp-2"]), StepKind::Recheck).await;
+    let mut colleague = unconfigured(bob(&stage));
+    colleague.settings.timing.verify *= 2;
+    colleague.settings.snapshot_dir = stage.dir.path().join("elsewhere");
+    let run = take_over(&colleague, &found(&colleague, &id).await.expect("a copy"), false).await;
+    assert_eq!(follow(&stage, run.expect("resumed"), |_| false).await.state, RunState::Done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_the_released_version_pass_verification() {
+    let colleague = bob(&Stage::new("default"));
+    let copies: Value = serde_json::from_str(include_str!("../../released/copies.json")).expect("JSON");
+    let copies = copies.as_object().expect("entries");
+    assert_eq!(copies.len(), 3);
+    for (name, entry) in copies {
+        let review =
+            review_of(&colleague, &decode(entry)).unwrap_or_else(|report| panic!("{name}: {report}"));
+        assert_eq!(review.unapproved, [""; 0], "{name}");
+    }
+    // A journal of the first release gets a copy when a later version resumes it.
+    let journal = include_str!("../../released/killed-reboot.jsonl");
+    let lines: Vec<Value> = journal.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    review_of(&colleague, &lines).expect("an honest copy");
+}
+
+#[test]
+fn console_shows_the_commands_of_a_copy_before_resuming() {
+    desk::run(async {
+        let mut stage = Stage::new(SMALL);
+        stage.backends.settings.service.patch = Some(super::spec::command(&["uname", "-r"]));
+        interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
+        let mut colleague = unconfigured(stage.backends.clone());
+        colleague.settings.state_dir = stage.dir.path().join("bob");
+        let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(colleague.clone())).boxed());
+        let script = async |desk: &mut desk::Desk| {
+            desk.see("interrupted").await;
+            desk.line(":orphans").await;
+            desk.see("resume; nothing is done twice").await;
+            desk.keys("N").await;
+            desk.see_armed("Approve these commands and resume").await;
+            desk.see("patch command (runs on the node): uname -r").await;
+            desk.line("worker-1").await;
+            desk.see("check it is empty").await;
+            desk.hang_up();
+        };
+        Box::pin(desk::open(connect, stage.dir.path(), script)).await;
+        let record = journal::find(&stage.dir.path().join("bob"), None).expect("the copy is installed");
+        assert_eq!(record.last_header().approved.len(), 1);
+    });
+}
