@@ -3,8 +3,11 @@
 
 mod fleet;
 mod intent;
+mod liveness;
 mod network;
 mod patch;
+mod spec;
+mod tampering;
 
 use crate::stage::Stage;
 use network::Network;
