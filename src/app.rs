@@ -12,7 +12,7 @@ use crate::cli::{
     Cli, CliCommand, DemoOptions, Global, HowFlags, Intervals, Output, RehearseArgs, SinceWhen, manual,
 };
 use crate::compare::Side;
-use crate::connect::{Environment, backends};
+use crate::connect::{Environment, backends, set_command_target};
 use crate::console::shell::replay;
 use crate::domain::config::DrainOptions;
 use crate::domain::lock::LockChoice;
@@ -91,6 +91,7 @@ pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Report> {
 }
 
 async fn act(global: &Global, command: CliCommand) -> Result<Exit, Report> {
+    set_command_target(global);
     match command {
         CliCommand::Demo(choice) => demo(global, &choice).await,
         CliCommand::Sim { dir, replace: Some(node), .. } => rehearsal::replace(&dir, &node).await,
@@ -282,6 +283,7 @@ fn facts(environment: &Environment, context: Option<&str>) -> info::Surroundings
 }
 
 async fn console(global: &Global) -> Result<Exit, Report> {
+    set_command_target(global);
     let environment = Environment::new(global)?;
     open(environment, global, None).await
 }

@@ -3,7 +3,7 @@
 use crate::backend::dial::Dialer;
 use crate::backend::etcd::Etcd;
 use crate::backend::host::Hosts;
-use crate::backend::kube::{Cluster, KubeOptions};
+use crate::backend::kube::{Cluster, KubeOptions, command_target};
 use crate::backend::notifier::Notifier;
 use crate::backend::store::{Location, Upload};
 use crate::cli::{Global, Intervals, PatchFlags};
@@ -45,26 +45,35 @@ fn program(global: &Global) -> Vec<String> {
     std::iter::once(own).chain(flags.flatten()).collect()
 }
 
+fn kube_options(global: &Global) -> KubeOptions {
+    // what is given and empty counts as not given
+    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    KubeOptions {
+        kubeconfig: global.kubeconfig.clone().filter(|path| !path.as_os_str().is_empty()),
+        context: given(&global.context),
+        cluster: given(&global.cluster),
+        user: given(&global.user),
+        as_user: given(&global.as_user),
+        entries: global.entries.clone(),
+        as_groups: global.as_group.clone(),
+        request_timeout: global.request_timeout,
+        maintenance_namespace: None,
+        read_only: global.read_only,
+    }
+}
+
+/// Directs all commands that this process prints from now on at the cluster that `global` selects.
+pub fn set_command_target(global: &Global) {
+    command_target(&kube_options(global)).set_default();
+}
+
 impl Environment {
     pub fn new(global: &Global) -> Result<Self, Report> {
         let given = global.config.as_deref().filter(|path| !path.as_os_str().is_empty());
         let config = crate::config::load(given)?;
-        // what is given and empty counts as not given
-        let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         Ok(Self {
             is_read_only: global.read_only || config.read_only,
-            kube: KubeOptions {
-                kubeconfig: global.kubeconfig.clone().filter(|path| !path.as_os_str().is_empty()),
-                context: given(&global.context),
-                cluster: given(&global.cluster),
-                user: given(&global.user),
-                as_user: given(&global.as_user),
-                entries: global.entries.clone(),
-                as_groups: global.as_group.clone(),
-                request_timeout: global.request_timeout,
-                maintenance_namespace: None,
-                read_only: global.read_only || config.read_only,
-            },
+            kube: KubeOptions { read_only: global.read_only || config.read_only, ..kube_options(global) },
             state_dir: crate::config::state_dir(),
             snapshot_to: None,
             intervals: Intervals::default(),

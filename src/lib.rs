@@ -42,6 +42,10 @@
 //! denied), a dialog asks, [`domain::guard::grant`] turns the typed name into a [`domain::guard::Permit`], and only with that
 //! can the effect be made that starts the engine. Every change in a backend takes the permit again and holds itself against it.
 //!
+//! # How a command is printed
+//!
+//! Build it with [`cmd!`], never with `format!`: see [`domain::command`].
+//!
 //! # How a new kind of run is added
 //!
 //! 1. Its file in `crates/domain/src/kinds/`, and its row there: words, rights, confirmation, what it may change and what it heeds.
@@ -68,6 +72,7 @@ pub mod opening;
 pub mod rehearsal;
 pub mod rehearse;
 pub use pitstop_domain as domain;
+pub use pitstop_domain::cmd;
 pub use pitstop_etcd_api as proto;
 pub use pitstop_sim as sim;
 

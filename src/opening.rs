@@ -65,6 +65,7 @@ pub async fn open(environment: Environment, global: &Global, demo: Option<String
         }
         Box::pin(async move {
             let backends = backends(&environment).await?;
+            backends.cluster.command_target().set_default();
             if is_first {
                 first.get_or_init(|| backends.settings.context.clone());
             }

@@ -89,11 +89,17 @@ pub async fn serve(dir: &Path, choice: &DemoOptions) -> Result<Exit, Report> {
         "serving scenario {} at speed {} on https://{}",
         choice.scenario, choice.speed, served.api
     ))?;
-    line(&format!("  kubectl --kubeconfig {} get nodes,pods,pdb -A", served.kubeconfig.display()))?;
     line(&format!(
-        "  pitstop --kubeconfig {} --config {}",
-        served.kubeconfig.display(),
-        served.config.display()
+        "  {}",
+        crate::cmd!("kubectl --kubeconfig {} get nodes,pods,pdb -A", served.kubeconfig.display())
+    ))?;
+    line(&format!(
+        "  {}",
+        crate::cmd!(
+            "pitstop --kubeconfig {} --config {}",
+            served.kubeconfig.display(),
+            served.config.display()
+        )
     ))?;
     line("Ctrl-C ends it")?;
     tokio::select! {

@@ -45,7 +45,7 @@ pub async fn capture(
     })?;
     let (nodes, pods) = (copy.nodes(), copy.pods());
     line(&format!("{}, {} in {}", count(nodes, "node"), count(pods, "pod"), path.display()))?;
-    line(&format!("  pitstop demo --scenario {}", crate::domain::shell::word(path.display())))?;
+    line(&format!("  {}", crate::cmd!("pitstop demo --scenario {}", path.display())))?;
     Ok(Exit::Done)
 }
 

@@ -81,8 +81,9 @@ impl RollFlags {
     /// # Errors
     /// An upgrade without a version, or a version for something else.
     pub fn upgrading(self, asked: Action, flags: UpgradeFlags) -> Result<Self, Report> {
-        let wrong =
-            |words: &str| Err(Report::new(FailureKind::Local, words).hint("pitstop upgrade --to v1.36.3"));
+        let wrong = |words: &str| {
+            Err(Report::new(FailureKind::Local, words).hint(crate::cmd!("pitstop upgrade --to v1.36.3")))
+        };
         match (asked, flags.to) {
             (Action::Upgrade, Some(to)) => {
                 let action = RollAction::Upgrade(Upgrade { to, reboots: flags.reboot });

@@ -156,7 +156,7 @@ fn advice(error: &clap::Error) -> Option<String> {
     }
     let command = one(ContextKind::InvalidSubcommand).unwrap_or_default();
     if Action::from_str(&command, true).is_ok() {
-        return Some(format!("write: pitstop run {command}"));
+        return Some(format!("write: {}", crate::cmd!("pitstop run {}", command)));
     }
     let meant = [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::SuggestedValue];
     Some(format!("did you mean {}?", meant.into_iter().find_map(one)?))

@@ -138,7 +138,7 @@ pub async fn nodes(backends: &Backends) -> Result<NodesSeen, Report> {
             format!("the API server does not answer ({why}): etcd's members are taken as you named them");
         return Ok(NodesSeen { nodes: Vec::new(), doubt: Some(doubt) });
     }
-    Err(why.hint("name a control-plane host: pitstop snapshot NODE"))
+    Err(why.hint(format!("name a control-plane host: {}", crate::cmd!("pitstop snapshot NODE"))))
 }
 
 /// Says why the API is away when etcd tells it: without a quorum no API server can read or write.
@@ -152,7 +152,7 @@ pub async fn explain(backends: &Backends, report: Report) -> Report {
     match view.clusters().find(|cluster| cluster.has_lost_quorum()) {
         Some(lost) => {
             let words = format!("the API server does not answer: {}", lost.without_quorum());
-            let hint = format!("pitstop snapshot saves what is left; {RESTORE}");
+            let hint = format!("{} saves what is left; {RESTORE}", crate::cmd!("pitstop snapshot"));
             Report::new(FailureKind::Unreachable, words).because(report.line()).hint(hint)
         }
         None => report,

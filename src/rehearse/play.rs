@@ -84,7 +84,7 @@ fn avoid(block: &RehearsedBlock, ways: &BTreeMap<BudgetKey, Vec<String>>) -> Vec
         let (pause, node) = (brief(block.lasted), &block.node);
         avoid.push(format!("a pause of {pause} before {node}: it serves meanwhile"));
     } else if !block.ended && avoid.is_empty() {
-        avoid.push(format!("pitstop plan resolve {} tells all ways out", block.budget));
+        avoid.push(format!("{} tells all ways out", crate::cmd!("pitstop plan resolve {}", block.budget)));
     }
     avoid
 }

@@ -192,7 +192,7 @@ pub fn demand_for(
     };
     if let (Some(holder), true) = (world.lock, heeds_lock && permit_for != PermitFor::PutBack) {
         return Err(Report::new(FailureKind::Denied, format!("the maintenance lock is held: {holder}"))
-            .hint("wait for that run to end; when it is dead, the lock can be taken over (--adopt-lock) or cleared (pitstop runs unlock)"));
+            .hint(format!("wait for that run to end; when it is dead, the lock can be taken over (--adopt-lock) or cleared ({})", crate::cmd!("pitstop runs unlock"))));
     }
     let is_grave = policy.is_protected() || request.accepts_outage(world);
     if is_grave && request.kind.rules().changes_cluster {

@@ -12,6 +12,7 @@ pub mod budget;
 pub mod change;
 pub mod checklist;
 pub mod cluster;
+pub mod command;
 pub mod comparison;
 pub mod config;
 pub mod decode;

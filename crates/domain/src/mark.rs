@@ -46,7 +46,8 @@ impl fmt::Display for NodeMark {
 
 impl NodeMark {
     pub fn clearing(&self, node: &str) -> Option<String> {
-        (!self.clear.is_empty()).then(|| self.clear.replace("NODE", node))
+        let template = self.clear.replacen("NODE", "{}", 1);
+        (!template.is_empty()).then(|| crate::command::render(&template, &[node.into()]))
     }
 
     /// Autoscalers are still told to leave a node alone that pitstop services no more: somebody else has uncordoned it.

@@ -23,17 +23,18 @@ pub fn clean(raw: &str) -> String {
                     out.push(' ');
                 }
             }
-            '\u{2028}'
-            | '\u{2029}'
-            | '\u{202a}'..='\u{202e}'
-            | '\u{2066}'..='\u{2069}'
-            | '\u{200b}'..='\u{200f}'
-            | '\u{feff}' => {}
-            ch if ch.is_control() => {}
+            ch if is_unprintable(ch) => {}
             ch => out.push(ch),
         }
     }
     out
+}
+
+/// Returns true for characters that can control a terminal or hide text: control characters, line and paragraph
+/// separators, zero-width characters and bidirectional overrides.
+pub fn is_unprintable(ch: char) -> bool {
+    ch.is_control()
+        || matches!(ch, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200b}'..='\u{200f}' | '\u{feff}')
 }
 
 /// Whether `text` matches a pattern in which `*` stands for any run of characters and `?` for one.

@@ -190,9 +190,10 @@ pub(super) fn transport(ask: &ApiRequest, server: &str, error: &::kube::Error) -
             Some(std::io::ErrorKind::TimedOut) => (FailureKind::Unreachable, "does not answer"),
             _ => (FailureKind::Unreachable, "cannot be reached"),
         };
-        let failure = base(kind, format!("{server} {why}"))
-            .because(innermost(error))
-            .hint("kubectl config view shows the address; when it is right, look at the API server's host");
+        let failure = base(kind, format!("{server} {why}")).because(innermost(error)).hint(format!(
+            "{} shows the address; when it is right, look at the API server's host",
+            crate::cmd!("kubectl config view")
+        ));
         return (failure, true);
     }
     let failure = base(FailureKind::Unreachable, format!("the connection to {server} was lost"));

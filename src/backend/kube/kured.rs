@@ -5,8 +5,7 @@
 
 use super::rows::{Annotations, Meta, nullable, tidy, time};
 use crate::domain::actor::Actor;
-use crate::domain::shell;
-use crate::domain::text::clean;
+
 use crate::domain::time::Stamp;
 use serde::Deserialize;
 use std::time::Duration;
@@ -54,10 +53,8 @@ pub(super) fn holders(set: &Meta<Annotations>, now: Stamp) -> Vec<Actor> {
     };
     locks.retain(|lock| !lock.is_over(now));
     // the annotation holds all of them: it can be taken away for one alone
-    let clear = (locks.len() == 1).then(|| {
-        let words = ["kubectl", "-n", &set.namespace, "annotate", "daemonset", &set.name, &format!("{key}-")];
-        shell::line(words.map(clean))
-    });
+    let clear = (locks.len() == 1)
+        .then(|| crate::cmd!("kubectl -n {} annotate daemonset {} {}-", set.namespace, set.name, key));
     let held = |lock: KuredLock| Actor {
         tool: "kured".to_owned(),
         kind: "DaemonSet".to_owned(),

@@ -54,7 +54,7 @@ mod watch;
 mod testing;
 
 pub use borrow::{Bound, ScaleObject};
-pub use connect::{Entries, KubeconfigNames, hear_plugins, names};
+pub use connect::{Entries, KubeconfigNames, command_target, hear_plugins, names};
 pub use copies::Copies;
 pub use endpoints::ServerReadiness;
 pub use inspect::LogWish;
@@ -66,6 +66,7 @@ pub use survey::NotReadyCount;
 use crate::backend::error::Error;
 use crate::domain::budget::BudgetRow;
 use crate::domain::cluster::name_control_planes;
+use crate::domain::command::CommandTarget;
 use crate::domain::feed::Delta;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::job::JobRow;
@@ -129,6 +130,7 @@ pub type Feed<R> = BoxStream<'static, Result<Delta<R>, Error>>;
 pub struct Cluster {
     inner: Arc<ClusterInner>,
     maintenance_namespace: Arc<str>,
+    target: Arc<CommandTarget>,
 }
 
 struct ClusterInner {
@@ -205,6 +207,7 @@ impl Cluster {
     fn over(route: Route, who: UserName, options: &KubeOptions) -> Self {
         Self {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
+            target: CommandTarget::current(),
             inner: Arc::new(ClusterInner {
                 context: who.context.clone(),
                 routes: Routes::new(route),
@@ -231,11 +234,16 @@ impl Cluster {
             recent: recent::Recent::default(),
             refusals: late::Refusals::default(),
         };
-        Self { inner: Arc::new(inner), maintenance_namespace: self.maintenance_namespace.clone() }
+        Self { inner: Arc::new(inner), ..self.clone() }
     }
 
     pub fn context(&self) -> &str {
         &self.inner.context
+    }
+
+    /// Returns the target that printed commands need in order to reach this cluster.
+    pub fn command_target(&self) -> Arc<CommandTarget> {
+        Arc::clone(&self.target)
     }
 
     /// The address in use, as `host:port`.

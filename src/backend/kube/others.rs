@@ -10,7 +10,7 @@ use super::survey::Items;
 use super::{Cluster, lease};
 use crate::backend::error::Error;
 use crate::domain::actor::Actor;
-use crate::domain::shell;
+
 use crate::domain::text::clean;
 use crate::domain::time::Stamp;
 use futures::FutureExt as _;
@@ -202,7 +202,7 @@ impl Cluster {
                 let what = format!("node maintenance, {}", clean(phase));
                 let actor =
                     one.actor("node-maintenance operator", "NodeMaintenance", &one.spec.node_name, &what);
-                let clear = format!("kubectl delete nodemaintenance {}", shell::word(&actor.name));
+                let clear = crate::cmd!("kubectl delete nodemaintenance {}", actor.name);
                 Actor { clear: Some(clear), ..actor }
             })
             .collect())
@@ -217,7 +217,7 @@ impl Cluster {
             .filter(|(_, row)| !row.is_expired(now))
             .map(|(wire, row)| {
                 let name: String = tidy(wire.metadata.name.clone());
-                let clear = format!("kubectl -n {MEDIK8S} delete lease {}", shell::word(&name));
+                let clear = crate::cmd!("kubectl -n {} delete lease {}", MEDIK8S, name);
                 Actor {
                     clear: Some(clear),
                     tool: "node-maintenance lease".to_owned(),

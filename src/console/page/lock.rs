@@ -74,8 +74,16 @@ fn steps(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     let to_come = run.steps.iter().filter(|view| view.state == StepState::Pending).count();
     let mut facts = list(FactTone::Plain, "steps", run.steps.iter().filter_map(line));
     facts.push(Fact::toned(FactTone::Dim, "", format!("{} to come", count(to_come, "step"))));
-    facts.push(Fact::toned(FactTone::Dim, "typed", format!("pitstop runs handover {} asks for it", run.id)));
-    facts.push(Fact::toned(FactTone::Dim, "", format!("pitstop runs resume {} once it is silent", run.id)));
+    facts.push(Fact::toned(
+        FactTone::Dim,
+        "typed",
+        format!("{} asks for it", crate::cmd!("pitstop runs handover {}", run.id)),
+    ));
+    facts.push(Fact::toned(
+        FactTone::Dim,
+        "",
+        format!("{} once it is silent", crate::cmd!("pitstop runs resume {}", run.id)),
+    ));
     facts
 }
 

@@ -95,7 +95,11 @@ fn runs(model: &Model) -> Vec<Fact> {
     let mut facts: Vec<Fact> = own.chain(past.iter().map(line)).collect();
     facts.push(match &facts[..] {
         [] => Fact::plain("", "no runs yet"),
-        _ => Fact::toned(FactTone::Dim, "", "pitstop runs report ID   the whole story of a run"),
+        _ => Fact::toned(
+            FactTone::Dim,
+            "",
+            format!("{}   the whole story of a run", crate::cmd!("pitstop runs report ID")),
+        ),
     });
     facts
 }
@@ -116,9 +120,10 @@ fn unfinished(model: &Model) -> Vec<Fact> {
     }
     facts.push(Fact::plain("", ""));
     let id = &earlier_run.run;
-    facts.push(Fact::toned(FactTone::Dim, "typed", format!("pitstop runs resume {id}")));
-    facts.push(Fact::toned(FactTone::Dim, "", format!("pitstop runs abort {id}")));
-    facts.push(Fact::toned(FactTone::Dim, "", format!("pitstop runs report {id}")));
+    let _target = crate::domain::command::CommandTarget::current().for_context(&earlier_run.context).enter();
+    facts.push(Fact::toned(FactTone::Dim, "typed", crate::cmd!("pitstop runs resume {}", id)));
+    facts.push(Fact::toned(FactTone::Dim, "", crate::cmd!("pitstop runs abort {}", id)));
+    facts.push(Fact::toned(FactTone::Dim, "", crate::cmd!("pitstop runs report {}", id)));
     facts
 }
 

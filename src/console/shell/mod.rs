@@ -28,6 +28,7 @@ use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
 use crate::console::model::{Model, Setup};
 use crate::console::msg::UnfinishedRun;
+use crate::domain::command::CommandTarget;
 use crate::domain::report::{FailureKind, Report};
 use crate::engine::Backends;
 use futures::future::BoxFuture;
@@ -98,6 +99,8 @@ fn last_words(model: &Model) -> Vec<String> {
     }
     let mut lines = Vec::new();
     for run in stopped {
+        let away = model.away.iter().find(|away| away.run.id == run.id);
+        let _target = away.map(|away| CommandTarget::current().for_context(&away.context).enter());
         let step = run.current().and_then(|step| run.steps.get(step));
         let at = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
         lines.push(format!("{} was interrupted{at}", super::view::title_of(run)));
@@ -106,8 +109,8 @@ fn last_words(model: &Model) -> Vec<String> {
             // its task was still at work when the patience was over
             None => words(left_unsaid(run, RunState::Interrupted)),
         };
-        lines.push(format!("  resume:  pitstop runs resume {}", run.id));
-        lines.push(format!("  undo:    pitstop runs abort {}", run.id));
+        lines.push(format!("  resume:  {}", crate::cmd!("pitstop runs resume {}", run.id)));
+        lines.push(format!("  undo:    {}", crate::cmd!("pitstop runs abort {}", run.id)));
         // what a node is like is not known here: a command for it alone could be wrong
         lines.extend(left.iter().map(|left| {
             let what = left.split_once(": kubectl").map_or(left.as_str(), |(what, _)| what);

@@ -328,9 +328,13 @@ pub(super) fn stands(model: &mut Model, run: &RunId, left: Vec<OpenChange>) -> V
 
 pub(super) fn recorded(model: &mut Model, written: Result<(String, usize), Report>) -> Vec<Effect> {
     let (level, text) = match written {
-        Ok((path, messages)) => {
-            (Level::Info, format!("recorded {messages} messages; play them with: pitstop replay {path}"))
-        }
+        Ok((path, messages)) => (
+            Level::Info,
+            format!(
+                "recorded {messages} messages; play them with: {}",
+                crate::cmd!("pitstop replay {}", path)
+            ),
+        ),
         Err(report) => (Level::Error, format!("no recording: {}", report.line())),
     };
     super::flash(model, level, text.clone());

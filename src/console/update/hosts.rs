@@ -108,7 +108,7 @@ pub(super) fn shell_ended(model: &mut Model, node: &NodeName, ended: Result<(), 
     let left = format!("node-debugger-{node}-");
     let pods = model.known.cluster.pods().on(node).iter().filter(|pod| pod.key.name.starts_with(&left));
     let commands: Vec<String> =
-        pods.map(|pod| format!("kubectl -n {} delete pod {}", pod.key.namespace, pod.key.name)).collect();
+        pods.map(|pod| crate::cmd!("kubectl -n {} delete pod {}", pod.key.namespace, pod.key.name)).collect();
     for command in commands {
         let words = format!("kubectl debug left its pod on {node}: {command}");
         feeds::say(model, Level::Warn, Some(node.clone()), words);

@@ -177,7 +177,7 @@ pub(super) fn copy(model: &mut Model) -> Vec<Effect> {
 
 pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     let Some(run) = model.open_run().map(|run| run.id.clone()) else { return Vec::new() };
-    flash(model, Level::Info, format!("report copied; also: pitstop runs report {run}"));
+    flash(model, Level::Info, format!("report copied; also: {}", crate::cmd!("pitstop runs report {}", run)));
     vec![Effect::CopyReport(run)]
 }
 

@@ -135,6 +135,9 @@ fn back_to_the_blocked(model: &mut Model, event: &RunEvent) {
 pub(super) fn lost(model: &mut Model, op: OpId, report: &Report) -> Vec<Effect> {
     let was_starting = model.starting.remove(&op).is_some();
     let Model { runs, away, .. } = model;
+    let context = away.iter().find(|away| away.run.op == op).map(|away| &away.context);
+    let _target =
+        context.map(|context| crate::domain::command::CommandTarget::current().for_context(context).enter());
     let mut all = runs.iter_mut().chain(away.iter_mut().map(|away| &mut away.run));
     if let Some(run) = all.find(|run| run.op == op && !run.state.is_over()) {
         run.state = RunState::Interrupted;

@@ -3,7 +3,6 @@
 use super::{GateInput, Judged, judged, needless};
 use crate::domain::etcd::scheduled::{ScheduledBackup, newest};
 use crate::domain::gate::Offender;
-use crate::domain::shell;
 
 /// The newest scheduled backup that succeeded is no older than the configuration allows. Where it names no age, what is
 /// known is told and nothing is demanded.
@@ -40,9 +39,13 @@ fn hint(backup: &ScheduledBackup) -> String {
     if backup.kind != "CronJob" {
         return LOG.to_owned();
     }
-    let (name, namespace) = (shell::word(&backup.name), shell::word(&backup.namespace));
     // a Job's name has 63 characters at most
     let job: String = backup.name.chars().take(50).collect();
-    let job = shell::word(format!("{job}-by-hand"));
-    format!("kubectl -n {namespace} create job --from=cronjob/{name} {job} makes one now; {LOG}")
+    let create = crate::cmd!(
+        "kubectl -n {} create job --from=cronjob/{} {}-by-hand",
+        backup.namespace,
+        backup.name,
+        job
+    );
+    format!("{create} makes one now; {LOG}")
 }

@@ -28,10 +28,12 @@ pub(super) fn budgets(scene: &GateInput) -> Judged {
         );
         let owners = owners(overlap.pods.iter().filter_map(|key| pods.rows().get(key)));
         offenders.push(
-            Offender::new("PodDisruptionBudget", &first.name, what)
-                .within(&first.namespace)
-                .of(owners)
-                .hint(format!("narrow one of them: kubectl -n {} edit pdb {}", first.namespace, first.name)),
+            Offender::new("PodDisruptionBudget", &first.name, what).within(&first.namespace).of(owners).hint(
+                format!(
+                    "narrow one of them: {}",
+                    crate::cmd!("kubectl -n {} edit pdb {}", first.namespace, first.name)
+                ),
+            ),
         );
     }
     judged(offenders, count(budgets.len(), "budget"))
@@ -64,7 +66,7 @@ fn blocked(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
         None => format!("has no room: pod {} has no node", unplaced(budget, covered.clone())?),
     };
     let owners = owners(covered);
-    let hint = format!("the ways out: pitstop plan resolve {}", budget.key);
+    let hint = format!("the ways out: {}", crate::cmd!("pitstop plan resolve {}", budget.key));
     Some(
         Offender::new("PodDisruptionBudget", &budget.key.name, what)
             .within(&budget.key.namespace)

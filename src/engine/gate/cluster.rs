@@ -169,7 +169,7 @@ fn stale(scene: &GateInput, leader: &Leader) -> Option<Offender> {
         }
         Some(_) => return None,
     };
-    let hint = format!("kubectl get pods -A -o wide | grep {}", leader.component);
+    let hint = crate::cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
     let offender = Offender::new("Lease", &leader.component, what).within(&leader.namespace).hint(hint);
     let offender = offender.since(leader.renewed);
     Some(if leader.holder.is_empty() { offender } else { offender.of(short(&leader.holder)) })

@@ -113,7 +113,10 @@ fn held(scene: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option
     let offender = about(what).of(row.holder.clone()).since(row.since);
     let is_dead = row.failure_note.is_some() || row.is_expired(scene.clock);
     Some(if is_dead {
-        offender.hint("take it over with --adopt-lock, or clear it with pitstop runs unlock")
+        offender.hint(format!(
+            "take it over with --adopt-lock, or clear it with {}",
+            crate::cmd!("pitstop runs unlock")
+        ))
     } else {
         offender.hint("wait for that run to end")
     })
@@ -144,14 +147,14 @@ pub(super) fn cordons(scene: &GateInput) -> Judged {
 }
 
 fn cordoned(row: &NodeRow) -> Offender {
-    let hint = format!("pitstop uncordon {}, when it may take pods again", row.name);
+    let hint = format!("{}, when it may take pods again", crate::cmd!("pitstop uncordon {}", row.name));
     let Some(note) = &row.cordon else {
         return Offender::new("Node", row.name.as_str(), "is cordoned, unknown by whom").hint(hint);
     };
     let why = note.reason.as_ref().map_or_else(String::new, |why| format!(", reason: {why}"));
     let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));
     let hint = match &note.run {
-        Some(run) => format!("pitstop runs show {run}; {hint}"),
+        Some(run) => format!("{}; {hint}", crate::cmd!("pitstop runs show {}", run)),
         None => hint,
     };
     Offender::new("Node", row.name.as_str(), format!("is cordoned{why}{run}"))

@@ -53,9 +53,10 @@ impl Evidence {
             _ => None,
         };
         let power = match &self.power {
-            Some(Ok(state)) if *state != PowerState::Off => {
-                Some(format!("its power is {state}: pitstop run power-off {node} switches it off"))
-            }
+            Some(Ok(state)) if *state != PowerState::Off => Some(format!(
+                "its power is {state}: {} switches it off",
+                crate::cmd!("pitstop run power-off {}", node)
+            )),
             _ => None,
         };
         host.into_iter().chain(power).collect()

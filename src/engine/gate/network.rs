@@ -106,7 +106,7 @@ pub(super) fn dns(scene: &GateInput) -> Judged {
                 "kube-dns",
                 format!("(the cluster's name service) has no ready address of {all}"),
             )
-            .hint("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns says why"),
+            .hint(format!("{} says why", crate::cmd!("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"))),
         );
     }
     if let Some(node) = &scene.node {

@@ -17,13 +17,13 @@ pub(super) fn steps(chosen: &Resolution, options: &DrainOptions) -> Vec<Step> {
         StepKind::Diagnose,
         node.as_ref(),
         format!("check why {budget} blocks, and whether {} is possible", chosen.remedy),
-        format!("pitstop plan resolve {budget}"),
+        crate::cmd!("pitstop plan resolve {}", budget),
         Duration::from_mins(2),
     );
     let rounds = u32::try_from(chosen.rounds()).unwrap_or(1);
     let timeout = if chosen.remedy == Remedy::Wait { WAIT } else { REMEDY * rounds };
     let what = format!("{} ({budget})", chosen.remedy.title());
-    let command = format!("pitstop run resolve {budget} --remedy {}", chosen.remedy);
+    let command = crate::cmd!("pitstop run resolve {} --remedy {}", budget, chosen.remedy);
     let mut remedy = step(StepKind::Remedy, node.as_ref(), what, command, timeout);
     remedy.undo = chosen.remedy.borrows().then(|| "temporary changes are undone automatically".to_owned());
     let mut steps = vec![diagnose];
@@ -36,7 +36,7 @@ pub(super) fn steps(chosen: &Resolution, options: &DrainOptions) -> Vec<Step> {
                 StepKind::Aftermath,
                 node.as_ref(),
                 format!("wait until the pods of {budget} are Ready again"),
-                format!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name),
+                crate::cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name),
                 WAIT,
             );
             after.may_skip = true;
@@ -56,7 +56,7 @@ fn uncordon(node: Option<&NodeName>) -> Step {
         StepKind::Uncordon,
         node,
         format!("make {name} schedulable again"),
-        format!("kubectl uncordon {name}"),
+        crate::cmd!("kubectl uncordon {}", name),
         Duration::from_mins(2),
     )
 }
@@ -67,7 +67,7 @@ fn drain(node: Option<&NodeName>, options: &DrainOptions) -> Step {
         StepKind::Drain,
         node,
         format!("delete what is left on {name}, bypassing every budget, and wait until it is gone"),
-        format!("kubectl drain {name}{}", options.flags()),
+        crate::cmd!("kubectl drain {} {}", name, *options),
         Duration::from_mins(30),
     )
 }

@@ -90,12 +90,12 @@ fn turn_step(turn: &Turn, at: usize, all: usize, options: &RollOptions, facts: &
     let (what, command, undo) = match &options.action {
         RollAction::Reboot => (
             format!("reboot {node} {with}"),
-            format!("pitstop run reboot {node}"),
+            crate::cmd!("pitstop run reboot {}", node),
             "a node that has not rebooted yet is uncordoned; a reboot cannot be undone",
         ),
         RollAction::DrainOnly => (
             format!("drain {node} {with}; it stays cordoned, and every gate of the others passes twice"),
-            format!("kubectl drain {node} --ignore-daemonsets"),
+            crate::cmd!("kubectl drain {} --ignore-daemonsets", node),
             "the node is uncordoned; pods stay where they went",
         ),
         RollAction::Command(name) => {
@@ -108,7 +108,7 @@ fn turn_step(turn: &Turn, at: usize, all: usize, options: &RollOptions, facts: &
         }
         RollAction::Upgrade(upgrade) => (
             format!("upgrade {node} {with}, to {}", upgrade.to),
-            format!("pitstop upgrade --to {} {node}", upgrade.to),
+            crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, node),
             "the node is uncordoned; there is no downgrade",
         ),
     };

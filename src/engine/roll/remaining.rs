@@ -67,8 +67,9 @@ pub(super) fn held(by: &[DrainBlock]) -> String {
     let names: Vec<String> = budgets.iter().map(ToString::to_string).collect();
     let what = if names.len() == 1 { "budget" } else { "budgets" };
     format!(
-        "{what} {} does not let {} go; the ways out: pitstop plan resolve {first}",
+        "{what} {} does not let {} go; the ways out: {}",
         names.join(", "),
-        pods.join(", ")
+        pods.join(", "),
+        crate::cmd!("pitstop plan resolve {}", first)
     )
 }

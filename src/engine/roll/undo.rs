@@ -43,6 +43,6 @@ pub(in crate::engine) async fn put_back_turn(job: &Job) -> StepEnding {
         }
         Some((RunState::Aborted, left)) => Ok(Outcome::Warned(left.join("; "))),
         _ => Err(Report::new(FailureKind::Refused, format!("run {run} could not be undone"))
-            .hint(format!("pitstop runs show {run}"))),
+            .hint(crate::cmd!("pitstop runs show {}", run))),
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::engine) fn plan(node: &NodeName) -> Step {
             StepKind::Cordon,
             node,
             format!("cordon {node}, and note who did it"),
-            format!("kubectl cordon {node}"),
+            crate::cmd!("kubectl cordon {}", node),
         )
     }
 }
@@ -28,7 +28,7 @@ pub(in crate::engine) fn plan_for_service(node: &NodeName) -> Step {
     let guards: Vec<String> = GUARDS.iter().map(|key| format!("{key}=true")).collect();
     Step {
         what: format!("cordon {node}, note who did it, and tell autoscalers not to touch it"),
-        command: format!("kubectl cordon {node}; kubectl annotate node {node} {}", guards.join(" ")),
+        command: crate::cmd!("kubectl cordon {}; kubectl annotate node {} {}", node, node, ..guards),
         ..plan(node)
     }
 }
@@ -41,7 +41,7 @@ pub(in crate::engine) fn plan_return(node: &NodeName) -> Step {
             StepKind::Uncordon,
             node,
             format!("uncordon {node}, if this run cordoned it"),
-            format!("kubectl uncordon {node}"),
+            crate::cmd!("kubectl uncordon {}", node),
         )
     }
 }
@@ -55,7 +55,7 @@ pub(in crate::engine) fn plan_uncordon(node: &NodeName) -> Step {
             StepKind::Uncordon,
             node,
             format!("uncordon {node}, whoever cordoned it"),
-            format!("kubectl uncordon {node}"),
+            crate::cmd!("kubectl uncordon {}", node),
         )
     }
 }

@@ -17,7 +17,7 @@ pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
             StepKind::Drain,
             node,
             format!("{how} {node}{bypass}, and wait until they are gone"),
-            format!("kubectl drain {node}{}", drain.flags()),
+            crate::cmd!("kubectl drain {} {}", node, *drain),
         )
     }
 }
@@ -41,7 +41,7 @@ pub(in crate::engine) fn plan_together(nodes: &[NodeName], options: &DrainOption
             names.join(", "),
             options.parallel
         ),
-        command: format!("kubectl drain {}{}", names.join(" "), options.flags()),
+        command: crate::cmd!("kubectl drain {} {}", ..nodes, *options),
         undo: Some("cannot be undone; the pods stay where they went".to_owned()),
         ..one
     }

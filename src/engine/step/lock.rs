@@ -23,8 +23,9 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
             StepKind::Lock,
             node,
             format!("take the maintenance lock (Lease {namespace}/pitstop) as {}", settings.holder),
-            format!(
-                "kubectl create -f -  # Lease {namespace}/pitstop with holderIdentity {}",
+            crate::cmd!(
+                "kubectl create -f -  # Lease {}/pitstop with holderIdentity {}",
+                namespace,
                 settings.holder
             ),
         )
@@ -36,7 +37,7 @@ pub(in crate::engine) fn plan_return(node: &NodeName, settings: &Settings) -> St
         StepKind::Unlock,
         node,
         "give the maintenance lock back".to_owned(),
-        format!("kubectl -n {} delete lease pitstop", settings.lease_namespace),
+        crate::cmd!("kubectl -n {} delete lease pitstop", settings.lease_namespace),
     )
 }
 
@@ -51,7 +52,7 @@ pub(in crate::engine) fn plan_clear(node: Option<&NodeName>, settings: &Settings
             format!(
                 "clear the maintenance lock (Lease {namespace}/pitstop) if a run left it behind, or nobody renews it any more"
             ),
-            format!("kubectl -n {namespace} delete lease pitstop"),
+            crate::cmd!("kubectl -n {} delete lease pitstop", namespace),
         )
     }
 }
@@ -153,9 +154,7 @@ async fn watch(job: &Job, row: &LeaseRow, namespace: &str) -> Result<Option<Leas
 
 fn explain(report: Report, namespace: &str) -> Report {
     match report.kind {
-        FailureKind::Denied => report.hint(format!(
-            "wait for that run to end; when it is dead: run with --adopt-lock, or clear it with pitstop runs unlock (Lease {namespace}/pitstop)"
-        )),
+        FailureKind::Denied => report.hint(format!("wait for that run to end; when it is dead: run with --adopt-lock, or clear it with {} (Lease {namespace}/pitstop)", crate::cmd!("pitstop runs unlock"))),
         FailureKind::Forbidden if report.hint.is_none() => report.hint(format!(
             "the role needs get, create, update and patch on leases.coordination.k8s.io in namespace {namespace}; or run without the lock (--unlocked)"
         )),
@@ -222,8 +221,9 @@ async fn left_by(job: &Job, row: &LeaseRow) -> Option<String> {
     let found = job.backends().cluster.node(node).await.ok()?;
     let note = found.cordon.filter(|note| note.run.as_ref() == Some(run))?;
     Some(format!(
-        "{node} is still cordoned by {} for that run: look at it, then pitstop uncordon {node}",
-        note.holder
+        "{node} is still cordoned by {} for that run: look at it, then {}",
+        note.holder,
+        crate::cmd!("pitstop uncordon {}", node)
     ))
 }
 

@@ -20,7 +20,7 @@ pub(in crate::engine) fn plan(nodes: &[NodeName]) -> Step {
                 "taint {} with {MARK}, so that pods prefer nodes that are done; each node loses it when it is done",
                 count(nodes.len(), "node")
             ),
-            format!("kubectl taint nodes {} {MARK}:PreferNoSchedule", NodeName::list(nodes)),
+            crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule", ..nodes, MARK),
         )
     }
 }
@@ -32,7 +32,7 @@ pub(in crate::engine) fn plan_return(nodes: &[NodeName]) -> Step {
         ..Step::new(
             StepKind::Untaint,
             format!("remove the taint {MARK} from every node that still has it"),
-            format!("kubectl taint nodes {} {MARK}:PreferNoSchedule-", NodeName::list(nodes)),
+            crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..nodes, MARK),
         )
     }
 }

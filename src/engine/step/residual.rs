@@ -22,8 +22,9 @@ pub(in crate::engine) fn plan(node: &NodeName) -> Step {
             StepKind::Residual,
             node,
             format!("only DaemonSet and mirror pods are left on {node}, and its volumes are detached"),
-            format!(
-                "kubectl get pods -A --field-selector spec.nodeName={node}; kubectl get volumeattachments"
+            crate::cmd!(
+                "kubectl get pods -A --field-selector spec.nodeName={}; kubectl get volumeattachments",
+                node
             ),
         )
     }

@@ -22,7 +22,7 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
             StepKind::Settle,
             node,
             format!("wait {}, then check {node} and the control plane again", brief(quiet)),
-            "kubectl get nodes; kubectl get pods -A".to_owned(),
+            crate::cmd!("kubectl get nodes; kubectl get pods -A"),
         )
     }
 }

@@ -15,7 +15,9 @@ pub(crate) fn deny_unsafe_reboot(node: &NodeName, world: GuardInput<'_>, outage:
     if world.node(node).is_some_and(NodeRow::is_windows) {
         let words = format!("{node} runs Windows: its reboot is unsupported here");
         return Err(Report::new(FailureKind::Denied, words).hint(format!(
-            "pitstop drain {node}, reboot it by its own means, then pitstop uncordon {node}"
+            "{}, reboot it by its own means, then {}",
+            crate::cmd!("pitstop drain {}", node),
+            crate::cmd!("pitstop uncordon {}", node)
         )));
     }
     deny_under_alarm(node, world)?;
@@ -49,7 +51,8 @@ pub(crate) fn deny_while_another_is_away(
 
 pub(super) fn bring_back(node: &NodeName) -> String {
     format!(
-        "bring {node} back first: switch it on, then on it sudo systemctl restart kubelet; if it is lost for good: pitstop replace {node}"
+        "bring {node} back first: switch it on, then on it sudo systemctl restart kubelet; if it is lost for good: {}",
+        crate::cmd!("pitstop replace {}", node)
     )
 }
 

@@ -48,7 +48,7 @@ pub fn later(run: &RunView) -> Option<String> {
     let nodes = serviced(run);
     let nodes: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     let is_cordon = (run.kind.rules().leaves_cordoned || is_drain(run)) && !nodes.is_empty();
-    is_cordon.then(|| format!("when you are done: pitstop uncordon {}", nodes.join(" ")))
+    is_cordon.then(|| format!("when you are done: {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
 }
 
 pub fn told_result(run: &RunView) -> String {

@@ -6,10 +6,12 @@ mod files;
 mod identity;
 mod oidc;
 mod plugin;
+mod target;
 
 pub use entries::Entries;
 pub use files::{KubeconfigNames, names};
 pub use plugin::hear_plugins;
+pub use target::command_target;
 
 use super::endpoints::Route;
 use super::fault::{self, UserName};
@@ -34,9 +36,11 @@ impl Cluster {
         // one provider for all TLS of the process; an earlier one is the same
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (config, who) = read(options)?;
+        let target = command_target(options);
         let login = client(config.clone(), None).await?;
         let origin = CredentialOrigin::new(options, &who, &config);
-        Ok(Self::over(Route::home(config, login, origin), who, options))
+
+        Ok(Self { target, ..Self::over(Route::home(config, login, origin), who, options) })
     }
 }
 

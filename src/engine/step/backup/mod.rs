@@ -14,7 +14,7 @@ use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
-use crate::domain::shell;
+
 use crate::domain::text::{bytes, count};
 use crate::domain::time::brief;
 use crate::engine::facts::PlanInput;
@@ -32,16 +32,15 @@ pub(in crate::engine) fn plan(node: Option<&NodeName>, facts: &PlanInput, with_f
     let mut what = format!("take an etcd snapshot{away}, verify it, and store it in {dir}");
     // a directory that the member's pod shares with its host
     let beside = facts.place.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
-    let mut command = format!("etcdctl snapshot save {beside}/snapshot.db");
+    let mut command = crate::cmd!("etcdctl snapshot save {}/snapshot.db", beside);
     let mut unchecked = vec!["whether the snapshot can be restored".to_owned()];
     if let (true, Some(node)) = (with_files, node) {
         let files = crate::domain::etcd::place::files(facts.distribution);
         let places = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
         if facts.has_ssh {
             what.push_str(&format!("; archive {places} of {node} beside it"));
-            let files = files.join(" ");
-            let to = shell::word(format!("{dir}/{node}.tar"));
-            command.push_str(&format!("; ssh {node} sudo tar -C / -cf - {files} > {to}"));
+            let archive = crate::cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
+            command.push_str(&format!("; {archive}"));
         } else {
             let what = "certificates, keys, configuration";
             unchecked.push(format!("{places} of {node} ({what}): not saved, no SSH"));
@@ -193,7 +192,7 @@ pub(super) fn still_recent(job: &Job) -> Result<(), Report> {
     }
     let why = format!("the etcd snapshot of this run is {} old; the limit is {}", brief(age), brief(FRESH));
     Err(Report::new(FailureKind::Denied, why)
-        .hint("take another with pitstop snapshot, then try this step again"))
+        .hint(format!("take another with {}, then try this step again", crate::cmd!("pitstop snapshot"))))
 }
 
 async fn taken_already(path: Option<PathBuf>) -> Option<SnapshotFile> {
