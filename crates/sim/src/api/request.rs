@@ -327,6 +327,19 @@ fn locate(path: &str, kinds: &Kinds) -> Place {
     }
 }
 
+/// Decodes the `%XX` escapes of a path segment. A malformed escape is kept as it is.
+fn percent_decode(segment: &str) -> String {
+    let mut pieces = segment.split('%');
+    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
+    for piece in pieces {
+        let digits = piece.get(..2).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(byte.unwrap_or(b'%'));
+        bytes.extend(piece.bytes().skip(if byte.is_some() { 2 } else { 0 }));
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
 fn locate_object(kinds: &Kinds, group: &str, version: &str, rest: &[&str]) -> Place {
     let known = kinds.all().any(|r| r.group == group && r.version == version);
     if !known {
@@ -334,14 +347,14 @@ fn locate_object(kinds: &Kinds, group: &str, version: &str, rest: &[&str]) -> Pl
     }
     let (namespace, rest) = match rest {
         ["namespaces", namespace, plural, rest @ ..] if !matches!(*plural, "status" | "finalize") => {
-            (Some((*namespace).to_owned()), [&[*plural], rest].concat())
+            (Some(percent_decode(namespace)), [&[*plural], rest].concat())
         }
         all => (None, all.to_vec()),
     };
     let (plural, name, subresource) = match rest.as_slice() {
         [plural] => (*plural, None, None),
-        [plural, name] => (*plural, Some((*name).to_owned()), None),
-        [plural, name, sub] => (*plural, Some((*name).to_owned()), Some((*sub).to_owned())),
+        [plural, name] => (*plural, Some(percent_decode(name)), None),
+        [plural, name, sub] => (*plural, Some(percent_decode(name)), Some((*sub).to_owned())),
         _ => return Place::NoResource,
     };
     let Some(served) = kinds.find(group, version, plural) else { return Place::NoResource };
@@ -385,6 +398,15 @@ mod tests {
         assert_eq!(target("/api/v1/namespaces/a/status").subresource.as_deref(), Some("status"));
         assert_eq!(target("/apis/apps/v1/deployments").namespace, None);
         assert_eq!(target("/apis/events.k8s.io/v1/events").stored, &EVENTS);
+    }
+
+    #[test]
+    fn names_are_percent_decoded() {
+        let name = |segment: &str| {
+            target(&format!("/apis/policy/v1/namespaces/a/poddisruptionbudgets/{segment}")).name
+        };
+        assert_eq!(name("api%20budget%3b%23%C3%BC+").as_deref(), Some("api budget;#ü+"));
+        assert_eq!(name("%2520%+1%").as_deref(), Some("%20%+1%"));
     }
 
     #[test]
