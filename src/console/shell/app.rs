@@ -224,6 +224,7 @@ where
 
     /// Gives a message to the core, and its effects to the executor; what they have to say at once goes in again.
     fn take(&mut self, msg: Msg) {
+        let _target = self.executor.command_target().enter();
         let are_nodes = matches!(msg, Msg::Seen(_, Observation::Nodes(_)));
         let pause = if matches!(msg, Msg::Seen(..)) { CALM_FRAME } else { FRAME };
         // what happens to nodes gets the time at which it is seen, not that of the last tick
@@ -379,6 +380,7 @@ where
     }
 
     fn draw(&mut self) -> io::Result<()> {
+        let _target = self.executor.command_target().enter();
         self.outside.frame(OutsideMark::Begin)?;
         let model = &self.model;
         let drawn = self.screen.draw(|frame| view(model, frame)).map(drop);

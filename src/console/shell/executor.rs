@@ -8,6 +8,7 @@ use crate::backend::clock::now;
 use crate::backend::host::Hosts;
 use crate::console::model::Model;
 use crate::console::msg::{Effect, Msg};
+use crate::domain::command::CommandTarget;
 use crate::domain::feed::{Liveness, Source};
 use crate::domain::guard::{Permit, Request};
 use crate::domain::ids::{BudgetKey, Generation, OpId, RunId};
@@ -16,7 +17,10 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunChange, RunCommand};
 use crate::engine::account::{RunReport, markdown};
 use crate::engine::{self, Backends, PlanInput, Run, elsewhere, journal};
+use futures::FutureExt as _;
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
@@ -97,7 +101,9 @@ impl Executor {
         tokio::select! {
             biased;
             Some(msg) = self.inbox.recv() => TaskResult::Msg(msg),
-            Some(Ok(word)) = self.reading.join_next() => word,
+            Some(joined) = self.reading.join_next() => joined.unwrap_or_else(|error| {
+                TaskResult::Msg(log(Level::Error, None, format!("a background task failed: {error}")))
+            }),
             connected = connecting => {
                 self.connecting = None;
                 TaskResult::Connected(connected.unwrap_or_else(|error| {
@@ -253,6 +259,11 @@ impl Executor {
         }
     }
 
+    /// Returns the target of printed commands: the cluster on the screen.
+    pub(super) fn command_target(&self) -> Arc<CommandTarget> {
+        self.link.as_ref().map_or_else(CommandTarget::current, |link| link.backends.cluster.command_target())
+    }
+
     pub(super) fn hosts(&self) -> Option<Hosts> {
         self.link.as_ref()?.backends.hosts.clone()
     }
@@ -287,7 +298,9 @@ impl Executor {
         let Some(link) = &self.link else { return };
         let (cluster, to, generation) = (link.backends.cluster.clone(), self.to.clone(), self.generation);
         tokio::spawn(async move {
-            let found = engine::resolve::look(&cluster, &budget, &[]).await;
+            let found =
+                catch_panic(cluster.command_target().scope(engine::resolve::look(&cluster, &budget, &[])))
+                    .await;
             let _ = to.send(Msg::Diagnosed(generation, budget, Box::new(found))).await;
         });
     }
@@ -305,8 +318,14 @@ impl Executor {
                 engine::resume(backends, &record, permit, op, false)
             }
         };
-        self.reading.spawn(async move { TaskResult::Taken(op, work.await) });
+        self.spawn_takeover(op, work);
         None
+    }
+
+    /// Runs a takeover in the background. `op` gets a result even if the takeover panics.
+    fn spawn_takeover(&mut self, op: OpId, work: impl Future<Output = Result<Run, Report>> + Send + 'static) {
+        let work = self.command_target().scope(work);
+        self.reading.spawn(async move { TaskResult::Taken(op, catch_panic(work).await) });
     }
 
     /// Reads the steps of a run that another console or machine drives.
@@ -339,10 +358,11 @@ impl Executor {
     /// Writes the report of a run, as its journal tells it; it comes as a word.
     pub(super) fn report(&mut self, run: &RunId) {
         let state_dir = self.link.as_ref().map(|link| link.backends.settings.state_dir.clone());
-        let run = run.clone();
+        let (run, target) = (run.clone(), self.command_target());
         self.reading.spawn(async move {
             let id = run.clone();
             let work = move || {
+                let _target = target.enter();
                 let state_dir = state_dir.ok_or_else(no_cluster)?;
                 let record = journal::find(&state_dir, Some(id.as_str()))?;
                 Ok(markdown(&RunReport::new(&record)))
@@ -403,6 +423,14 @@ fn no_cluster() -> Report {
     Report::new(FailureKind::Local, "there is no cluster yet")
 }
 
+/// Turns a panic into an error, so that the operation that waits for `work` ends.
+async fn catch_panic<T>(work: impl Future<Output = Result<T, Report>>) -> Result<T, Report> {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
+        Err(Report::new(FailureKind::Unexpected, "internal error: the task panicked")
+            .hint("retry, and report this bug with the log file"))
+    })
+}
+
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Report> + Send + 'static,
 ) -> Result<T, Report> {
@@ -429,3 +457,6 @@ async fn tell_run(op: OpId, mut events: mpsc::Receiver<crate::domain::run::RunEv
 fn log(level: Level, op: Option<OpId>, text: String) -> Msg {
     Msg::Log(LogLine { at: now(), level, origin: Origin::System, op, node: None, text })
 }
+
+#[cfg(test)]
+mod tests;
