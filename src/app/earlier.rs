@@ -74,6 +74,7 @@ async fn find(global: &Global, id: Option<&str>) -> Result<Record, Report> {
     let context = known.map(|header| header.context.clone()).or(global.context.clone());
     let id = known.map(|header| header.run.as_str()).or(id);
     let global = Global { context, ..global.clone() };
+    crate::connect::set_command_target(&global);
     let there = ask(&global, async |backends| match id {
         Some(id) => elsewhere::find(backends, id).await,
         None => Ok(elsewhere::runs(backends).await?.into_iter().flatten().max_by_key(|run| run.header.at)),
@@ -108,6 +109,7 @@ async fn take_over(global: &Global, earlier: &EarlierRunArgs, aborts: bool) -> R
         // the run knows its cluster
         here.context = Some(record.header.context.clone());
     }
+    crate::connect::set_command_target(&here);
     let environment = Environment::new(&here)?;
     let backends = backends(&environment).await?;
     let record = match elsewhere::to_take_over(&backends, &earlier.id, record, |text| notice(&text)).await {

@@ -5,6 +5,7 @@
 //! disk before the run goes on, so that killing the program at any instant loses nothing that matters. The file is
 //! locked while its run lives, which is how another process tells a living run from an interrupted one.
 
+mod commands;
 mod copy;
 mod death;
 mod earlier;
@@ -53,6 +54,9 @@ pub struct JournalHeader {
     /// What tells its cluster from others whose context has the same name; empty = an earlier version did not write it down.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
+    /// The flags, such as `--context`, that this process added to the commands in the text it recorded.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub command_flags: String,
     /// Who started it: `user@host`.
     pub holder: String,
     /// How it was confirmed: `key`, `typed` or `flag`.

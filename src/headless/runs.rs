@@ -7,7 +7,7 @@ use crate::domain::plan::StepKind;
 use crate::domain::report::Report;
 use crate::domain::resume::obstacle;
 use crate::domain::run::text::doing;
-use crate::domain::run::{RunState, RunView, StepState, later, told_result};
+use crate::domain::run::{Outcome, RunState, RunView, StepState, later, told_result};
 use crate::domain::text::count;
 use crate::domain::time::{Stamp, brief};
 use crate::engine::account::{RunReport, markdown};
@@ -155,10 +155,11 @@ async fn open_changes(record: Option<&Record>, look: LeftoverCheck<'_>) -> Vec<O
 }
 
 fn commands(record: &Record) -> Vec<String> {
+    let _target = record.command_target().enter();
     let id = &record.header.run;
     let may_resume = record.view.as_ref().is_some_and(|view| obstacle(view).is_none());
-    let resume = may_resume.then(|| format!("resume:  pitstop runs resume {id}"));
-    resume.into_iter().chain([format!("undo:    pitstop runs abort {id}")]).collect()
+    let resume = may_resume.then(|| format!("resume:  {}", crate::cmd!("pitstop runs resume {}", id)));
+    resume.into_iter().chain([format!("undo:    {}", crate::cmd!("pitstop runs abort {}", id))]).collect()
 }
 
 fn summary(record: &Record) -> String {
@@ -198,10 +199,18 @@ pub async fn show(record: &Record, look: LeftoverCheck<'_>, format: Format) -> R
     elsewhere(record).map_or(Ok(()), |words| line(&words))?;
     line(&format!("by {} (confirmed: {})", record.header.holder, record.header.confirmed))?;
     line(&format!("journal {}", record.path.display()))?;
+    let _target = record.command_target().enter();
+    let missing_flags = record.missing_flags();
+    if let Some(flags) = &missing_flags {
+        line(&format!("note: recorded hints are omitted, and other recorded commands need {flags}"))?;
+    }
     for (index, view) in record.view.iter().flat_map(|view| &view.steps).enumerate() {
         let how = match &view.state {
             StepState::Pending => "not reached".to_owned(),
             StepState::Running(_) => "under way".to_owned(),
+            StepState::Ended(Outcome::Failed(report), took) if missing_flags.is_some() => {
+                format!("FAILED: {} ({})", Report { hint: None, ..report.clone() }, brief(*took))
+            }
             StepState::Ended(outcome, took) => {
                 format!("{} ({})", crate::domain::run::text::outcome(outcome), brief(*took))
             }

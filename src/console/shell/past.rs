@@ -51,6 +51,7 @@ pub(super) fn read(state_dir: &Path, context: &str) -> Past {
 
 /// A run that ended otherwise than well, or not at all.
 pub fn unfinished_run(record: &Record) -> UnfinishedRun {
+    let _target = record.command_target().enter();
     let view = record.view.as_ref();
     let step = view.and_then(|view| Some(view.steps.get(view.current()?)?.step.kind.label()));
     let at = step.map(|step| format!("stopped at {step}, ")).unwrap_or_default();

@@ -82,9 +82,10 @@ fn begin(
     let (commands, orders) = mpsc::channel(16);
     let (tell, events) = mpsc::channel(256);
     let cancel = CancellationToken::new();
+    let target = backends.cluster.command_target();
     let driver = RunStart { backends, plan, permit, op, id: id.clone(), tell, of_roll };
     // a roll begins runs in its own: the type must not contain itself
-    tokio::spawn(driver.run(orders, is_automatic, cancel.clone()).boxed());
+    tokio::spawn(target.scope(driver.run(orders, is_automatic, cancel.clone()).boxed()));
     Run { id, commands, events, cancel }
 }
 
@@ -115,6 +116,7 @@ fn header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit) -> jou
         parent: plan.parent.clone(),
         context: settings.context.clone(),
         cluster: backends.cluster.identity(),
+        command_flags: backends.cluster.command_target().flags(),
         holder: settings.holder.clone(),
         confirmed: permit.confirmation().name().to_owned(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -211,7 +213,8 @@ impl Driver {
         }
         if self.is_handed_over(end) {
             let id = &self.shared.run;
-            let text = format!("handed over: your colleague types: pitstop runs resume {id}");
+            let text =
+                format!("handed over: your colleague types: {}", crate::cmd!("pitstop runs resume {}", id));
             self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
         }
         let left = self.left_at_end(end).await;

@@ -88,8 +88,11 @@ fn deny_part_of_roll(record: &Record, settings: &Settings) -> Result<(), Report>
         return Ok(());
     }
     let words = format!("run {} is a part of {roll}", record.header.run);
-    Err(Report::new(FailureKind::Denied, words)
-        .hint(format!("pitstop runs resume {roll}, or pitstop runs abort {roll}")))
+    Err(Report::new(FailureKind::Denied, words).hint(format!(
+        "{}, or {}",
+        crate::cmd!("pitstop runs resume {}", roll),
+        crate::cmd!("pitstop runs abort {}", roll)
+    )))
 }
 
 fn may_be_taken(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Report> {
@@ -167,7 +170,7 @@ fn take_over(
     driver.course = course;
     let known = super::beside::baselines(&record.events);
     let resumed = RunChange::Resumed { by, confirmed, aborts, view: Some(Box::new(view)) };
-    let work = async move {
+    let work = driver.shared.backends.cluster.command_target().scope(async move {
         driver.shared.events.emit(resumed).await;
         let end = match driver.take_lock().await {
             Err(report) => driver.cannot_go_on(report).await,
@@ -178,7 +181,7 @@ fn take_over(
             }
         };
         driver.finish(end).await;
-    };
+    });
     tokio::spawn(work.boxed());
     Ok(Run { id, commands, events, cancel })
 }

@@ -101,6 +101,7 @@ impl Record {
 
     /// What it left changed: its own last word, or what its steps add up to.
     pub fn open(&self) -> Vec<LeftChange> {
+        let _target = self.command_target().enter();
         let mut left = match &self.view {
             Some(view) if view.ended.is_some() && view.open.is_empty() => earlier::left(view, self.state()),
             Some(view) if view.ended.is_some() => view.left(),
@@ -120,6 +121,7 @@ impl Record {
                 .find(|known| known.is_told_by(&one.words))
                 .and_then(|known| known.change.clone());
         }
+        self.rebuild_descriptions(&mut left);
         // what a run that is done asked for was seen to be so; an abort has looked at all but pods
         let counts = |change: &&Change| match self.state() {
             RunState::Done => false,
@@ -400,7 +402,10 @@ pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Report> {
     match found.as_slice() {
         [one] => read(one),
         [] => Err(Report::new(FailureKind::NotFound, format!("there is no run {id:?} on this machine"))
-            .hint("pitstop runs list; a run of another machine has its journal there")),
+            .hint(format!(
+                "{}; a run of another machine has its journal there",
+                crate::cmd!("pitstop runs list")
+            ))),
         many => Err(Report::new(
             FailureKind::Local,
             format!("{} runs begin with {id:?}: give more of the id", many.len()),

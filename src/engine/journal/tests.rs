@@ -16,6 +16,7 @@ fn header(run: &str) -> JournalHeader {
         probes: Vec::new(),
         context: "sim".into(),
         cluster: String::new(),
+        command_flags: String::new(),
         holder: "ann@desk".into(),
         confirmed: "typed".into(),
         program: "0".into(),
