@@ -16,6 +16,7 @@ pub struct AcceptFlags {
 }
 
 fn named(text: &str) -> Result<(String, String), String> {
+    let text = &crate::domain::text::clean(text);
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));
     let (name, reason) = (name.trim(), reason.trim());
     let is_finding = acceptable().any(|known| known == name);

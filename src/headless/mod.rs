@@ -27,6 +27,7 @@ pub mod watch;
 mod watched;
 
 use crate::domain::report::{FailureKind, Report};
+use crate::domain::text::is_unprintable;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -74,6 +75,16 @@ static IS_UNREAD: AtomicBool = AtomicBool::new(false);
 /// Writes a line to standard output. Whoever has read enough (`| head`) closes the pipe: the rest is left out, which is no
 /// error, and the command ends as it would have. What goes on by itself looks at [`is_unread`].
 pub fn line(text: &str) -> Result<(), Report> {
+    write_line(&printable(text))
+}
+
+/// Removes the characters that could control a terminal, but keeps line breaks and tabs. Text from journals of older
+/// versions or other machines has not been sanitized.
+fn printable(text: &str) -> String {
+    text.replace(|ch: char| is_unprintable(ch) && !matches!(ch, '\n' | '\t'), "")
+}
+
+fn write_line(text: &str) -> Result<(), Report> {
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
@@ -96,12 +107,12 @@ pub fn json(value: &impl serde::Serialize) -> Result<(), Report> {
     let text = serde_json::to_string(value).map_err(|error| {
         Report::new(FailureKind::Unexpected, format!("JSON could not be written: {error}"))
     })?;
-    line(&text)
+    write_line(&text)
 }
 
 pub fn notice(text: &str) {
     // nothing can be done when standard error is gone
-    drop(writeln!(std::io::stderr().lock(), "{text}"));
+    drop(writeln!(std::io::stderr().lock(), "{}", printable(text)));
 }
 
 pub fn complain_in_json(report: &Report) {
@@ -113,5 +124,5 @@ pub fn complain_in_json(report: &Report) {
 pub fn complain(report: &Report) {
     let mut out = std::io::stderr().lock();
     // nothing can be done when standard error is gone
-    drop(write!(out, "{}", text::error(report)));
+    drop(write!(out, "{}", printable(&text::error(report))));
 }

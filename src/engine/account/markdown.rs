@@ -1,7 +1,7 @@
 //! The account as Markdown, for a ticket or a channel.
 
-use super::RunReport;
 use super::steps::verdict;
+use super::{RunReport, escape};
 use crate::domain::checklist::Count;
 use crate::domain::found::LeftDifference;
 use crate::domain::ids::NodeName;
@@ -10,11 +10,6 @@ use crate::domain::run::{Outcome, RunCommand};
 use crate::domain::time::{Stamp, brief};
 use std::fmt::Write;
 use std::time::Duration;
-
-/// A cell, or a line: what would break the table is written otherwise.
-fn cell(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('|', "\\|").replace(['\n', '\r'], " ")
-}
 
 fn clock(at: Stamp) -> String {
     jiff::Timestamp::from_millisecond(at.0)
@@ -163,19 +158,24 @@ fn changes(page: &mut Markdown, account: &RunReport) {
 
 fn head(page: &mut Markdown, account: &RunReport) {
     let nodes: Vec<&str> = account.nodes.iter().map(NodeName::as_str).collect();
-    page.line(&format!("# {} {}: {}", account.what, nodes.join(", "), account.state.word()));
+    let title = format!("{} {}: {}", account.what, nodes.join(", "), account.state.word());
+    page.line(&format!("# {}", escape::text(&title)));
     page.line("");
     if let Some(result) = &account.result {
-        page.line(&cell(&format!("- {result}")));
+        page.item(result);
     }
-    page.line(&format!("- run: `{}` in context `{}`", account.id, account.context));
+    let (id, context) = (escape::code(account.id.as_str()), escape::code(&account.context));
+    page.line(&format!("- run: {id} in context {context}"));
+    if let Some(flags) = &account.missing_flags {
+        page.line(&format!("- recorded commands in this report need {}", escape::code(flags)));
+    }
     let until = account.ended.map_or_else(|| "not ended".to_owned(), clock);
     let took = span(account.took_ms());
     page.line(&format!("- from {} to {until}, {took}", clock(account.started)));
     for (at, one) in account.sessions.iter().enumerate() {
         let what = if at == 0 { "started" } else { "taken up again" };
-        page.line(&format!(
-            "- {what} by {} at {} (confirmed: {}; pitstop {}, process {})",
+        page.item(&format!(
+            "{what} by {} at {} (confirmed: {}; pitstop {}, process {})",
             one.by,
             clock(one.at),
             one.confirmed,
@@ -184,11 +184,11 @@ fn head(page: &mut Markdown, account: &RunReport) {
         ));
     }
     let failed = account.steps.iter().find_map(|step| match &step.outcome {
-        Some(Outcome::Failed(report)) => Some(format!("- failed at {}: {}", step.label, report.line())),
+        Some(Outcome::Failed(report)) => Some(format!("failed at {}: {}", step.label, report.line())),
         _ => None,
     });
     if let Some(line) = failed {
-        page.line(&cell(&line));
+        page.item(&line);
     }
     if account.is_torn {
         page.line("- the last line of the journal is cut off (a process was killed)");
@@ -211,6 +211,11 @@ struct Markdown {
 }
 
 impl Markdown {
+    fn item(&mut self, text: &str) {
+        self.line(&format!("- {}", escape::text(text)));
+    }
+
+    /// Writes Markdown as it is. Text from the run must be escaped first.
     fn line(&mut self, text: &str) {
         // a String takes everything
         let _ = writeln!(self.text, "{text}");
@@ -223,7 +228,7 @@ impl Markdown {
         }
         self.line(&format!("\n## {title}\n"));
         for line in lines {
-            self.line(&format!("- {}", cell(&line)));
+            self.item(&line);
         }
     }
 
@@ -236,7 +241,7 @@ impl Markdown {
         self.line(&format!("| {} |", columns.join(" | ")));
         self.line(&format!("|{}", " --- |".repeat(columns.len())));
         for row in rows {
-            let cells: Vec<String> = row.iter().map(|text| cell(text)).collect();
+            let cells: Vec<String> = row.iter().map(|text| escape::text(text)).collect();
             self.line(&format!("| {} |", cells.join(" | ")));
         }
     }

@@ -3,6 +3,7 @@
 //! It is made from the journal alone, so that it is complete for a run that several processes drove, and the same on the
 //! screen, on the command line and years later. Field names are stable; times are milliseconds since 1970, UTC.
 
+mod escape;
 mod markdown;
 mod steps;
 #[cfg(test)]
@@ -116,6 +117,9 @@ pub struct RunReport {
     /// Everything in the order in which it happened.
     pub timeline: Vec<ReportLine>,
     pub is_torn: bool,
+    /// The flags that recorded commands need in order to reach the run's cluster now, if they lack them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_flags: Option<String>,
 }
 
 impl RunReport {
@@ -144,6 +148,7 @@ impl RunReport {
             left: record.left(),
             timeline: timeline(record),
             is_torn: record.is_torn,
+            missing_flags: record.missing_flags(),
         }
     }
 

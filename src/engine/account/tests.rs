@@ -21,6 +21,7 @@ fn header(at: i64) -> JournalHeader {
         probes: Vec::new(),
         context: "sim".into(),
         cluster: String::new(),
+        command_flags: String::new(),
         holder: "ann@desk".into(),
         confirmed: "typed".into(),
         program: "0".into(),
@@ -134,4 +135,23 @@ fn a_run_that_was_killed_says_so() {
     assert_eq!((account.state, account.ended), (RunState::Interrupted, None));
     let page = markdown(&account);
     assert!(page.contains("asked for, answer not seen: evict shop/d (u-d)"), "{page}");
+}
+
+#[test]
+fn outside_text_is_escaped_in_every_part_of_the_report() {
+    let hostile = "<b>[x](y)\u{1b}[2J\n# h";
+    let dir = tempfile::tempdir().expect("a directory");
+    let journal = begun(dir.path());
+    let order = RunCommand::Accept { step: 0, gate: "api".into(), reason: hostile.into() };
+    tell(&journal, 1080, RunChange::Decided { step: 0, order, by: hostile.into() });
+    let outcome = Outcome::Failed(Report::new(FailureKind::Refused, hostile));
+    tell(&journal, 1090, RunChange::StepEnded { step: 1, outcome, took_ms: 1 });
+    let mut report = RunReport::new(&journal::read(journal.path()).expect("readable"));
+    (report.what, report.result) = (hostile.into(), Some(hostile.into()));
+    (report.sessions[0].by, report.context) = (hostile.into(), "a`*b*".into());
+    let page = markdown(&report);
+    assert!(page.starts_with(r"# &lt;b>\[x\](y) # h cp-1") && page.contains("context `` a`*b* ``"), "{page}");
+    for markup in ["<b>", "[x]", "\u{1b}", "\n# h"] {
+        assert!(!page.contains(markup), "{markup:?} in\n{page}");
+    }
 }
