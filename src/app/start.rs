@@ -37,8 +37,12 @@ pub(super) async fn plan(global: &Global, args: PlanArgs) -> Result<Exit, Report
     let roll = roll.upgrading(target.kind, upgrade)?;
     let policy = environment.policy(backends.cluster.context());
     if target.kind == Action::Restore {
-        let nodes = named(&target.nodes)?;
-        let wanted = restore::RestoreRequest { nodes, from: way.from, despite_quorum: way.despite_quorum };
+        if way.require_quorum_lost {
+            return restore::require_quorum_lost(&backends).await;
+        }
+        let (nodes, config) = (named(&target.nodes)?, global.config.clone());
+        let wanted =
+            restore::RestoreRequest { nodes, from: way.from, despite_quorum: way.despite_quorum, config };
         return restore::restore(&backends, &wanted, output.into()).await;
     }
     if target.kind == Action::Run(Kind::Resolve) {
@@ -64,7 +68,7 @@ pub(super) async fn run(global: &Global, args: RunArgs) -> Result<Exit, Report> 
     if target.kind == Action::Upgrade && upgrade.to.is_none() {
         let offers = upgrade_offers(&reach(&Environment::new(global)?).await?).await?;
         let words = format!("an upgrade needs the version to go to; {}", offers.lines().join("\n"));
-        let advised = offers.advised().map(|to| format!("pitstop upgrade --to {to}"));
+        let advised = offers.advised().map(|to| crate::cmd!("pitstop upgrade --to {}", to));
         return Err(Report::new(FailureKind::Local, words)
             .hint(advised.unwrap_or_else(|| "there is nothing newer".to_owned())));
     }
@@ -118,7 +122,8 @@ fn found_none() -> Exit {
 }
 
 fn moving_to(target: &RunTarget, flags: &KindFlags, is_confirmed: bool) -> Result<Request, Report> {
-    let wrong = |words: &str| Report::new(FailureKind::Local, words).hint("pitstop run move CONTEXT");
+    let wrong =
+        |words: &str| Report::new(FailureKind::Local, words).hint(crate::cmd!("pitstop run move CONTEXT"));
     match target.nodes.as_slice() {
         _ if is_confirmed => Err(wrong("each part of a move is done by hand: remove --yes")),
         [to] => Ok(Request {

@@ -74,8 +74,12 @@ impl TryFrom<Action> for Kind {
         match action {
             Action::Run(kind) => Ok(kind),
             Action::Upgrade => Ok(Self::Roll),
-            Action::Restore => Err(Report::new(FailureKind::Denied, "pitstop never runs a restore")
-                .hint("pitstop plan restore prints the commands, with your paths and the newest snapshot")),
+            Action::Restore => {
+                Err(Report::new(FailureKind::Denied, "pitstop never runs a restore").hint(format!(
+                    "{} prints the commands, with your paths and the newest snapshot",
+                    crate::cmd!("pitstop plan restore")
+                )))
+            }
         }
     }
 }
@@ -103,9 +107,12 @@ pub struct RestoreFlags {
     /// For restore: this snapshot, instead of the newest whole one
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
-    /// For restore: print the commands although etcd has its quorum; everything written since the snapshot is lost
+    /// For restore: omit the first command, which stops the recipe while etcd has quorum
     #[arg(long)]
     pub despite_quorum: bool,
+    /// For restore: print no recipe; exit 0 only if etcd has lost quorum
+    #[arg(long, conflicts_with = "despite_quorum")]
+    pub require_quorum_lost: bool,
 }
 
 /// Flags of single kinds.

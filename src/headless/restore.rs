@@ -1,6 +1,6 @@
 //! `pitstop plan restore`: how to get etcd back from the newest verified snapshot. Changes nothing, and runs nothing.
 
-use super::{Exit, Format, json, line};
+use super::{Exit, Format, json, line, notice};
 use crate::backend::error::Error;
 use crate::backend::store::seal::plain_name;
 use crate::backend::store::{SnapshotFile, newest_verified, verify};
@@ -9,8 +9,10 @@ use crate::domain::etcd::place::{Discovery, EtcdLocation};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::restore::{Peer, Recipe, RestoreSource, RestoreStep, recipe, with_quorum};
-use crate::domain::text::bytes;
+use crate::domain::restore::{
+    Peer, Recipe, RestoreSource, RestoreStep, quorum_guard, quorum_warning, recipe,
+};
+use crate::domain::text::{bytes, clean};
 use crate::engine::{Backends, Settings, journal, known, locate};
 use futures::future::join_all;
 use serde::Serialize;
@@ -38,7 +40,10 @@ pub struct RestoreRequest {
     pub nodes: Vec<NodeName>,
     /// The snapshot; the newest whole one, when none is named.
     pub from: Option<PathBuf>,
+    /// Omit the first command, which stops the recipe while etcd has quorum.
     pub despite_quorum: bool,
+    /// The configuration file that was specified. The first command needs it to reach etcd.
+    pub config: Option<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -58,7 +63,40 @@ pub async fn restore(backends: &Backends, wanted: &RestoreRequest, format: Forma
         })?,
         Format::Text => write(&file, &recipe)?,
     }
-    Ok(if recipe.parts.is_empty() { Exit::Findings } else { Exit::Done })
+    Ok(Exit::Done)
+}
+
+/// Succeeds only if etcd has lost quorum or the control plane is unreachable. Restore recipes start with this check.
+pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Report> {
+    let refuse = |message: &str| {
+        let unguarded = crate::cmd!("pitstop plan restore --despite-quorum");
+        Report::new(FailureKind::Denied, message).hint(format!(
+            "to restore anyway and discard every write since the snapshot, follow the recipe from {unguarded}"
+        ))
+    };
+    let (_, view, _) = ask(backends).await;
+    if view.as_ref().is_some_and(has_quorum) {
+        return Err(refuse("etcd has quorum; do not restore it"));
+    }
+    // etcd may be unreachable only from this machine. Reading a single object needs quorum.
+    let read = timeout(ASK, backends.cluster.lease_read(&backends.settings.lease_namespace)).await;
+    match read.map(|read| read.map_err(Report::from)) {
+        Ok(Ok(_)) => {
+            return Err(refuse("the API server serves reads, so etcd has quorum; do not restore it"));
+        }
+        _ if view.as_ref().is_some_and(EtcdView::has_lost_quorum) => notice("etcd has lost quorum"),
+        Ok(Err(report)) if !report.kind.is_passing() && report.kind != FailureKind::Unexpected => {
+            return Err(refuse("could not verify that etcd has lost quorum").because(report.line()));
+        }
+        _ => notice(
+            "warning: neither the API server nor an etcd leader responds; assuming that quorum is lost",
+        ),
+    }
+    Ok(Exit::Done)
+}
+
+fn has_quorum(view: &EtcdView) -> bool {
+    view.leader().is_some() && !view.has_lost_quorum()
 }
 
 pub async fn way(backends: &Backends, wanted: &RestoreRequest) -> Result<RestorePlan, Report> {
@@ -73,14 +111,8 @@ pub async fn way(backends: &Backends, wanted: &RestoreRequest) -> Result<Restore
     let Some(file) = found else {
         let dir = backends.settings.snapshot_dir.display();
         return Err(Report::new(FailureKind::NotFound, format!("no complete snapshot of this cluster in {dir}"))
-            .hint("pitstop snapshot takes one while a member runs, even without a quorum. Download copies from a bucket with their .json, and name them with --from"));
+            .hint(format!("{} takes one while a member runs, even without a quorum. Download copies from a bucket with their .json, and name them with --from", crate::cmd!("pitstop snapshot"))));
     };
-    let has_quorum = |view: &&EtcdView| view.leader().is_some() && !view.has_lost_quorum();
-    if let Some(view) = view.as_ref().filter(has_quorum).filter(|_| !wanted.despite_quorum) {
-        let away =
-            view.members.iter().find(|member| !member.speaks()).and_then(|member| member.node.as_ref());
-        return Ok(RestorePlan { file, recipe: with_quorum(away.map(NodeName::as_str)) });
-    }
     let place = place.or_else(|| file.meta.place.clone());
     let mut peers = peers(&file);
     choose(&mut peers, &wanted.nodes)?;
@@ -95,6 +127,15 @@ pub async fn way(backends: &Backends, wanted: &RestoreRequest) -> Result<Restore
             file.meta.cluster_id
         );
         recipe.notes.insert(0, why);
+    }
+    if let Some(view) = view.as_ref().filter(|view| has_quorum(view)) {
+        let down =
+            view.members.iter().find(|member| !member.speaks()).and_then(|member| member.node.as_ref());
+        recipe.notes.insert(0, quorum_warning(down.map(NodeName::as_str), !wanted.despite_quorum));
+    }
+    if let Some(first) = recipe.parts.first_mut().filter(|_| !wanted.despite_quorum) {
+        let config = wanted.config.as_ref().and_then(|path| std::path::absolute(path).ok());
+        first.lines.insert(0, quorum_guard(config.map(|path| path.display().to_string()).as_deref()));
     }
     Ok(RestorePlan { file, recipe })
 }
@@ -200,11 +241,7 @@ fn peers(file: &SnapshotFile) -> Vec<Peer> {
 
 fn write(file: &SnapshotFile, recipe: &Recipe) -> Result<(), Report> {
     let meta = &file.meta;
-    let is_needless = recipe.parts.is_empty();
-    line(match recipe.notes.first() {
-        Some(words) if is_needless => words,
-        _ => "restore etcd: printed for you to read and type, never run by pitstop",
-    })?;
+    line("restore etcd: printed for you to read and type, never run by pitstop")?;
     line(&format!(
         "snapshot {}, {}, verified now; of {} at revision {}, taken {}",
         file.path.display(),
@@ -213,20 +250,13 @@ fn write(file: &SnapshotFile, recipe: &Recipe) -> Result<(), Report> {
         meta.revision,
         super::text::date(meta.taken)
     ))?;
-    if is_needless {
-        return recipe.notes.iter().skip(1).try_for_each(|note| line(note));
-    }
     for member in &meta.members {
         let node = member.node.as_ref().map_or("no known node", |node| node.as_str());
-        line(&format!(
-            "    member {} {} on {node}: {}",
-            member.id,
-            member.name,
-            member.peer_urls.join(", ")
-        ))?;
+        let urls = member.peer_urls.join(", ");
+        line(&clean(&format!("    member {} {} on {node}: {urls}", member.id, member.name)))?;
     }
     for note in &recipe.notes {
-        line(&format!("  ! {note}"))?;
+        line(&format!("  ! {}", clean(note)))?;
     }
     for (index, part) in recipe.parts.iter().enumerate() {
         line(&format!("{}. {}", index + 1, part.what))?;

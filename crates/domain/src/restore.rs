@@ -1,10 +1,15 @@
 //! How to get an etcd back from a snapshot, as commands with the reader's own paths and names. Printed, never run. Pure.
 
+mod quorum;
+
+pub use quorum::{quorum_guard, quorum_warning};
+
+use super::command::{quote, ssh_script};
 use super::etcd::parse_version;
 use super::etcd::place::{Distribution, EtcdLocation};
 use super::ids::NodeName;
-use super::shell;
-use super::text::count;
+use super::text::{clean, count};
+use crate::cmd;
 use serde::Serialize;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +71,9 @@ pub struct Recipe {
 }
 
 fn part(what: &str, lines: impl IntoIterator<Item = String>) -> RestoreStep {
-    RestoreStep { what: what.to_owned(), lines: lines.into_iter().collect() }
+    // Names in comments are not quoted, so they must not be able to start a new line.
+    let one_line = |line: String| if line.starts_with('#') { clean(&line) } else { line };
+    RestoreStep { what: what.to_owned(), lines: lines.into_iter().map(one_line).collect() }
 }
 
 /// Writes the recipe. Without a place the one of kubeadm is assumed, and said.
@@ -79,7 +86,7 @@ pub fn recipe(source: &RestoreSource, peers: &[Peer], place: Option<&EtcdLocatio
             "how this etcd was set up is unknown: the paths are kubeadm's, compare them with yours".into(),
         );
     }
-    let dir = place.map_or("/var/lib/etcd", |place| &place.data_dir);
+    let dir = &quote(place.map_or("/var/lib/etcd", |place| &place.data_dir));
     let mut parts = vec![before(source, &usable)];
     parts.extend(match distribution {
         Distribution::K3s => rancher("k3s", source, &usable, dir),
@@ -98,20 +105,9 @@ pub fn recipe(source: &RestoreSource, peers: &[Peer], place: Option<&EtcdLocatio
     Recipe { notes, parts }
 }
 
-/// Where etcd has its quorum there is nothing to restore: what is to be done about a member that is away.
-pub fn with_quorum(away: Option<&str>) -> Recipe {
-    let node = away.unwrap_or("NODE");
-    let notes = vec![
-        format!("etcd has its quorum: restore nothing; a lost master: pitstop replace {node}"),
-        "to give up everything that was written since the snapshot: --despite-quorum prints the way"
-            .to_owned(),
-    ];
-    Recipe { notes, parts: Vec::new() }
-}
-
 pub fn join_keys(from: &str, is_master: bool) -> Vec<String> {
-    let certificates = format!("ssh {from} 'sudo kubeadm init phase upload-certs --upload-certs'");
-    let token = format!("ssh {from} 'sudo kubeadm token create --print-join-command'");
+    let certificates = ssh_script(from, "sudo kubeadm init phase upload-certs --upload-certs");
+    let token = ssh_script(from, "sudo kubeadm token create --print-join-command");
     is_master.then_some(certificates).into_iter().chain([token]).collect()
 }
 
@@ -122,7 +118,7 @@ pub fn join_on(node: &str, is_master: bool) -> [String; 2] {
         ""
     };
     [
-        format!("ssh-keygen -R {node}"),
+        cmd!("ssh-keygen -R {}", node),
         format!("# on {node}, whose SSH host key is new: run the printed join command{with}"),
     ]
 }
@@ -134,10 +130,10 @@ fn afterwards(peers: &[&Peer], distribution: Distribution) -> RestoreStep {
     if !matches!(distribution, Distribution::K3s | Distribution::Rke2) {
         // the kubelet starts them again
         let stop = "sudo pkill \"^kube-(controller|scheduler)\"";
-        lines.extend(peers.iter().map(|peer| format!("ssh {} '{stop}'", host(peer))));
+        lines.extend(peers.iter().map(|peer| ssh_script(host(peer), stop)));
     }
     lines.push("# on every node: sudo systemctl restart kubelet (k3s, rke2: their own service)".to_owned());
-    lines.push("pitstop check; pitstop snapshot".to_owned());
+    lines.push(cmd!("pitstop check; pitstop snapshot"));
     part("afterwards, when etcd is healthy", lines)
 }
 
@@ -162,17 +158,17 @@ fn rejoin(
                 lines.extend([
                     format!("# {name}: switch it on now, or set up a new machine of that name"),
                     // the old etcd, which has just started again, may write once more after it was emptied
-                    format!("ssh {name} 'sudo kubeadm reset --force && sudo rm -rf {dir}/member'"),
-                    format!("kubectl delete node {name}"),
+                    ssh_script(name, &format!("sudo kubeadm reset --force && sudo rm -rf {dir}/member")),
+                    cmd!("kubectl delete node {}", name),
                 ]);
                 lines.extend(join_on(name, true));
-                lines.push(format!("kubectl wait --for=condition=Ready node/{name} --timeout=10m"));
+                lines.push(cmd!("kubectl wait --for=condition=Ready node/{} --timeout=10m", name));
             }
             Distribution::External | Distribution::Service => {
-                let url = peer.url.as_deref().unwrap_or_default();
+                let (member, url) = (quote(&peer.name), quote(peer.url.as_deref().unwrap_or_default()));
                 let client = client(first, place, "");
                 lines.extend([
-                    format!("ssh {} 'sudo {client} member add {} --peer-urls={url}'", host(first), peer.name),
+                    ssh_script(host(first), &format!("sudo {client} member add {member} --peer-urls={url}")),
                     format!(
                         "# start etcd on {name} with an empty {dir} and the ETCD_INITIAL_… that this prints"
                     ),
@@ -213,7 +209,8 @@ fn notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost: &[&Peer
         let names = |peers: &[&Peer]| peers.iter().map(|peer| host(peer)).collect::<Vec<_>>().join(", ");
         let (here, lost) = (names(usable), names(lost));
         notes.push(format!(
-            "restored on {here}; {lost} must not start again with the old data: that is another cluster. Other members: pitstop plan restore NODE..."
+            "restored on {here}; {lost} must not start again with the old data: that is another cluster. Other members: {}",
+ cmd!("pitstop plan restore NODE...")
         ));
     }
     notes.push("the other way: a new, empty cluster, and the applications deployed there".into());
@@ -237,23 +234,21 @@ fn host(peer: &Peer) -> &str {
 fn before(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
     let mut lines = Vec::new();
     if let Some((member, _)) = &source.newer {
-        lines.push(format!("# {member} knows more than this file: save that, and follow the new page"));
-        lines.push("pitstop snapshot && pitstop plan restore".to_owned());
+        lines.push(cmd!("pitstop snapshot && pitstop plan restore"));
+        lines.push(format!(
+            "# {member} has newer data than this snapshot: follow the recipe that the previous command prints"
+        ));
     }
-    let proof = |sha256: &str, file: &str| {
-        format!("echo {} | sha256sum -c", shell::word(format!("{sha256}  {file}")))
-    };
-    let file = shell::word(&source.file);
+    let proof = |sha256: &str, file: &str| cmd!("echo {} | sha256sum -c", format!("{sha256}  {file}"));
     if let Some((sealed, sha256)) = &source.sealed {
         lines.push(proof(sha256, sealed));
         lines.push(
             "# KEY: the secret key of one of those for whom it was sealed, from where you keep it".to_owned(),
         );
-        let sealed = shell::word(sealed);
-        lines.push(format!("(umask 077; age --decrypt -i KEY -o {file} {sealed})"));
+        lines.push(format!("(umask 077; {})", cmd!("age --decrypt -i KEY -o {} {}", source.file, sealed)));
     }
     lines.push(proof(&source.sha256, &source.file));
-    lines.extend(peers.iter().map(|peer| format!("scp {file} {}:/var/tmp/", host(peer))));
+    lines.extend(peers.iter().map(|peer| cmd!("scp {} {}:/var/tmp/", source.file, host(peer))));
     part("before anything is stopped", lines)
 }
 
@@ -278,8 +273,11 @@ const SERVICE: EtcdService =
 fn restoring(source: &RestoreSource, peers: &[&Peer], dir: &str, programs: &str) -> Vec<String> {
     let cluster: Vec<String> =
         peers.iter().filter_map(|peer| Some(format!("{}={}", peer.name, peer.url.as_ref()?))).collect();
-    let cluster =
-        if cluster.is_empty() { "NAME=https://ADDRESS:2380,...".to_owned() } else { cluster.join(",") };
+    let cluster = if cluster.is_empty() {
+        "NAME=https://ADDRESS:2380,...".to_owned()
+    } else {
+        quote(cluster.join(","))
+    };
     let bump = if may_bump(&source.version) { " --bump-revision 1000000000 --mark-compacted" } else { "" };
     let (tool, stamp) = (tool(&source.version, programs), &source.stamp);
     let restore = |peer: &Peer| {
@@ -287,13 +285,12 @@ fn restoring(source: &RestoreSource, peers: &[&Peer], dir: &str, programs: &str)
         // root's files: whoever owned the old ones owns the new ones
         format!(
             "sudo {tool} snapshot restore /var/tmp/{} --name {} --initial-cluster {cluster} --initial-cluster-token restored-{stamp} --initial-advertise-peer-urls {} --data-dir {dir}/new-{stamp}{bump} && sudo chown -R --reference={dir}/before-{stamp}/member {dir}/new-{stamp} && sudo mv {dir}/new-{stamp}/member {dir}/ && sudo rmdir {dir}/new-{stamp}",
-            source.name,
-            peer.name,
-            peer.url.as_deref().unwrap_or_default(),
+            quote(&source.name),
+            quote(&peer.name),
+            quote(peer.url.as_deref().unwrap_or_default()),
         )
     };
-    let mut put: Vec<String> =
-        peers.iter().map(|peer| format!("ssh {} '{}'", host(peer), restore(peer))).collect();
+    let mut put: Vec<String> = peers.iter().map(|peer| ssh_script(host(peer), &restore(peer))).collect();
     if bump.is_empty() {
         put.insert(
             0,
@@ -311,14 +308,14 @@ fn members(
     place: Option<&EtcdLocation>,
 ) -> Vec<RestoreStep> {
     let on = |command: &dyn Fn(&Peer) -> String| -> Vec<String> {
-        peers.iter().map(|peer| format!("ssh {} '{}'", host(peer), command(peer))).collect()
+        peers.iter().map(|peer| ssh_script(host(peer), &command(peer))).collect()
     };
     let programs = service.programs;
     let there = on(&|_| match tool(&source.version, programs) {
         tool if programs.is_empty() => format!("{tool} version && etcdctl version"),
         tool => format!(
             "mountpoint -q /run/etcd || {{ sudo mkdir -p /run/etcd && sudo ctr -n k8s.io images mount $(sudo ctr -n k8s.io images ls -q | grep -m1 \"/etcd:v*{}\") /run/etcd; }}; sudo {tool} version",
-            source.version
+            source.version.replace(|ch: char| !ch.is_ascii_alphanumeric() && !".-".contains(ch), "")
         ),
     });
     let (asked, otherwise) = if programs.is_empty() {
@@ -347,7 +344,8 @@ fn members(
                     .iter()
                     .map(|peer| {
                         let client = client(peer, place, programs);
-                        format!("until ssh {} 'sudo {client} endpoint health'; do sleep 2; done", host(peer))
+                        let health = ssh_script(host(peer), &format!("sudo {client} endpoint health"));
+                        format!("until {health}; do sleep 2; done")
                     })
                     .collect(),
             ]
@@ -380,11 +378,14 @@ fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Ve
     let hosts: Vec<&str> = peers.iter().map(|peer| host(peer)).collect();
     let first = hosts.first().copied().unwrap_or("FIRST-SERVER");
     let stop: Vec<String> =
-        hosts.iter().map(|host| format!("ssh {host} 'sudo systemctl stop {server}'")).collect();
+        hosts.iter().map(|host| ssh_script(host, &format!("sudo systemctl stop {server}"))).collect();
+    let old = format!("{dir}/before-{}", source.stamp);
+    let reset =
+        cmd!("sudo {} server --cluster-reset --cluster-reset-restore-path=/var/tmp/{}", name, source.name);
     let others = hosts.iter().skip(1).flat_map(|host| {
         [
-            format!("ssh {host} 'sudo mkdir -m 700 {dir}/before-{0} && sudo mv {dir}/member {dir}/name {dir}/before-{0}/'", source.stamp),
-            format!("ssh {host} 'sudo systemctl start {server}'"),
+            ssh_script(host, &format!("sudo mkdir -m 700 {old} && sudo mv {dir}/member {dir}/name {old}/")),
+            ssh_script(host, &format!("sudo systemctl start {server}")),
         ]
     });
     vec![
@@ -392,12 +393,9 @@ fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Ve
         part(
             "restore on one server",
             [
-                format!(
-                    "ssh {first} 'sudo {name} server --cluster-reset --cluster-reset-restore-path=/var/tmp/{}'",
-                    source.name
-                ),
-                format!("ssh {first} 'sudo systemctl start {server}'"),
-                "kubectl get nodes  # until it answers".to_owned(),
+                ssh_script(first, &reset),
+                ssh_script(first, &format!("sudo systemctl start {server}")),
+                cmd!("kubectl get nodes  # until it answers"),
             ],
         ),
         part("let the other servers join again, one after the other", others),
@@ -405,16 +403,18 @@ fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Ve
 }
 
 fn openshift(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> {
-    let first = peers.first().map_or("RECOVERY-HOST", |peer| host(peer));
+    let first = format!("core@{}", peers.first().map_or("RECOVERY-HOST", |peer| host(peer)));
+    let stage = cmd!(
+        "sudo mkdir -p /home/core/backup && sudo mv /var/tmp/{} /home/core/backup/snapshot_{}.db",
+        source.name,
+        source.stamp
+    );
     vec![part(
         "OpenShift restores by its own script, which needs a backup of cluster-backup.sh (snapshot and static pods)",
         [
-            format!(
-                "ssh core@{first} 'sudo mkdir -p /home/core/backup && sudo mv /var/tmp/{} /home/core/backup/snapshot_{}.db'",
-                source.name, source.stamp
-            ),
+            ssh_script(&first, &stage),
             "# put static_kuberesources_*.tar.gz of the same control plane beside it".to_owned(),
-            format!("ssh core@{first} 'sudo -E /usr/local/bin/cluster-restore.sh /home/core/backup'"),
+            ssh_script(&first, "sudo -E /usr/local/bin/cluster-restore.sh /home/core/backup"),
         ],
     )]
 }

@@ -13,7 +13,7 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::RunState;
 use pitstop::engine::known::explain;
 use pitstop::engine::{Backends, PlanInput, plan, start};
-use pitstop::headless::restore::{RestorePlan, RestoreRequest, way};
+use pitstop::headless::restore::{RestorePlan, RestoreRequest, require_quorum_lost, way};
 use pitstop::sim::api::faults::Connection;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -89,9 +89,8 @@ async fn two_of_three_members_are_lost_and_the_printed_way_brings_the_data_back(
     assert!(taken.contains("verified snapshot of cp-"), "{taken}");
 
     let recipe = way(&backends, &RestoreRequest::default()).await.expect("no need of one").recipe;
-    assert!(recipe.parts.is_empty() && recipe.notes[0].contains("restore nothing"), "{recipe:?}");
-    let asked = RestoreRequest { despite_quorum: true, ..RestoreRequest::default() };
-    assert!(!way(&backends, &asked).await.expect("a way").recipe.parts.is_empty());
+    assert!(recipe.notes[0].contains("restore nothing"), "{recipe:?}");
+    require_quorum_lost(&backends).await.expect_err("etcd has quorum");
 
     // two members are gone for good; what was written after the snapshot is on the last one only
     members.etcdctl(0, &["put", "/registry/pods/last", "kept"]);
@@ -100,6 +99,7 @@ async fn two_of_three_members_are_lost_and_the_printed_way_brings_the_data_back(
     members.stop(2);
     members.until(&etcd, |view| view.has_lost_quorum() && healthy(view) == 0).await;
     stage.sim.faults().set_connection(Connection::Down);
+    require_quorum_lost(&backends).await.expect("quorum is lost");
     let refused = backends.cluster.nodes().await.expect_err("the API is away");
     let why = explain(&backends, refused.into()).await.line();
     assert!(why.contains("etcd has no quorum") && why.contains("pitstop plan restore"), "{why}");

@@ -157,12 +157,37 @@ fn a_member_that_knows_more_is_saved_first() {
     let newer = Some(("cp-1".to_owned(), 99));
     let recipe = recipe(&RestoreSource { newer, ..source() }, &peers(), None);
     assert!(recipe.notes[0].contains("at revision 99"), "{recipe:?}");
-    assert_eq!(recipe.parts[0].lines[1], "pitstop snapshot && pitstop plan restore");
+    assert_eq!(recipe.parts[0].lines[0], "pitstop snapshot && pitstop plan restore");
 }
 
 #[test]
-fn with_a_quorum_nothing_is_restored() {
-    let recipe = with_quorum(Some("cp-2"));
-    assert!(recipe.parts.is_empty(), "{recipe:?}");
-    assert_eq!(recipe.notes[0], "etcd has its quorum: restore nothing; a lost master: pitstop replace cp-2");
+fn hostile_snapshot_metadata_runs_nothing() {
+    let hostile = "x'; echo injected; '\"$(echo injected >&2)\necho injected";
+    let source = RestoreSource { name: hostile.into(), version: hostile.into(), ..source() };
+    let mut peers = peers();
+    peers[0] = Peer { name: hostile.into(), url: Some(hostile.into()), node: None, ..peers[0].clone() };
+    peers[1] = Peer { is_lost: true, ..peers[0].clone() };
+    let stubs = "sudo() { :; }; scp() { :; }; kubectl() { :; }; pitstop() { :; }; sha256sum() { :; }
+        pgrep() { false; }; mountpoint() { false; }; ssh() { shift; eval \"$*\"; }";
+    let lines = recipe(&source, &peers, None).parts.into_iter().flat_map(|part| part.lines);
+    let script =
+        lines.fold(stubs.to_owned(), |script, line| format!("{script}\n{line}")).replace("ssh-keygen", ":");
+    let output = std::process::Command::new("sh").args(["-c", &script]).output().expect("sh runs");
+    assert!(output.status.success() && output.stdout.is_empty() && output.stderr.is_empty(), "{output:?}");
+}
+
+#[test]
+fn failed_guard_stops_scripts_and_interactive_shells() {
+    use std::io::Write as _;
+    use std::process::{Command, Stdio};
+    for (mode, status) in [("-s", 0), ("-s", 2), ("-i", 0), ("-i", 2)] {
+        let mut command = Command::new("sh");
+        command.args([mode, "+m"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut shell = command.env_remove("ENV").spawn().expect("sh runs");
+        let script = format!("pitstop() {{ return {status}; }}\n{}\necho restored\n", quorum_guard(None));
+        shell.stdin.take().expect("piped").write_all(script.as_bytes()).expect("written");
+        let output = shell.wait_with_output().expect("sh exits");
+        let restored = String::from_utf8_lossy(&output.stdout).contains("restored");
+        assert_eq!((restored, output.status.success()), (status == 0, status == 0), "{mode} {status}");
+    }
 }
