@@ -61,7 +61,11 @@ pub(super) fn lines(plan: &Plan, roll_forecast: &RollForecast) -> Vec<String> {
     lines.extend(roll_forecast.forecast.notes.iter().map(|note| format!("  {note}")));
     let back = match &roll.options.action {
         RollAction::Reboot => "none, a reboot cannot be undone",
-        RollAction::DrainOnly => "pitstop runs abort ID, or kubectl uncordon: pods stay where they went",
+        RollAction::DrainOnly => &format!(
+            "{}, or {}: pods stay where they went",
+            crate::cmd!("pitstop runs abort ID"),
+            crate::cmd!("kubectl uncordon")
+        ),
         RollAction::Command(_) => "none, what the command did stays",
         RollAction::Upgrade(_) => "no rollback; fix the cause, then run it again",
     };

@@ -386,7 +386,10 @@ fn command(request: &Request) -> String {
         (_, Some(_)) => super::roll::command(request),
         _ => {
             let objects = request.nodes.iter().map(NodeName::as_str).chain(request.to.as_deref());
-            std::iter::once(rules.command).chain(objects).collect::<Vec<_>>().join(" ")
+            crate::domain::command::render(
+                &format!("{} {{}}", rules.command),
+                &[crate::domain::command::Argument::list(objects)],
+            )
         }
     };
     if rules.drains {

@@ -35,8 +35,15 @@ pub(super) fn title(request: &Request) -> String {
 
 pub(super) fn command(request: &Request) -> String {
     let Some(chosen) = &request.resolve else { return String::new() };
-    let pod: String = chosen.targets.iter().take(1).map(|target| format!(" --pod {}", target.pod)).collect();
-    format!("pitstop run resolve {} --remedy {}{pod}", chosen.budget, chosen.remedy)
+    match chosen.targets.first() {
+        Some(target) => crate::cmd!(
+            "pitstop run resolve {} --remedy {} --pod {}",
+            chosen.budget,
+            chosen.remedy,
+            target.pod
+        ),
+        None => crate::cmd!("pitstop run resolve {} --remedy {}", chosen.budget, chosen.remedy),
+    }
 }
 
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {

@@ -86,10 +86,12 @@ pub(super) fn command(request: &Request) -> String {
     let nodes: Vec<&str> = request.nodes.iter().map(NodeName::as_str).collect();
     if let Some(RollAction::Upgrade(upgrade)) = request.roll.as_ref().map(|roll| &roll.action) {
         let reboots = if upgrade.reboots { " --reboot" } else { "" };
-        return format!("pitstop upgrade --to {}{reboots} {}", upgrade.to, nodes.join(" "));
+        return crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, ..nodes) + reboots;
     }
     let action =
         request.roll.as_ref().map(|roll| &roll.action).filter(|action| **action != RollAction::Reboot);
-    let action = action.map_or_else(String::new, |action| format!(" --action {action}"));
-    format!("pitstop run roll {}{action}", nodes.join(" "))
+    match action {
+        Some(action) => crate::cmd!("pitstop run roll {} --action {}", ..nodes, action),
+        None => crate::cmd!("pitstop run roll {}", ..nodes),
+    }
 }

@@ -21,7 +21,7 @@ pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
             StepKind::Predict,
             node,
             format!("predict for each pod of {node} whether it moves, stays or is blocked"),
-            format!("kubectl drain {node}{} --dry-run=server; kubectl get pdb -A", drain.flags()),
+            crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain),
         )
     }
 }
@@ -34,11 +34,7 @@ pub(in crate::engine) fn plan_of_roll(nodes: &[NodeName], roll: &Roll, drain: &D
         ..Step::new(
             StepKind::Predict,
             format!("forecast the drains of {all} in their order, and how long the roll takes"),
-            format!(
-                "kubectl drain {}{} --dry-run=server; kubectl get pdb -A",
-                NodeName::list(nodes),
-                drain.flags()
-            ),
+            crate::cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", ..nodes, *drain),
         )
     }
 }
@@ -103,7 +99,9 @@ async fn judge(job: &Job, told: &DrainForecast) -> StepEnding {
     if let DrainVerdict::Blocked { by } = &told.verdict() {
         let first = by.iter().find_map(|block| block.budget.as_ref());
         let way = told.alone().filter(|_| job.shared.plan.kind == Kind::Reboot);
-        parts.extend(way.or_else(|| Some(format!("the ways out: pitstop plan resolve {}", first?))));
+        parts.extend(
+            way.or_else(|| Some(format!("the ways out: {}", crate::cmd!("pitstop plan resolve {}", first?)))),
+        );
         parts.extend(crate::domain::forecast::DrainBlock::lines(by));
     }
     let waits = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));

@@ -24,7 +24,9 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
             node,
             format!("check every gate before {node} is touched"),
             format!(
-                "kubectl get --raw '/readyz?verbose'; kubectl get nodes{etcd}; ssh {node} cat /proc/sys/kernel/random/boot_id"
+                "{}{etcd}; {}",
+                crate::cmd!("kubectl get --raw '/readyz?verbose'; kubectl get nodes"),
+                crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node)
             ),
         )
     }

@@ -81,7 +81,11 @@ impl Conversation {
         }
         if !left.is_empty() {
             let id = &view.id;
-            notice(&format!("resume with pitstop runs resume {id}, or undo with pitstop runs abort {id}"));
+            notice(&format!(
+                "resume with {}, or undo with {}",
+                crate::cmd!("pitstop runs resume {}", id),
+                crate::cmd!("pitstop runs abort {}", id)
+            ));
         }
     }
 

@@ -61,7 +61,7 @@ impl Offers {
 
     pub fn lines(&self) -> Vec<String> {
         let line = |to: Version, what: &str| {
-            format!("  {:<10} {what:<32} pitstop upgrade --to {to}", to.to_string())
+            format!("  {:<10} {what:<32} {}", to.to_string(), crate::cmd!("pitstop upgrade --to {}", to))
         };
         let mut lines = vec![format!("the cluster runs {}", self.now)];
         if !self.behind.is_empty() {

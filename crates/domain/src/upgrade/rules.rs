@@ -113,8 +113,12 @@ impl UpgradeJudge<'_> {
     /// the packages of Kubernetes bring.
     fn managed(&self) -> Gate {
         const ASKS: &str = "kubeadm manages the cluster";
-        const HINT: &str = "other distributions have upgrades of their own: name theirs in [cluster.X.command.NAME] and run \
-                            pitstop roll --all --action command:NAME";
+        const HINT: crate::command::LazyText = crate::command::LazyText(|| {
+            let roll = crate::cmd!("pitstop roll --all --action command:NAME");
+            format!(
+                "other distributions have upgrades of their own: name theirs in [cluster.X.command.NAME] and run {roll}"
+            )
+        });
         // v1.34.2+k3s1, v1.34.2+rke2r1
         let others =
             self.versions.components.iter().filter(|one| one.name == "kubelet" && one.version.contains('+'));
@@ -161,7 +165,11 @@ impl UpgradeJudge<'_> {
         let steps: Vec<String> = way.iter().map(|minor| format!("1.{minor}")).collect();
         let what =
             format!("skips a minor: from {oldest} the way is {}, each in a run of its own", steps.join(", "));
-        let hint = format!("first the latest patch of 1.{}, which pitstop plan upgrade names", way[0]);
+        let hint = format!(
+            "first the latest patch of 1.{}, which {} names",
+            way[0],
+            crate::cmd!("pitstop plan upgrade")
+        );
         let offender = Offender::new("Version", self.to.to_string(), what).hint(hint);
         Gate::failed("V7-one-minor", ASKS, vec![offender], self.at)
     }
@@ -172,8 +180,11 @@ impl UpgradeJudge<'_> {
         let is_newer = |one: &&Component| one.kubernetes().is_some_and(|version| version > self.to);
         let parts = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
         let newer = parts.iter().flat_map(|name| self.versions.of(name)).filter(is_newer);
-        let hint = "there is no way back to an older version; pitstop plan upgrade names the newer ones";
-        let offender = |one| about(one, format!("has {}, newer than the target", one.version)).hint(hint);
+        let hint = format!(
+            "there is no way back to an older version; {} names the newer ones",
+            crate::cmd!("pitstop plan upgrade")
+        );
+        let offender = |one| about(one, format!("has {}, newer than the target", one.version)).hint(&hint);
         let offenders = newer.map(offender);
         self.of("U2-no-downgrade", ASKS, offenders.collect(), "no component is newer than the target")
     }
@@ -415,10 +426,13 @@ impl UpgradeJudge<'_> {
         let nodes: Vec<&str> =
             self.versions.of("etcd").filter_map(|one| Some(one.node.as_ref()?.as_str())).collect();
         format!(
-            "etcd {wanted} repairs it: set etcd.local.imageTag to {wanted}-0 in ConfigMap kube-system/kubeadm-config, run pitstop \
-             upgrade --to {} {}, then take the tag out again and upgrade to {}",
-            self.versions.configured.as_deref().unwrap_or("VERSION-OF-NOW"),
-            nodes.join(" "),
+            "etcd {wanted} repairs it: set etcd.local.imageTag to {wanted}-0 in ConfigMap kube-system/kubeadm-config, run {}, \
+             then take the tag out again and upgrade to {}",
+            crate::cmd!(
+                "pitstop upgrade --to {} {}",
+                self.versions.configured.as_deref().unwrap_or("VERSION-OF-NOW"),
+                ..nodes
+            ),
             self.to
         )
     }

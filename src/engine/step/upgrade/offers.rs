@@ -6,7 +6,9 @@ use crate::domain::upgrade::{Image, Offers};
 use crate::domain::version::Version;
 use crate::engine::settings::Backends;
 
-const NAMED: &str = "name the version yourself: pitstop upgrade --to v1.36.3";
+const NAMED: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
+    format!("name the version yourself: {}", crate::cmd!("pitstop upgrade --to v1.36.3"))
+});
 
 pub async fn upgrade_offers(backends: &Backends) -> Result<Offers, Report> {
     let no = |words: &str| Report::new(FailureKind::Denied, words);

@@ -6,7 +6,7 @@ use crate::domain::change::Change;
 use crate::domain::node::NodeRow;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::secret::scrub;
-use crate::domain::shell;
+
 use crate::domain::upgrade::{Task, errors, page};
 use crate::engine::job::Job;
 
@@ -95,7 +95,7 @@ fn judge(row: &NodeRow, task: &Task, status: i32, lines: &[String]) -> Result<()
         Some((_, state, next)) => report.because(format!("{} {state}", row.name)).hint(next),
         None => report.because(format!("the state of {} is unknown", row.name)).hint(format!(
             "look at it there, then retry: {}",
-            shell::line(["ssh", row.name.as_str(), "sudo", "journalctl", "-e"])
+            crate::cmd!("ssh {} sudo journalctl -e", row.name)
         )),
     })
 }
