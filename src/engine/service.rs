@@ -90,7 +90,7 @@ impl RebootMethod {
     /// The command that a person could type instead.
     pub fn words(&self, node: &NodeName, address: Option<&str>) -> String {
         match self {
-            Self::Ssh => format!("ssh {node} sudo -n /usr/bin/systemctl reboot"),
+            Self::Ssh => crate::cmd!("ssh {} sudo -n /usr/bin/systemctl reboot", node),
             Self::Command(argv) => typed(argv, node, address),
             Self::Manual => format!("# reboot {node} by hand, at its console or at its provider"),
         }

@@ -46,7 +46,7 @@ pub async fn hand_over(
         }
         None => {}
     }
-    let resume = format!("pitstop runs resume {run}");
+    let resume = crate::cmd!("pitstop runs resume {}", run);
     match format {
         Format::Json => json(&serde_json::json!({"run": run, "resume": resume}))?,
         Format::Text => line(&format!("handed over: your colleague types: {resume}"))?,

@@ -121,6 +121,10 @@ pub async fn elsewhere(backends: &Backends, id: &str) -> Option<Report> {
 pub(super) fn advise(view: &RunView) {
     if matches!(view.state, RunState::Failed | RunState::Interrupted) && !view.left.is_empty() {
         let id = &view.id;
-        notice(&format!("resume with pitstop runs resume {id}, or undo with pitstop runs abort {id}"));
+        notice(&format!(
+            "resume with {}, or undo with {}",
+            crate::cmd!("pitstop runs resume {}", id),
+            crate::cmd!("pitstop runs abort {}", id)
+        ));
     }
 }

@@ -11,7 +11,7 @@ use crate::domain::open_change::OpenState;
 use crate::domain::plan::{Kind, Plan, StepKind};
 use crate::domain::roll::RollAction;
 use crate::domain::run::{Outcome, RunChange, RunState, RunView};
-use crate::domain::shell;
+
 use crate::domain::undo::{LeftChange, is_cordon_unsure, left, marked_lock, undo};
 use crate::engine::found::look;
 use crate::engine::open_changes;
@@ -102,17 +102,18 @@ impl Driver {
             return;
         }
         let snapshots = known.snapshot.iter().chain(known.snapshots_beside.values()).map(|path| {
-            let path = shell::word(path.display());
-            format!("etcd's snapshot of this run: {path}; should etcd lose its quorum: pitstop plan restore --from {path}")
+            let restore = crate::cmd!("pitstop plan restore --from {}", path.display());
+            format!("etcd's snapshot of this run: {}; should etcd lose its quorum: {restore}", path.display())
         });
         // old manifests under a control plane that kubeadm has upgraded would break it
         let is_upgrade =
             plan.roll.as_ref().is_some_and(|roll| matches!(roll.options.action, RollAction::Upgrade(_)));
         let archive = known.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
-            let read = if path.extension().is_some_and(|end| end == "age") { "age --decrypt -i KEY" } else { "cat" };
-            let files = files(self.shared.backends.etcd.as_ref().and_then(Etcd::distribution)).join(" ");
-            let path = shell::word(path.display());
-            format!("the files of {node} of before; back with them: {read} {path} | ssh {node} sudo tar -C / -xf - {files}")
+            let read =
+                if path.extension().is_some_and(|end| end == "age") { "age --decrypt -i KEY" } else { "cat" };
+            let files = files(self.shared.backends.etcd.as_ref().and_then(Etcd::distribution));
+            let extract = crate::cmd!("{} | ssh {} sudo tar -C / -xf - {}", path.display(), node, ..files);
+            format!("the files of {node} of before; back with them: {read} {extract}")
         });
         for text in snapshots.chain(archive) {
             self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;

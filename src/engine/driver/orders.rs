@@ -146,12 +146,15 @@ impl Driver {
         if let Some(day) = step.not_before.filter(|day| now < *day) {
             let (day, left) = (day.day(), spoken(day.since(now)));
             return Some(format!(
-                "not before {day}, {left} from now; then resume it: pitstop runs resume {id}"
+                "not before {day}, {left} from now; then resume it: {}",
+                crate::cmd!("pitstop runs resume {}", id)
             ));
         }
         let name = step.typed?;
         let is_named = matches!(order, RunCommand::Named { name: typed, .. } if *typed == name);
-        (!is_named).then(|| format!("type {name} to confirm it, in a terminal: pitstop runs resume {id}"))
+        (!is_named).then(|| {
+            format!("type {name} to confirm it, in a terminal: {}", crate::cmd!("pitstop runs resume {}", id))
+        })
     }
 
     fn may_skip(&self, index: usize) -> bool {

@@ -8,14 +8,13 @@ use crate::domain::plan::{Step, StepKind};
 use crate::domain::probe::ProbeReading;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
-use crate::domain::shell::{split, word};
+use crate::domain::shell::split;
 use crate::engine::job::{Job, StepEnding};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 pub(in crate::engine) fn plan(from: &str, request: &Request) -> Vec<Step> {
     let to = request.to.as_deref().unwrap_or("NEW");
-    let (old, new) = (word(from), word(to));
     let step =
         |kind, what: String, command: String| Step { may_skip: true, ..Step::new(kind, what, command) };
     let by_hand = |what, command: &str, undo: String| Step {
@@ -28,12 +27,12 @@ pub(in crate::engine) fn plan(from: &str, request: &Request) -> Vec<Step> {
         step(
             StepKind::Inspect,
             format!("{to} is up: every node is Ready, and nothing hinders its maintenance"),
-            format!("pitstop check --context {new}"),
+            crate::cmd!("pitstop check --context {}", to),
         ),
         step(
             StepKind::Inspect,
             format!("what runs on {from} runs on {to}: the same applications, images, budgets and classes"),
-            format!("pitstop compare --context {old} --with {new}"),
+            crate::cmd!("pitstop compare --context {} --with {}", from, to),
         ),
         by_hand(
             format!("the data is on {to}, and nothing writes to that of {from} any more"),
@@ -57,7 +56,7 @@ pub(in crate::engine) fn plan(from: &str, request: &Request) -> Vec<Step> {
         ),
         by_hand(
             format!("nothing reaches {from} any more; it stays as the way back{until}"),
-            &format!("pitstop watch --context {old} --probe URL"),
+            &crate::cmd!("pitstop watch --context {} --probe URL", from),
             format!("let the traffic go to {from} again"),
         ),
         Step {

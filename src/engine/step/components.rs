@@ -33,7 +33,7 @@ pub(in crate::engine) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
                 "every gate of the whole cluster, twice, {} apart, against how it was before the first node",
                 brief(timing.verify_interval)
             ),
-            "pitstop check".to_owned(),
+            crate::cmd!("pitstop check"),
         )
     }
 }
@@ -51,7 +51,7 @@ pub(in crate::engine) fn plan_between(node: &NodeName, timing: &Timing) -> Step 
                 "check twice, {} apart, that the rest of the cluster is as well without {node} as before the first node",
                 brief(timing.verify_interval)
             ),
-            "pitstop check".to_owned(),
+            crate::cmd!("pitstop check"),
         )
     }
 }

@@ -41,11 +41,14 @@ pub fn left_alone(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
 fn made_anew(action: &RollAction, row: &NodeRow) -> Option<String> {
     let RollAction::Upgrade(upgrade) = action else { return None };
     row.labels.contains_key("machine-controller/owned-by").then(|| {
+        let patch =
+            serde_json::json!({"spec": {"template": {"spec": {"versions": {"kubelet": upgrade.to.bare()}}}}});
+        let command = crate::cmd!(
+            "kubectl -n kube-system patch machinedeployments.cluster.k8s.io NAME --type merge -p {}",
+            patch
+        );
         format!(
-            "its MachineDeployment makes it, and new machines with the version that stands there: kubectl -n kube-system patch \
-             machinedeployments.cluster.k8s.io NAME --type merge -p \
-             '{{\"spec\":{{\"template\":{{\"spec\":{{\"versions\":{{\"kubelet\":\"{}\"}}}}}}}}}}'",
-            upgrade.to.bare()
+            "its MachineDeployment makes it, and new machines with the version that stands there: {command}"
         )
     })
 }
