@@ -22,7 +22,7 @@ pub fn obstacle(view: &RunView) -> Option<String> {
         RunState::Done if view.ended.is_some() => Some("it is done".to_owned()),
         RunState::Aborted if view.ended.is_some() => Some("it was aborted".to_owned()),
         _ if view.steps.iter().any(|step| step.is_undo) => {
-            Some("its undo has started: finish it with pitstop runs abort".to_owned())
+            Some(format!("its undo has started: finish it with {}", crate::cmd!("pitstop runs abort")))
         }
         _ => None,
     }

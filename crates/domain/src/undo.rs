@@ -164,9 +164,7 @@ pub fn undo(view: &RunView) -> Undo {
     for node in &view.nodes {
         let trace = NodeTrace { view, node };
         match (trace.is_cordoned_by_us(), trace.is_away(), trace.is_unverified()) {
-            (true, true, _) => undo.stays.push(format!(
-                "{node} stays cordoned: this run has not seen it return from its reboot. Once it is Ready: pitstop uncordon {node}"
-            )),
+            (true, true, _) => undo.stays.push(format!("{node} stays cordoned: this run has not seen it return from its reboot. Once it is Ready: {}", crate::cmd!("pitstop uncordon {}", node))),
             (true, false, true) => undo.stays.push(format!(
                 "{node} is back and Ready, but not all checks have passed: look at them first"
             )),
@@ -183,7 +181,9 @@ pub fn undo(view: &RunView) -> Undo {
 fn still_full(view: &RunView) -> Option<String> {
     let mut due = view.steps.iter().filter(|step| step.step.kind == StepKind::Disarm);
     let is_left = due.any(|step| step.step.not_applicable.is_none() && !has_ended_well(step));
-    is_left.then(|| "etcd is still full and takes no writes; to go on: pitstop defrag".to_owned())
+    is_left.then(|| {
+        format!("etcd is still full and takes no writes; to go on: {}", crate::cmd!("pitstop defrag"))
+    })
 }
 
 /// `None` = it is not made, as its node is away.
@@ -237,7 +237,11 @@ pub fn held_lock(view: &RunView) -> Option<LeftChange> {
 /// to be read.
 pub fn left_unsaid(view: &RunView, end: RunState) -> Vec<LeftChange> {
     let id = &view.id;
-    let words = format!("the maintenance lock was left behind: pitstop runs resume {id}, or runs abort {id}");
+    let words = format!(
+        "the maintenance lock was left behind: {}, or {}",
+        crate::cmd!("pitstop runs resume {}", id),
+        crate::cmd!("pitstop runs abort {}", id)
+    );
     let lock = is_locked(view).then_some(LeftChange { words, change: Some(Change::TakeLock) });
     left(view, end).into_iter().chain(lock).collect()
 }
@@ -263,7 +267,7 @@ pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
                 // first it has to be known that it is well
                 format!("{node} is cordoned by this run")
             } else {
-                format!("{node} is cordoned by this run: pitstop uncordon {node}")
+                format!("{node} is cordoned by this run: {}", crate::cmd!("pitstop uncordon {}", node))
             };
             left.push(LeftChange { words, change: Some(Change::Cordon(node.clone())) });
         }
@@ -277,7 +281,7 @@ pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
                 left.push(LeftChange::told(words));
             }
             if view.kind == Kind::Uncordon && trace.has_done(StepKind::Uncordon) {
-                let words = format!("{node} is schedulable: kubectl cordon {node}");
+                let words = format!("{node} is schedulable: {}", crate::cmd!("kubectl cordon {}", node));
                 left.push(LeftChange { words, change: Some(Change::Uncordon(node.clone())) });
             }
         }
@@ -319,7 +323,7 @@ fn await_kubeadm(node: &NodeName) -> Step {
             StepKind::Kubeadm,
             node,
             format!("wait until kubeadm on {node} has ended"),
-            format!("ssh {node} systemctl list-units 'pitstop-*'"),
+            crate::cmd!("ssh {} systemctl list-units 'pitstop-*'", node),
         )
     }
 }
@@ -332,7 +336,7 @@ fn uncordon(node: &NodeName) -> Step {
         ..Step::new(
             StepKind::Uncordon,
             format!("uncordon {node}, if this run cordoned it"),
-            format!("kubectl uncordon {node}"),
+            crate::cmd!("kubectl uncordon {}", node),
         )
     }
 }

@@ -31,8 +31,12 @@ impl Hosts {
             tokio::try_join!(self.ask(&target, &programs), self.ask(&target, &["cat", "/etc/os-release"]))?;
         let Some(manager) = Manager::of(&there.stdout, &system.stdout) else {
             let why = "it has none of apt, dnf, yum and zypper";
-            return Err(Error::new(FailureKind::Refused, "find the packages of", target.label(), why)
-                .hint("see its documentation, or see [cluster.X.command.NAME] and pitstop roll --action command:NAME"));
+            return Err(Error::new(FailureKind::Refused, "find the packages of", target.label(), why).hint(
+                format!(
+                    "see its documentation, or see [cluster.X.command.NAME] and {}",
+                    crate::cmd!("pitstop roll --action command:NAME")
+                ),
+            ));
         };
         self.is_root_there(&target).await?;
         let query = manager.query();

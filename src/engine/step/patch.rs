@@ -28,7 +28,7 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Option<St
             StepKind::Patch,
             node,
             format!("run the patch command on the host of {node}, within {}", brief(patch.limit)),
-            format!("ssh {node} {}", scrub(&shell::remote(&patch.argv))),
+            format!("{} {}", crate::cmd!("ssh {}", node), scrub(&shell::remote(&patch.argv))),
         )
     })
 }

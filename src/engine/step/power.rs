@@ -29,7 +29,7 @@ fn plain(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
     if kind == Kind::PowerOff {
         return Step {
             timeout: Duration::from_mins(3),
-            undo: Some(format!("pitstop run power-cycle {node} switches it on again")),
+            undo: Some(format!("{} switches it on again", crate::cmd!("pitstop run power-cycle {}", node))),
             unchecked: lock.into_iter().collect(),
             ..Step::on(
                 StepKind::Power,

@@ -61,7 +61,7 @@ pub(in crate::engine) fn plan_down(node: &NodeName, settings: &Settings) -> Step
             StepKind::Down,
             node,
             format!("{node} stops answering within {} (or has a new boot id already)", brief(timeout)),
-            format!("ssh {node} cat /proc/sys/kernel/random/boot_id"),
+            crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node),
         )
     }
 }

@@ -187,27 +187,29 @@ impl TemporaryChange {
 
     pub fn command(&self) -> String {
         match self {
-            Self::BudgetChanged { budget, before, ours, .. } => format!(
-                "kubectl -n {} patch pdb {} --type merge -p '{}'",
+            Self::BudgetChanged { budget, before, ours, .. } => crate::cmd!(
+                "kubectl -n {} patch pdb {} --type merge -p {}",
                 budget.namespace,
                 budget.name,
                 json!({"spec": before.patch_from(ours)})
             ),
-            Self::OwnerScaled { owner, before, ours } => format!(
-                "kubectl -n {} scale {}/{} --current-replicas={ours} --replicas={before}",
+            Self::OwnerScaled { owner, before, ours } => crate::cmd!(
+                "kubectl -n {} scale {}/{} --current-replicas={} --replicas={}",
                 owner.namespace,
                 owner.kind.to_lowercase(),
-                owner.name
+                owner.name,
+                ours,
+                before
             ),
-            Self::HpaRaised { autoscaler, before, .. } => format!(
-                "kubectl -n {} patch hpa {} --type merge -p '{}'",
+            Self::HpaRaised { autoscaler, before, .. } => crate::cmd!(
+                "kubectl -n {} patch hpa {} --type merge -p {}",
                 autoscaler.namespace,
                 autoscaler.name,
                 json!({"spec": {"minReplicas": before}})
             ),
             Self::NodesMarked { nodes } => {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
-                format!("kubectl taint nodes {} {MARK}:PreferNoSchedule-", names.join(" "))
+                crate::cmd!("kubectl taint nodes {} {}:PreferNoSchedule-", ..names, MARK)
             }
         }
     }

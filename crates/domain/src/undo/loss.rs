@@ -36,6 +36,9 @@ pub(super) fn stays(trace: &NodeTrace<'_>, is_over: bool) -> Option<String> {
     Some(if is_over {
         format!("{words}; that cannot be undone: {rest}")
     } else {
-        format!("{words}; that cannot be undone, only finished: pitstop runs resume {}", trace.view.id)
+        format!(
+            "{words}; that cannot be undone, only finished: {}",
+            crate::cmd!("pitstop runs resume {}", trace.view.id)
+        )
     })
 }

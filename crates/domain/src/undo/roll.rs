@@ -51,7 +51,8 @@ pub(super) fn turns(roll: &RollView, view: &RunView, plan: &mut Undo) {
             let (verb, to) = (if names.len() == 1 { "has" } else { "have" }, upgrade.to);
             let names = names.join(", ");
             plan.stays.push(format!(
-                "{names} {verb} {to}, and nothing is downgraded; to go on: pitstop upgrade --to {to}"
+                "{names} {verb} {to}, and nothing is downgraded; to go on: {}",
+                crate::cmd!("pitstop upgrade --to {}", to)
             ));
         }
         return;
@@ -61,10 +62,11 @@ pub(super) fn turns(roll: &RollView, view: &RunView, plan: &mut Undo) {
         let nodes = crate::text::count(done, "node");
         plan.stays.push(match &roll.options.action {
             RollAction::Command(name) => {
-                let again: Vec<&str> = roll.turns.iter().filter(is_done).map(|turn| turn.node.as_str()).collect();
+                let again: Vec<&str> =
+                    roll.turns.iter().filter(is_done).map(|turn| turn.node.as_str()).collect();
                 format!(
-                    "what the command {name} did to {nodes} stays; once it does the old way: pitstop run roll {} --action command:{name}",
-                    again.join(" ")
+                    "what the command {name} did to {nodes} stays; once it does the old way: {}",
+                    crate::cmd!("pitstop run roll {} --action command:{}", ..again, name)
                 )
             }
             _ => format!("{nodes} rebooted: there is no way back from a reboot"),
@@ -79,8 +81,10 @@ fn half_upgraded(roll: &RollView) -> Vec<String> {
         let (node, to) = (&turn.node, upgrade.to);
         let trace = NodeTrace { view: turn.child.as_deref()?, node };
         let is = if trace.has_done(StepKind::Kubeadm) { "is" } else { "may be" };
-        let words =
-            format!("{node} {is} half upgraded to {to}; to finish it: pitstop upgrade --to {to} {node}");
+        let words = format!(
+            "{node} {is} half upgraded to {to}; to finish it: {}",
+            crate::cmd!("pitstop upgrade --to {} {}", to, node)
+        );
         trace.is_half_upgraded().then_some(words)
     };
     roll.turns.iter().filter_map(words).collect()
@@ -99,7 +103,11 @@ pub(super) fn left(roll: &RollView, view: &RunView, end: RunState) -> Vec<LeftCh
     if end != RunState::Done {
         left.extend(half_upgraded(roll).into_iter().map(LeftChange::told));
         left.extend(drained(roll, view).map(|turn| LeftChange {
-            words: format!("{0} is drained by this run: pitstop uncordon {0}", turn.node),
+            words: format!(
+                "{} is drained by this run: {}",
+                turn.node,
+                crate::cmd!("pitstop uncordon {}", turn.node)
+            ),
             change: Some(Change::Cordon(turn.node.clone())),
         }));
     }

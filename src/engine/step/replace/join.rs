@@ -27,7 +27,7 @@ pub(in crate::engine) fn plan(node: &NodeName, has_member: bool, settings: &Sett
             StepKind::Join,
             node,
             format!("another Node {node} is there and Ready within {}{member}", brief(limit)),
-            format!("kubectl get node {node} -w"),
+            crate::cmd!("kubectl get node {} -w", node),
         )
     }
 }
@@ -67,7 +67,8 @@ async fn look(job: &Job, lost: &LostNode) -> Result<Result<JoinFound, String>, R
     if !row.boot_id.is_empty() && row.boot_id == lost.row.boot_id {
         let words = format!("the old machine has registered {node} again: it runs, in boot {}", row.boot_id);
         return Err(Report::new(FailureKind::Identity, words).hint(format!(
-            "switch it off for good, kubectl delete node {node}, and make the new machine; then retry"
+            "switch it off for good, {}, and make the new machine; then retry",
+            crate::cmd!("kubectl delete node {}", node)
         )));
     }
     if !row.is_ready() {

@@ -69,8 +69,10 @@ pub(in crate::engine::step) async fn provision(job: &Job) -> StepEnding {
             && (is_old(&row.machine_id, &lost.row.machine_id) || is_old(&row.boot_id, &lost.row.boot_id))
         {
             let words = format!("the old machine runs again, and has registered {node} again");
-            return Err(Report::new(FailureKind::Identity, words)
-                .hint(format!("switch it off for good, kubectl delete node {node}, then retry")));
+            return Err(Report::new(FailureKind::Identity, words).hint(format!(
+                "switch it off for good, {}, then retry",
+                crate::cmd!("kubectl delete node {}", node)
+            )));
         }
         return Ok(Outcome::Done(format!("a new Node {node} is there already, with uid {}", row.uid)));
     }

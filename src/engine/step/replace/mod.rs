@@ -38,7 +38,11 @@ pub(in crate::engine) fn plan_preflight(node: &NodeName, is_master: bool, settin
             StepKind::Preflight,
             node,
             format!("read every gate: {node} is lost, and the others can do without it"),
-            format!("kubectl get node {node}; ssh {node} true; etcdctl endpoint status --cluster -w table"),
+            crate::cmd!(
+                "kubectl get node {}; ssh {} true; etcdctl endpoint status --cluster -w table",
+                node,
+                node
+            ),
         )
     }
 }

@@ -22,7 +22,7 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
             format!(
                 "delete the Node object of {node}: its pods are cleared, and start elsewhere where they can"
             ),
-            format!("kubectl delete node {node}"),
+            crate::cmd!("kubectl delete node {}", node),
         )
     }
 }
