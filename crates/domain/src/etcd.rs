@@ -142,14 +142,17 @@ impl MemberRow {
         let is_loose = |status: &MemberStatus| status.db_in_use < status.db_size / 5 * 4;
         let is_filling = self.fill().is_some_and(|(percent, _)| percent >= 80)
             && self.status.as_ref().is_some_and(is_loose);
-        alarm.map(str::to_owned).or_else(|| match &self.health {
-            _ if is_filling => Some("free unused space with pitstop defrag".to_owned()),
+        alarm.or_else(|| match &self.health {
+            _ if is_filling => Some(format!("free unused space with {}", crate::cmd!("pitstop defrag"))),
             MemberHealth::Unstarted => {
                 Some(format!("start it, or remove it with etcdctl member remove {id:x}"))
             }
             MemberHealth::Silent(_) => {
                 let node = self.node.as_ref()?;
-                Some(format!("start etcd on {node}. If the machine is lost: pitstop replace {node}"))
+                Some(format!(
+                    "start etcd on {node}. If the machine is lost: {}",
+                    crate::cmd!("pitstop replace {}", node)
+                ))
             }
             _ if self.status.as_ref().is_some_and(|status| status.downgrading) => {
                 Some("finish the downgrade, or end it: etcdctl downgrade cancel".to_owned())
@@ -192,7 +195,9 @@ pub fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
     Some((major, minor, patch[..digits].parse().ok()?))
 }
 
-pub const RESTORE: &str = "are the others lost for good: pitstop plan restore; else bring them back";
+pub const RESTORE: crate::command::LazyText = crate::command::LazyText(|| {
+    format!("are the others lost for good: {}; else bring them back", crate::cmd!("pitstop plan restore"))
+});
 
 /// What is known of the etcd cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

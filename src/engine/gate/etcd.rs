@@ -153,7 +153,12 @@ pub(super) fn lost(view: &EtcdView, sum: &str) -> Vec<Offender> {
     if list.is_empty() { vec![whole(view, sum.to_owned())] } else { list }
 }
 
-const DIFFER: &str = "stop writing and take a snapshot of each member; the one that differs from the others has to join again: pitstop replace its node";
+const DIFFER: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
+    format!(
+        "stop writing and take a snapshot of each member; the one that differs from the others has to join again: {}",
+        crate::cmd!("pitstop replace NODE")
+    )
+});
 const LOOK: &str = "etcdctl endpoint status --cluster -w table";
 
 pub(super) fn about(member: &MemberRow, what: String) -> Offender {

@@ -31,8 +31,10 @@ pub(super) fn complaint(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
         Readiness::Ready => {}
         Readiness::NotReady => return Some(about("is not Ready".to_owned()).since(row.ready_since)),
         Readiness::Unknown => {
-            let hint =
-                format!("switch its machine on, or off for good and then: pitstop replace {name}; {look}");
+            let hint = format!(
+                "switch its machine on, or off for good and then: {}; {look}",
+                crate::cmd!("pitstop replace {}", name)
+            );
             let what = "does not report (Ready is Unknown)".to_owned();
             return Some(about(what).since(row.ready_since).hint(hint));
         }
@@ -156,7 +158,10 @@ pub(super) fn steady(scene: &GateInput) -> Judged {
             let hint = match kind.as_str() {
                 "Disk" => format!("on {name}: sudo crictl rmi --prune removes the images that nobody uses"),
                 "Memory" => {
-                    format!("kubectl top pods -A --sort-by=memory; move the largest away from {name}")
+                    format!(
+                        "{}; move the largest away from {name}",
+                        crate::cmd!("kubectl top pods -A --sort-by=memory")
+                    )
                 }
                 _ => {
                     format!("on {name}: ps -e --sort=-nlwp -o nlwp,cmd | head shows who has started so many")

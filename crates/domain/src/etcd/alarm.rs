@@ -56,11 +56,12 @@ impl Alarm {
     }
 }
 
-const NO_SPACE: &str = "make room and end the alarm: pitstop defrag";
+const NO_SPACE: crate::command::LazyText =
+    crate::command::LazyText(|| format!("make room and end the alarm: {}", crate::cmd!("pitstop defrag")));
 
 impl Trouble {
-    pub fn cure(&self) -> Option<&'static str> {
-        (*self == Self::NoSpace).then_some(NO_SPACE)
+    pub fn cure(&self) -> Option<String> {
+        (*self == Self::NoSpace).then(|| NO_SPACE.into())
     }
 }
 

@@ -97,7 +97,7 @@ impl EtcdLocation {
         for (flag, path) in
             ["--cacert", "--cert", "--key"].into_iter().zip(&self.certs).filter(|(_, path)| !path.is_empty())
         {
-            words.push_str(&format!(" {flag}={}", path.replace("{node}", host)));
+            words.push_str(&format!(" {flag}={}", crate::command::quote(path.replace("{node}", host))));
         }
         words
     }
@@ -110,9 +110,9 @@ impl EtcdLocation {
         let pod = self.pods.get(host).filter(|_| self.distribution == Distribution::Kubeadm);
         Some(match (pod, client.split_once("etcdctl")) {
             (Some(pod), Some((_, flags))) => {
-                format!("kubectl -n {} exec {} -- etcdctl{flags}", pod.namespace, pod.name)
+                crate::cmd!("kubectl -n {} exec {} -- etcdctl", pod.namespace, pod.name) + flags
             }
-            _ => format!("ssh {host} sudo {client}"),
+            _ => crate::cmd!("ssh {} sudo {}", host, ..crate::shell::split(&client).ok()?),
         })
     }
 
