@@ -29,7 +29,10 @@ impl ResolveArgs {
             return Err(wrong("resolve takes one budget, as NAMESPACE/NAME".to_owned()));
         };
         let (namespace, name) = place(one).ok_or_else(|| {
-            wrong(format!("{one:?} is not a budget. Write NAMESPACE/NAME (kubectl get pdb -A lists them)"))
+            wrong(format!(
+                "{one:?} is not a budget. Write NAMESPACE/NAME ({} lists them)",
+                crate::cmd!("kubectl get pdb -A")
+            ))
         })?;
         Ok(BudgetKey { namespace: namespace.into(), name: name.into() })
     }
@@ -213,8 +216,10 @@ pub async fn run(
     let Some(remedy) = args.remedy else {
         let names: Vec<&str> =
             Remedy::ALL.into_iter().filter(|one| one.is_carried_out()).map(Remedy::name).collect();
-        return Err(wrong(format!("run resolve needs --remedy, one of {}", names.join(", ")))
-            .hint("pitstop plan resolve NAMESPACE/NAME shows which of them apply"));
+        return Err(wrong(format!("run resolve needs --remedy, one of {}", names.join(", "))).hint(format!(
+            "{} shows which of them apply",
+            crate::cmd!("pitstop plan resolve NAMESPACE/NAME")
+        )));
     };
     let analysis = look(&backends.cluster, &budget, &args.named(&budget)?).await?;
     check(&analysis, remedy)?;

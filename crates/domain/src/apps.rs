@@ -94,8 +94,9 @@ pub fn short(app: &Application, pods: &AppPods<'_>, needs: usize, failure: Optio
     // one that says why tells more than one that just starts
     let Some(pod) = pods.others.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
         let why = failure.map_or_else(|| "the others were not created".to_owned(), str::to_owned);
-        return offender(format!("{has}: {why}")).hint(format!(
-            "kubectl -n {namespace} describe {} {}",
+        return offender(format!("{has}: {why}")).hint(crate::cmd!(
+            "kubectl -n {} describe {} {}",
+            namespace,
             app.kind.to_lowercase(),
             app.name
         ));
@@ -105,15 +106,22 @@ pub fn short(app: &Application, pods: &AppPods<'_>, needs: usize, failure: Optio
     let name = &pod.key.name;
     let hint = match why.split([':', ' ']).next().unwrap_or_default() {
         "Unschedulable" => {
-            format!("make room on a node, or uncordon one: kubectl -n {namespace} describe pod {name}")
+            format!(
+                "make room on a node, or uncordon one: {}",
+                crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
+            )
         }
         "ImagePullBackOff" | "ErrImagePull" => {
             format!(
-                "is its image there, and the registry to be reached? kubectl -n {namespace} describe pod {name}"
+                "is its image there, and the registry to be reached? {}",
+                crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
             )
         }
-        "CrashLoopBackOff" => format!("kubectl -n {namespace} logs {name} --previous"),
-        _ => format!("what it waits for (image, volume, secret): kubectl -n {namespace} describe pod {name}"),
+        "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
+        _ => format!(
+            "what it waits for (image, volume, secret): {}",
+            crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
+        ),
     };
     let since = pods.others.iter().filter_map(|pod| since(pod)).min();
     Offender { pod: Some(name.to_string()), ..offender(format!("{has}: {why} ({name})")) }

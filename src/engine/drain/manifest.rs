@@ -3,7 +3,7 @@
 use crate::backend::error::Error;
 use crate::domain::ids::PodKey;
 use crate::domain::report::{FailureKind, Report};
-use crate::domain::shell;
+
 use crate::engine::job::Job;
 use std::fs::{OpenOptions, create_dir_all};
 use std::io::{ErrorKind, Write};
@@ -23,17 +23,17 @@ pub(super) async fn keep(job: &Job, key: &PodKey) {
         }),
         Err(error) => Err(error),
     };
-    let path = shell::word(place.display());
+    let create = crate::cmd!("kubectl create -f {}", place.display());
     match kept {
         Ok(missing) if missing.is_empty() => {
-            job.note(format!("{key} will not come back; to create it again: kubectl create -f {path}")).await;
+            job.note(format!("{key} will not come back; to create it again: {create}")).await;
         }
         Ok(missing) => {
             let missing = missing.join(", ");
             let words = format!(
                 "nothing creates {key} again; its manifest is kept without what may be secret ({missing})"
             );
-            job.warn(format!("{words}: put that in first, then kubectl create -f {path}")).await;
+            job.warn(format!("{words}: put that in first, then {create}")).await;
         }
         Err(error) => {
             job.warn(format!("the manifest of {key} is not kept: {}", Report::from(error).line())).await;

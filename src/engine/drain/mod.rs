@@ -30,8 +30,12 @@ use std::time::Duration;
 pub const IN_FLIGHT: usize = 16;
 
 /// What a drain that did not end says, whichever budget it was.
-pub const WAYS_OUT: &str =
-    "does a budget hold a pod: pitstop plan resolve NAMESPACE/BUDGET shows the ways out";
+pub const WAYS_OUT: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
+    format!(
+        "does a budget hold a pod: {} shows the ways out",
+        crate::cmd!("pitstop plan resolve NAMESPACE/BUDGET")
+    )
+});
 
 const TICK: Duration = Duration::from_secs(1);
 

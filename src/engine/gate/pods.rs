@@ -69,11 +69,11 @@ fn offender(pod: &PodRow, what: String) -> Offender {
 
 fn hint(pod: &PodRow) -> String {
     let (namespace, name) = (&pod.key.namespace, &pod.key.name);
-    let look = format!("kubectl -n {namespace} logs {name} --previous");
+    let look = crate::cmd!("kubectl -n {} logs {} --previous", namespace, name);
     if pod.mirror || pod.owner.is_none() {
         return look;
     }
-    format!("{look}; to have it made again: kubectl -n {namespace} delete pod {name}")
+    format!("{look}; to have it made again: {}", crate::cmd!("kubectl -n {} delete pod {}", namespace, name))
 }
 
 /// What a static pod is called on every node: its name without the node's.
@@ -111,7 +111,7 @@ pub(super) fn static_pods(scene: &GateInput) -> Judged {
         let is_due = |(name, on): &(&&str, &usize)| EVERYWHERE.contains(*name) || **on * 2 > masters.len();
         for (name, _) in spread.iter().filter(is_due).filter(|(name, _)| !own.contains(*name)) {
             let what = format!("is missing on {}", row.name);
-            let hint = format!("ssh {} ls /etc/kubernetes/manifests", row.name);
+            let hint = crate::cmd!("ssh {} ls /etc/kubernetes/manifests", row.name);
             offenders.push(
                 Offender::new("StaticPod", *name, what).of(row.name.as_str()).on(Some(&row.name)).hint(hint),
             );
@@ -206,8 +206,11 @@ pub(super) fn critical(scene: &GateInput) -> Judged {
 
 pub(super) fn unwell(pod: &PodRow) -> Offender {
     if is_unplaced(pod) {
-        return offender(pod, format!("is not placed on any node{}", why(pod)))
-            .hint(format!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name));
+        return offender(pod, format!("is not placed on any node{}", why(pod))).hint(crate::cmd!(
+            "kubectl -n {} describe pod {}",
+            pod.key.namespace,
+            pod.key.name
+        ));
     }
     offender(pod, format!("is not Ready{}", why(pod)))
 }

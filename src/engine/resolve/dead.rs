@@ -19,7 +19,7 @@ pub(super) async fn out_of_service(job: &Job) -> StepEnding {
     let row = job.patiently("reading the node", || cluster.node(node)).await?;
     if row.readiness != Readiness::Unknown {
         let words = format!("{node} reports again: its pods can be moved");
-        return Err(Report::new(FailureKind::Denied, words).hint(format!("pitstop drain {node}")));
+        return Err(Report::new(FailureKind::Denied, words).hint(crate::cmd!("pitstop drain {}", node)));
     }
     if let Err(report) = still_silent(job.backends(), &row).await {
         let is_typed = matches!(job.permit().confirmation(), Confirmation::Typed(_));
@@ -34,6 +34,7 @@ pub(super) async fn out_of_service(job: &Job) -> StepEnding {
         gone(job, target, PATIENCE).await?;
     }
     Ok(Outcome::Done(format!(
-        "{node} is out of service, and its pods start elsewhere; once it is back: kubectl taint node {node} {OUT_OF_SERVICE}-"
+        "{node} is out of service, and its pods start elsewhere; once it is back: {}",
+        crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE)
     )))
 }

@@ -124,7 +124,7 @@ fn judge(analysis: &Analysis, remedy: Remedy) -> StepEnding {
             FailureKind::Denied,
             format!("{remedy} does not apply to {}: {}", analysis.budget, analysis.summary),
         )
-        .hint(format!("pitstop plan resolve {} lists what does", analysis.budget)));
+        .hint(format!("{} lists what does", crate::cmd!("pitstop plan resolve {}", analysis.budget))));
     };
     if let Some(missing) = offer.missing() {
         let why = if missing.why.is_empty() { String::new() } else { format!(" ({})", missing.why) };
@@ -133,7 +133,7 @@ fn judge(analysis: &Analysis, remedy: Remedy) -> StepEnding {
             format!("{remedy} is not possible now: {}{why}", missing.what),
         )
         .because(analysis.summary.clone())
-        .hint(format!("pitstop plan resolve {} lists what is", analysis.budget)));
+        .hint(format!("{} lists what is", crate::cmd!("pitstop plan resolve {}", analysis.budget))));
     }
     let unknown = offer.conditions.iter().filter(|one| one.met == crate::domain::remedy::Met::Unknown);
     let unknown: Vec<&str> = unknown.map(|one| one.what.as_str()).collect();

@@ -135,7 +135,10 @@ async fn delete_as_seen(job: &Job, target: &PodToMove) -> Result<String, Report>
                         FailureKind::Refused,
                         format!("{} is Ready now, so it was not deleted", target.pod),
                     )
-                    .hint(format!("pitstop plan resolve {} tells how it is now", chosen(job)?.budget)),
+                    .hint(format!(
+                        "{} tells how it is now",
+                        crate::cmd!("pitstop plan resolve {}", chosen(job)?.budget)
+                    )),
                 ));
             }
             if row.deleting.is_none() {
@@ -198,7 +201,7 @@ pub(super) fn as_confirmed(chosen: &Resolution, now: i32) -> Result<(), Report> 
                 chosen.budget
             ),
         )
-        .hint(format!("pitstop plan resolve {} tells how it is now", chosen.budget))),
+        .hint(format!("{} tells how it is now", crate::cmd!("pitstop plan resolve {}", chosen.budget)))),
         _ => Ok(()),
     }
 }

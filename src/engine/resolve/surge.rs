@@ -201,7 +201,7 @@ async fn rolled_out(job: &Job, before: &Workload) -> Result<(), Report> {
         if let Some((false, reason)) = &rollout.progressing {
             return Err(Report::new(FailureKind::Refused, format!("{} is stuck: {reason}", seen.key))
                 .because(words)
-                .hint(format!("kubectl -n {} rollout undo {}", seen.key.namespace, seen.word())));
+                .hint(crate::cmd!("kubectl -n {} rollout undo {}", seen.key.namespace, seen.word())));
         }
         if Instant::now() >= end {
             return Err(Report::new(FailureKind::Timeout, "the rollout did not end").because(words));

@@ -120,7 +120,7 @@ async fn still_helps(job: &Job) -> Result<(), Report> {
             FailureKind::Denied,
             format!("waiting will never resolve it: {}", finding.line()),
         )
-        .hint(format!("pitstop plan resolve {}", analysis.budget))),
+        .hint(crate::cmd!("pitstop plan resolve {}", analysis.budget))),
         None => Ok(()),
     }
 }

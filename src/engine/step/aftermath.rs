@@ -29,7 +29,7 @@ pub(in crate::engine) fn plan(node: &NodeName) -> Step {
             StepKind::Aftermath,
             node,
             format!("wait until the applications that had pods on {node} have as many Ready pods as before"),
-            "kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A".to_owned(),
+            crate::cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A"),
         )
     }
 }
@@ -84,7 +84,7 @@ pub(super) async fn wait(job: &Job) -> StepEnding {
         }
         if offenders.is_empty() {
             let when = match job.node() {
-                Ok(node) => format!("{node} takes pods (pitstop uncordon {node})"),
+                Ok(node) => format!("{node} takes pods ({})", crate::cmd!("pitstop uncordon {}", node)),
                 Err(_) => "a drained node takes pods".to_owned(),
             };
             let words = format!("run again in full when {when}: {}", homeless.join(", "));
@@ -205,8 +205,10 @@ async fn services(job: &Job, namespace: &Text) -> Vec<Offender> {
     let lost = before.into_iter().filter(|(name, had)| now(name) < *had);
     lost.map(|(name, had)| {
         let what = format!("has {} of {had} ready endpoints", now(&name));
-        let hint =
-            format!("let its selector match Ready pods: kubectl -n {namespace} describe service {name}");
+        let hint = format!(
+            "let its selector match Ready pods: {}",
+            crate::cmd!("kubectl -n {} describe service {}", namespace, name)
+        );
         Offender::new("Service", name, what).within(namespace).hint(hint)
     })
     .collect()

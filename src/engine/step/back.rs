@@ -29,7 +29,7 @@ pub(in crate::engine) fn plan(node: &NodeName, timing: &Timing) -> Step {
                 brief(timing.back),
                 brief(timing.ready)
             ),
-            format!("kubectl get node {node} -o jsonpath='{{.status.nodeInfo.bootID}}' -w"),
+            crate::cmd!("kubectl get node {} -o jsonpath='{.status.nodeInfo.bootID}' -w", node),
         )
     }
 }
@@ -113,11 +113,13 @@ async fn last_words(job: &Job, row: &NodeRow, report: Report) -> Report {
     ];
     if service.bmc.contains_key(node) {
         ways.push(format!(
-            "Cycle its power: pitstop run power-cycle {node} (:power-cycle {node} in the console), then retry"
+            "Cycle its power: {} (:power-cycle {node} in the console), then retry",
+            crate::cmd!("pitstop run power-cycle {}", node)
         ));
     }
     ways.push(format!(
-        "Or abort, and when it is lost for good replace it: pitstop run replace {node} (:replace {node} in the console)"
+        "Or abort, and when it is lost for good replace it: {} (:replace {node} in the console)",
+        crate::cmd!("pitstop run replace {}", node)
     ));
     report.hint(ways.join(". "))
 }
@@ -163,8 +165,8 @@ async fn ready(job: &Job, row: &NodeRow, boot: &str, checkpoint: &Checkpoint) ->
             let words = format!("{} was not Ready within {within} after its host answered", row.name);
             let report = Report::new(FailureKind::Timeout, words).because(text);
             return Err(kubelet_said(job, row, report).await.hint(format!(
-                "ssh {} sudo journalctl -u kubelet -n 50; the node stays cordoned",
-                row.name
+                "{}; the node stays cordoned",
+                crate::cmd!("ssh {} sudo journalctl -u kubelet -n 50", row.name)
             )));
         }
         job.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });

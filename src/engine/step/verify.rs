@@ -23,7 +23,7 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
             StepKind::Verify,
             node,
             format!("all gates pass twice, {} apart", brief(timing.verify_interval)),
-            format!("kubectl get pods -n kube-system --field-selector spec.nodeName={node}"),
+            crate::cmd!("kubectl get pods -n kube-system --field-selector spec.nodeName={}", node),
         )
     }
 }

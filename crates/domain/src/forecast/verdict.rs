@@ -348,7 +348,9 @@ fn lingers(scene: &ForecastInput<'_>, pod: &PodRow, class: &PodClass) -> Option<
         Some(Readiness::Unknown) => {
             let name = pod.node.as_ref().map_or("", |node| node.as_str());
             let way = format!(
-                "the node reports again. If its machine is off for good: kubectl taint node {name} {OUT_OF_SERVICE}=nodeshutdown:NoExecute, or pitstop replace {name}"
+                "the node reports again. If its machine is off for good: {}, or {}",
+                crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", name, OUT_OF_SERVICE),
+                crate::cmd!("pitstop replace {}", name)
             );
             blocked("its node is down, so nothing can stop the pod".to_owned(), &way)
         }

@@ -5,8 +5,8 @@
 
 mod table;
 
+use super::command::{self, Argument};
 use super::pod::PodRow;
-use super::shell;
 use std::collections::BTreeMap;
 
 /// How an operator lets go of a pod whose budget allows nothing.
@@ -67,12 +67,15 @@ impl Operator {
             ("{node}", pod.node.as_ref().map(|node| node.as_str())),
             ("{cluster}", pod.labels.get(self.cluster).map(String::as_str)),
         ];
-        let fill = |command: &&str| {
-            known.iter().try_fold((*command).to_owned(), |text, (place, value)| match value {
-                _ if !text.contains(place) => Some(text),
-                Some(value) => Some(text.replace(place, &shell::word(value))),
-                None => None,
-            })
+        let fill = |template: &&str| {
+            let used = template
+                .match_indices('{')
+                .filter_map(|(at, _)| known.iter().find(|(name, _)| template[at..].starts_with(name)));
+            let arguments: Vec<Argument> =
+                used.map(|(_, value)| value.map(Argument::from)).collect::<Option<_>>()?;
+            let positional =
+                known.iter().fold((*template).to_owned(), |text, (name, _)| text.replace(name, "{}"));
+            Some(command::render(&positional, &arguments))
         };
         self.commands.iter().filter_map(fill).collect()
     }

@@ -3,7 +3,7 @@
 use super::facts::{BudgetFacts, Workload};
 use crate::change::{BudgetSpec, TemporaryChange};
 use crate::ids::PodKey;
-use crate::shell::word;
+
 use serde_json::json;
 
 /// `kubectl create --raw …/eviction`: kubectl has no command of its own for one eviction.
@@ -13,8 +13,8 @@ pub fn evict(pod: &PodKey) -> String {
         "metadata": {"name": pod.name, "namespace": pod.namespace},
         "deleteOptions": {"preconditions": {"uid": pod.uid}},
     });
-    let path = word(format!("/api/v1/namespaces/{}/pods/{}/eviction", pod.namespace, pod.name));
-    format!("echo {} | kubectl create --raw {path} -f -", word(body))
+    let path = format!("/api/v1/namespaces/{}/pods/{}/eviction", pod.namespace, pod.name);
+    crate::cmd!("echo {} | kubectl create --raw {} -f -", body, path)
 }
 
 pub fn delete(pod: &PodKey, version: Option<&str>) -> String {
@@ -23,8 +23,8 @@ pub fn delete(pod: &PodKey, version: Option<&str>) -> String {
         preconditions["resourceVersion"] = version.into();
     }
     let body = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions});
-    let path = word(format!("/api/v1/namespaces/{}/pods/{}", pod.namespace, pod.name));
-    format!("echo {} | kubectl delete --raw {path} -f -", word(body))
+    let path = format!("/api/v1/namespaces/{}/pods/{}", pod.namespace, pod.name);
+    crate::cmd!("echo {} | kubectl delete --raw {} -f -", body, path)
 }
 
 pub fn patch(facts: &BudgetFacts, ours: BudgetSpec) -> (String, String) {
@@ -39,17 +39,19 @@ pub fn patch(facts: &BudgetFacts, ours: BudgetSpec) -> (String, String) {
 }
 
 pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
-    format!(
-        "kubectl -n {} scale {} --current-replicas={from} --replicas={to}",
+    crate::cmd!(
+        "kubectl -n {} scale {} --current-replicas={} --replicas={}",
         workload.key.namespace,
-        workload.word()
+        workload.word(),
+        from,
+        to
     )
 }
 
 pub fn rollout_status(workload: &Workload) -> String {
-    format!("kubectl -n {} rollout status {}", workload.key.namespace, workload.word())
+    crate::cmd!("kubectl -n {} rollout status {}", workload.key.namespace, workload.word())
 }
 
 pub fn watch(facts: &BudgetFacts) -> String {
-    format!("kubectl -n {} get pdb {} -w", facts.budget.key.namespace, facts.budget.key.name)
+    crate::cmd!("kubectl -n {} get pdb {} -w", facts.budget.key.namespace, facts.budget.key.name)
 }

@@ -7,7 +7,7 @@ use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
 use crate::remedy::detect::known_operator;
 use crate::remedy::facts::BudgetFacts;
-use crate::shell;
+
 use crate::table::Table;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -46,8 +46,13 @@ fn hand_over(case: &Case<'_>) -> Offer {
             .beware("see the operator's manual for a maintenance mode")
             .restores("nothing");
         return match owner {
-            Some(owner) => offer.types(format!("kubectl -n {namespace} describe {}", resource(owner))),
-            None => offer.types(format!("kubectl -n {namespace} get pods -o wide")),
+            Some(owner) => offer.types(crate::cmd!(
+                "kubectl -n {} describe {} {}",
+                namespace,
+                resource(owner),
+                owner.name
+            )),
+            None => offer.types(crate::cmd!("kubectl -n {} get pods -o wide", namespace)),
         };
     };
     let effect = match operator.release {
@@ -60,10 +65,10 @@ fn hand_over(case: &Case<'_>) -> Offer {
     offer.beware("if several nodes are cordoned first, it may have nowhere to go").restores("nothing")
 }
 
-/// `cluster.postgresql.cnpg.io orders`, as kubectl takes it.
+/// `cluster.postgresql.cnpg.io`, as kubectl takes it.
 fn resource(owner: &Owner) -> String {
     let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
-    shell::line([format!("{}.{group}", owner.kind.to_lowercase()).trim_end_matches('.'), &owner.name])
+    format!("{}.{group}", owner.kind.to_lowercase()).trim_end_matches('.').to_owned()
 }
 
 fn capacity(case: &Case<'_>) -> Offer {
@@ -76,14 +81,17 @@ fn capacity(case: &Case<'_>) -> Offer {
             && !facts.targets().any(|pod| pod.row.node.as_ref() == Some(&node.name))
     });
     for name in cordoned.map(|node| &node.name) {
-        offer = offer.types(format!("kubectl uncordon {name}  # unless somebody services it"));
+        offer = offer.types(crate::cmd!("kubectl uncordon {}  # unless somebody services it", name));
     }
     for pod in facts.pods.iter().filter(|pod| pod.row.unplaced().is_some() || pod.is_sick()).take(3) {
-        offer = offer.types(format!("kubectl -n {namespace} describe pod {}", pod.row.key.name));
+        offer = offer.types(crate::cmd!("kubectl -n {} describe pod {}", namespace, pod.row.key.name));
     }
     for workload in facts.workloads.iter().flatten().filter(|one| one.key.kind == "Deployment") {
-        offer = offer
-            .types(format!("kubectl -n {namespace} rollout undo {}  # after a bad rollout", workload.word()));
+        offer = offer.types(crate::cmd!(
+            "kubectl -n {} rollout undo {}  # after a bad rollout",
+            namespace,
+            workload.word()
+        ));
     }
     offer.beware("do not uncordon a node that another run is servicing").restores("nothing")
 }
@@ -110,17 +118,20 @@ fn leave_out(case: &Case<'_>) -> Offer {
         offer =
             offer.needs(Condition::check("pods without a size are covered", true, format!("{kind} {name}")));
         if *kind == "Job" && *has_ended {
-            let job = shell::word(format!("job/{name}"));
-            offer = offer.types(format!("kubectl -n {} delete {job}  # it has ended", key.namespace));
+            let job = format!("job/{name}");
+            offer = offer.types(crate::cmd!("kubectl -n {} delete {}  # it has ended", key.namespace, job));
         }
     }
     if let Some((label, value)) = missing_label(facts) {
-        let selector = json!({"spec": {"selector": {"matchLabels": {label: value}}}});
-        let patch = shell::word(selector);
-        offer = offer
-            .types(format!("kubectl -n {} patch pdb {} --type merge -p {patch}", key.namespace, key.name));
+        let patch = json!({"spec": {"selector": {"matchLabels": {label: value}}}});
+        offer = offer.types(crate::cmd!(
+            "kubectl -n {} patch pdb {} --type merge -p {}",
+            key.namespace,
+            key.name,
+            patch
+        ));
     } else {
-        offer = offer.types(format!("kubectl -n {} edit pdb {}", key.namespace, key.name));
+        offer = offer.types(crate::cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
     }
     offer
         .beware("the source of the manifests has to change too, or the next such pod stops the budget again")
@@ -159,9 +170,9 @@ fn narrow(case: &Case<'_>) -> Offer {
     };
     let mut offer = Offer::new(Remedy::Narrow, "No downtime; the other budget still protects the pods")
         .needs(need)
-        .types(format!("kubectl -n {} edit pdb {}", own.namespace, own.name));
+        .types(crate::cmd!("kubectl -n {} edit pdb {}", own.namespace, own.name));
     for other in others {
-        offer = offer.types(format!("kubectl -n {} edit pdb {other}", own.namespace));
+        offer = offer.types(crate::cmd!("kubectl -n {} edit pdb {}", own.namespace, other));
     }
     offer
         .beware("to remove the stricter one weakens the protection: compare both first")
@@ -180,7 +191,7 @@ pub(super) fn last_resorts(case: &Case<'_>) -> Vec<Offer> {
                 Remedy::ForceDelete,
                 "two copies of the pod may run at the same time, and data may be lost",
             )
-            .types(format!("kubectl -n {namespace} delete pod {name} --grace-period=0 --force"))
+            .types(crate::cmd!("kubectl -n {} delete pod {} --grace-period=0 --force", namespace, name))
             .beware("only with the node proven off (power, cloud console), never because it is NotReady")
             .restores("the taint node.kubernetes.io/out-of-service, where it was set, after the return");
             let finalizers = pod.row.finalizers.join(", ");
@@ -194,9 +205,14 @@ pub(super) fn last_resorts(case: &Case<'_>) -> Vec<Offer> {
     }
     offers.push(
         Offer::new(Remedy::DeleteBudget, "the protection is gone, for every node that is drained later too")
-            .types(format!("kubectl -n {} get pdb {} -o yaml > {}.yaml", key.namespace, key.name, key.name))
-            .types(format!("kubectl -n {} delete pdb {}", key.namespace, key.name))
-            .types(format!("kubectl create -f {}.yaml", key.name))
+            .types(crate::cmd!(
+                "kubectl -n {} get pdb {} -o yaml > {}.yaml",
+                key.namespace,
+                key.name,
+                key.name
+            ))
+            .types(crate::cmd!("kubectl -n {} delete pdb {}", key.namespace, key.name))
+            .types(crate::cmd!("kubectl create -f {}.yaml", key.name))
             .beware("only its owner may decide that; pitstop does not do it")
             .restores("by hand, from the saved manifest"),
     );

@@ -93,14 +93,14 @@ pub(super) fn delete_healthy(case: &Case<'_>) -> Option<Offer> {
 pub(super) fn out_of_service(case: &Case<'_>) -> Option<Offer> {
     let facts = case.facts;
     let node = &facts.targets().find_map(|pod| facts.grave(&pod.row))?.name;
-    let taint = format!("kubectl taint node {node} {OUT_OF_SERVICE}");
+    let untaint = crate::cmd!("kubectl taint node {} {}-", node, OUT_OF_SERVICE);
     Some(
         Offer::new(Remedy::OutOfService, "Gives up every pod of the node; they start elsewhere")
-            .types(format!("{taint}=nodeshutdown:NoExecute"))
+            .types(crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", node, OUT_OF_SERVICE))
             .beware(format!(
                 "make sure first that the machine of {node} is off: what still runs there would run twice, on the same volumes"
             ))
-            .restores(format!("{taint}- once {node} is back; or replace it: pitstop replace {node}")),
+            .restores(format!("{untaint} once {node} is back; or replace it: {}", crate::cmd!("pitstop replace {}", node))),
     )
 }
 
@@ -108,7 +108,7 @@ pub(super) fn disable_eviction(case: &Case<'_>) -> Option<Offer> {
     let node = case.targets().next()?.row.node.as_ref()?;
     let offer = Offer::new(Remedy::DisableEviction, "Deletes the node's pods and ignores all budgets")
         .needs(case.needs_target())
-        .types(format!("kubectl drain {node} --ignore-daemonsets --disable-eviction"))
+        .types(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
         .beware("it bypasses all budgets of the node, not only this one")
         .restores("nothing");
     Some(past_operator(case, offer))

@@ -11,15 +11,17 @@ pub(super) fn skips(case: &Case<'_>) -> Vec<Offer> {
     let but = label.map_or_else(|| "LABEL!=VALUE".to_owned(), |(label, value)| format!("{label}!={value}"));
     let pod_offer = Offer::new(Remedy::SkipPod, "Leaves the pod; it stops when the node goes down")
         .needs(case.needs_target())
-        .types(format!("kubectl drain {node} --ignore-daemonsets --pod-selector '{but}'"))
-        .types(format!(
-            "pitstop upgrade --to VERSION {node} --pod-selector '{but}'   # the pod runs on meanwhile"
+        .types(crate::cmd!("kubectl drain {} --ignore-daemonsets --pod-selector {}", node, but))
+        .types(crate::cmd!(
+            "pitstop upgrade --to VERSION {} --pod-selector {}   # the pod runs on meanwhile",
+            node,
+            but
         ))
         .beware("the node is not empty afterwards: a reboot ends the pod without asking its budget")
         .restores("nothing");
     let node_offer = Offer::new(Remedy::SkipNode, "Leaves the node as it is and aborts its run")
         .needs(case.needs_target())
-        .types(format!("kubectl uncordon {node}"))
+        .types(crate::cmd!("kubectl uncordon {}", node))
         .beware("the node keeps its old version and kernel, and has to be serviced later")
         .restores("the node is uncordoned");
     vec![pod_offer, node_offer]

@@ -65,10 +65,12 @@ fn count_of(replicas: i32) -> String {
 }
 
 fn minimum(autoscaler: &Autoscaler, min: Option<i32>) -> String {
-    let min = min.map_or_else(|| "null".to_owned(), |min| min.to_string());
-    format!(
-        "kubectl -n {} patch hpa {} --type merge -p '{{\"spec\":{{\"minReplicas\":{min}}}}}'",
-        autoscaler.key.namespace, autoscaler.key.name
+    let patch = serde_json::json!({"spec": {"minReplicas": min}});
+    crate::cmd!(
+        "kubectl -n {} patch hpa {} --type merge -p {}",
+        autoscaler.key.namespace,
+        autoscaler.key.name,
+        patch
     )
 }
 
@@ -165,7 +167,7 @@ pub(super) fn restart(case: &Case<'_>) -> Option<Offer> {
         .needs(case.needs_room())
         .needs(probe(workload))
         .needs(kept)
-        .types(format!("kubectl -n {namespace} rollout restart {}", workload.word()))
+        .types(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.word()))
         .types(words::rollout_status(workload))
         .beware("all replicas are replaced, not only the one on this node")
         .beware("changed ConfigMaps and moving image tags are picked up by the new pods")
