@@ -7,10 +7,10 @@
 #![expect(clippy::unwrap_used, reason = "a test stops where something is missing")]
 
 mod code;
+mod literals;
 mod sentences;
 
 use code::{code_of, is_name, tokens};
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -47,7 +47,7 @@ fn room_of(path: &[String]) -> &'static str {
         ("console", "view") => "view",
         ("console", "shell") => "shell",
         ("console", _) => "core",
-        ("domain", _) => "domain",
+        ("domain" | "cmd", _) => "domain",
         ("proto", _) => "proto",
         ("backend", _) => "backend",
         ("engine", _) => "engine",
@@ -310,53 +310,6 @@ fn every_file_keeps_the_rules() {
         }
     }
     assert!(report.is_empty(), "\n{report}");
-}
-
-/// Type names that still mean two things. It only gets shorter.
-const TWICE: [&str; 1] = ["Of"];
-
-/// Names of types that blanked code defines outside functions and traits.
-fn types(code: &str) -> Vec<String> {
-    let tokens = tokens(code);
-    let (mut at, mut found) = (0, Vec::new());
-    while let Some((_, token)) = tokens.get(at) {
-        at += 1;
-        if matches!(token.as_str(), "struct" | "enum" | "trait" | "type" | "union") {
-            found.extend(tokens.get(at).map(|(_, name)| name.clone()));
-        } else if matches!(token.as_str(), "fn" | "impl") || token == "{" {
-            let mut depth = i32::from(token == "{");
-            while let Some((_, token)) = tokens.get(at) {
-                at += 1;
-                depth += i32::from(token == "{") - i32::from(token == "}");
-                if depth == 0 && (token == "}" || token == ";") {
-                    break;
-                }
-            }
-        }
-    }
-    found
-}
-
-#[test]
-fn a_type_name_means_one_thing() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut files = Vec::new();
-    sources(&root.join("src"), &mut files);
-    sources(&root.join("crates/domain"), &mut files);
-    sources(&root.join("crates/rows"), &mut files);
-    let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for path in &files {
-        let file = path.strip_prefix(root).unwrap().display().to_string();
-        for name in types(&code_of(&std::fs::read_to_string(path).unwrap())) {
-            places.entry(name).or_default().push(file.clone());
-        }
-    }
-    assert!(places.len() > 900, "only {} types found", places.len());
-    let twice: Vec<_> = places.iter().filter(|(_, files)| files.len() > 1).collect();
-    let new: Vec<_> = twice.iter().filter(|(name, _)| !TWICE.contains(&name.as_str())).collect();
-    assert!(new.is_empty(), "each needs a name of its own: {new:#?}");
-    let once: Vec<_> = TWICE.iter().filter(|name| !twice.iter().any(|(twice, _)| twice == *name)).collect();
-    assert!(once.is_empty(), "take them out of the list: {once:?}");
 }
 
 fn found(file: &str, source: &str) -> String {
