@@ -7,6 +7,7 @@
 #![expect(clippy::unwrap_used, reason = "a test stops where something is missing")]
 
 mod code;
+mod commands;
 mod literals;
 mod sentences;
 

@@ -9,6 +9,7 @@ use crate::steps::STEPS;
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
 use pitstop::console::shell::ConnectBackends;
+use pitstop::domain::command::CommandTarget;
 use pitstop::domain::ids::OpId;
 use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::run::RunState;
@@ -263,4 +264,33 @@ fn a_second_console_sees_the_first_ones_run_and_cannot_begin_another() {
         follow.await.expect("it ends");
         desk.keys("q").await;
     });
+}
+
+#[test]
+fn dialog_plan_and_run_use_the_context_of_their_cluster() {
+    let model = desk::run(async {
+        let stage = {
+            let current_context = Some("blue".to_owned());
+            let green =
+                CommandTarget { context: "green".to_owned(), current_context, ..CommandTarget::default() };
+            let _target = Arc::new(green).enter();
+            Stage::new("default")
+        };
+        let backends = stage.backends.clone();
+        let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+        desk::open(connect, stage.dir.path(), async |desk| {
+            desk.see("can lose 1").await;
+            desk.see("cp-1").await;
+            desk.line(":reboot cp-1").await;
+            desk.see("pitstop --context green run reboot cp-1").await;
+            desk.see_armed("Enter start").await;
+            desk.line("cp-1").await;
+            confirm_steps(desk, Some("drain")).await;
+            desk.hang_up();
+        })
+        .await
+    });
+    let run = &model.runs[0];
+    assert!(run.steps[0].step.command.starts_with("kubectl --context green get"), "{run:?}");
+    assert!(run.left.iter().any(|left| left.ends_with("pitstop --context green uncordon cp-1")), "{run:?}");
 }

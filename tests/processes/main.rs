@@ -5,6 +5,7 @@
 mod certificates;
 mod headless;
 mod kills;
+mod pasted;
 mod pty;
 mod released;
 mod roll_kills;

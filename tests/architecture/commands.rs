@@ -1,0 +1,114 @@
+//! Printed `pitstop`, `kubectl`, `ssh` and `scp` commands must be built with `cmd!`, which quotes them and adds `--context`.
+
+use super::literals::{literals, production_files};
+use clap::CommandFactory as _;
+use std::path::Path;
+
+const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug delete describe drain edit events exec \
+    get label logs patch port-forward replace rollout run scale set taint top uncordon version wait";
+
+/// Subcommands that use no cluster, so they may be constant text.
+const OFFLINE: [&str; 6] = ["demo", "sim", "replay", "completions", "man", "--help"];
+
+/// Literals that are not printed commands, by path prefix and text.
+const EXEMPT: [(&str, &str); 14] = [
+    // Templates that are passed to `command::render`.
+    ("crates/domain/src/kinds", "\"kubectl "),
+    ("crates/domain/src/kinds", "\"pitstop "),
+    ("crates/domain/src/mark.rs", " NODE"),
+    ("crates/domain/src/operators/table.rs", "\"kubectl "),
+    // Prose that refers to a command by name.
+    ("crates/domain/src/kinds/reboot.rs", "with pitstop roll NODE..."),
+    ("crates/domain/src/upgrade/failures.rs", "(pitstop plan replace)"),
+    ("crates/domain/src/upgrade/failures.rs", "what pitstop check says"),
+    ("src/backend/kube/fault.rs", "pitstop runs it without"),
+    ("src/backend/host/ssh_config.rs", "ssh -G "),
+    ("src/compare/mod.rs", "that pitstop capture wrote"),
+    ("src/config/mistake.rs", "pitstop info --sample-config"),
+    ("src/console", "kubectl debug"),
+    ("src/console/shell/mod.rs", "see `pitstop run`"),
+    ("src/headless/watch/probes.rs", "that pitstop watch --baseline wrote"),
+];
+
+/// Literals in which a placeholder after a program name is not an argument.
+const LABELS: [&str; 4] =
+    ["\"pitstop {context}\"", "by pitstop {} (format", "; pitstop {}, process", "kubelet and kubectl {to}"];
+
+/// Returns true if the text contains a program name followed by a subcommand, an option or a placeholder.
+fn contains_command(text: &str, subcommands: &[String]) -> bool {
+    let separates = |ch: char| ch.is_whitespace() || "\"`(),;:".contains(ch);
+    ["pitstop ", "kubectl ", "ssh ", "scp "].into_iter().any(|program| {
+        text.match_indices(program).any(|(at, _)| {
+            let rest = &text[at + program.len()..];
+            let next = rest.split(separates).next().unwrap_or_default();
+            let is_subcommand = match program {
+                "pitstop " if OFFLINE.contains(&next) => return rest.contains('{'),
+                "pitstop " => subcommands.iter().any(|name| name == next),
+                "kubectl " => KUBECTL_VERBS.split(' ').any(|verb| verb == next),
+                _ => next.contains('@'),
+            };
+            let starts_word = !text[..at].ends_with(|ch: char| ch.is_alphanumeric() || "-_./=".contains(ch));
+            starts_word && (is_subcommand || next.starts_with(['-', '{']))
+        })
+    })
+}
+
+fn violations(file: &Path, source: &str, subcommands: &[String]) -> Vec<String> {
+    let is_exempt = |text: &str| {
+        EXEMPT.iter().any(|(path, fragment)| file.starts_with(path) && text.contains(fragment))
+            || LABELS.iter().any(|label| text.contains(label))
+    };
+    let problems = literals(source).into_iter().filter_map(|literal| {
+        let problem = if literal.is_template {
+            has_quoted_placeholder(&literal.text).then_some("do not quote placeholders")
+        } else {
+            (contains_command(&literal.text, subcommands) && !is_exempt(&literal.text))
+                .then_some("build this command with cmd!")
+        };
+        Some(format!("{}:{}: {}: {}", file.display(), literal.line, problem?, literal.text))
+    });
+    problems.collect()
+}
+
+/// Quotes around a placeholder would cancel the quotes of its value.
+fn has_quoted_placeholder(template: &str) -> bool {
+    template
+        .split('\'')
+        .skip(1)
+        .step_by(2)
+        .chain(template.split("\\\"").skip(1).step_by(2))
+        .any(|quoted| quoted.contains("{}"))
+}
+
+fn subcommands() -> Vec<String> {
+    pitstop::cli::Cli::command().get_subcommands().map(|command| command.get_name().to_owned()).collect()
+}
+
+#[test]
+fn printed_commands_use_the_builder() {
+    let subcommands = subcommands();
+    let found: Vec<String> =
+        production_files().iter().flat_map(|(file, source)| violations(file, source, &subcommands)).collect();
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn hand_formatted_commands_are_detected() {
+    let subcommands = subcommands();
+    let count = |source: &str| violations(Path::new("src/new.rs"), source, &subcommands).len();
+    for source in [
+        r#"format!("undo it: pitstop uncordon {node}")"#,
+        r#"hint("run pitstop defrag, then retry")"#,
+        r#"format!("kubectl -n {namespace} get pods")"#,
+        r#"format!("(kubectl delete node {})", node)"#,
+        r#"format!("ssh {node} true")"#,
+        r#"format!("pitstop replay {file}")"#,
+        r#"cmd!("kubectl patch pdb {} -p '{}'", name, patch)"#,
+        "format!(\"then run pitstop \\\n    upgrade\")",
+    ] {
+        assert_eq!(count(source), 1, "{source}");
+    }
+    for source in ["crate::cmd!(\n\"ssh {} true\", node)", r#""pitstop is ending; try `pitstop demo`""#] {
+        assert_eq!(count(source), 0, "{source}");
+    }
+}
