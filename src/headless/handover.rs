@@ -17,7 +17,7 @@ pub async fn hand_over(
     let run = &record.header.run;
     let permit = permit(policy, record)?;
     handover::hand_over(backends, record, &permit, |text| notice(&text)).await?;
-    let resume = format!("pitstop runs resume {run}");
+    let resume = crate::cmd!("pitstop runs resume {}", run);
     match format {
         Format::Json => json(&serde_json::json!({"run": run, "resume": resume}))?,
         Format::Text => line(&format!("handed over: your colleague types: {resume}"))?,

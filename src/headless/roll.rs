@@ -52,7 +52,11 @@ pub(super) fn lines(plan: &Plan, forecast: &DrainForecast, estimate: &RollEstima
     lines.extend(forecast.notes.iter().map(|note| format!("  {note}")));
     let back = match &roll.options.action {
         RollAction::Reboot => "none, a reboot cannot be undone",
-        RollAction::DrainOnly => "pitstop runs abort ID, or kubectl uncordon: pods stay where they went",
+        RollAction::DrainOnly => &format!(
+            "{}, or {}: pods stay where they went",
+            crate::cmd!("pitstop runs abort ID"),
+            crate::cmd!("kubectl uncordon")
+        ),
         RollAction::Command(_) => "none, what the command did stays",
         RollAction::Upgrade(_) => "no rollback; fix the cause, then run it again",
     };
