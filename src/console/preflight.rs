@@ -17,7 +17,7 @@ const REFRESH: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PreflightResult {
-    /// The run can start. `warnings` are findings at which automatic mode stops.
+    /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be checked.
     Passed { checks: usize, warnings: Vec<String> },
     /// The run would be refused.
     Refused(Report),
@@ -77,7 +77,7 @@ pub fn annotate(model: &Model, confirm: &Confirm, suspected: Option<String>, fac
     let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
         (Some(PreflightResult::Passed { checks, warnings }), _) => {
-            facts.extend(warnings.iter().map(|warning| Fact::toned(FactTone::Bad, VERDICT, warning)));
+            facts.extend(warnings.iter().map(|warning| Fact::toned(FactTone::Attention, VERDICT, warning)));
             let passed = format!("{} passed", count(*checks, "check"));
             facts.extend((*checks > 0).then(|| Fact::toned(FactTone::Good, "preflight", passed)));
             return;

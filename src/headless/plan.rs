@@ -129,6 +129,7 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
         let failed = if failed > 0 { format!(", {failed} did not") } else { String::new() };
         lines.push(format!("preflight: {} passed{failed}", count(passed, "check")));
     }
+    lines.extend(prepared.warnings.iter().flat_map(|warning| wrapped("  warning: ", warning, WIDTH)));
     for gate in &prepared.checks {
         match &gate.verdict {
             Verdict::Accepted(_) => {

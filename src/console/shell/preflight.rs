@@ -22,7 +22,7 @@ pub(super) async fn run(
         Some(report) => PreflightResult::Refused(report),
         None => PreflightResult::Passed {
             checks: prepared.checks.iter().filter(|gate| gate.verdict == Verdict::Passed).count(),
-            warnings: prepared.stops.into_iter().map(|stop| stop.message).collect(),
+            warnings: prepared.stops.into_iter().map(|stop| stop.message).chain(prepared.warnings).collect(),
         },
     }
 }

@@ -16,7 +16,7 @@ use crate::engine::roll::{RollEstimate, roll_forecast};
 use crate::engine::settings::Backends;
 use crate::engine::step::gates::not_passed;
 use crate::engine::step::upgrade::{check_upgrade, pending_nodes};
-use crate::engine::step::{command, predict};
+use crate::engine::step::{command, defragment, predict};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -146,6 +146,12 @@ async fn run_checks(backends: &Backends, prepared: &mut Prepared, accepted: &Acc
     let plan = &prepared.plan.clone();
     for step in plan.steps.iter().filter(|step| step.not_applicable.is_none()) {
         match (step.kind, plan.roll.as_ref().map(|roll| &roll.options.action)) {
+            (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
+                let gates = defragment::checks(backends, &plan.nodes).boxed().await;
+                let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
+                prepared.warnings.extend(unchecked.map(|gate| gate.evidence.clone()));
+                record_checks(prepared, gates);
+            }
             (StepKind::Preflight, _) => {
                 let checks = StepChecks { backends, plan, step, accepted, siblings: BTreeSet::new() };
                 let (input, gates) =
