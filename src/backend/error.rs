@@ -4,8 +4,12 @@ pub use super::kube::refusal::RefusalClass;
 use crate::domain::host::NoLogin;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::text::clean;
+use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
+
+/// Bounds the walk over an error's sources, which could form a cycle.
+const MAX_CHAIN: usize = 17;
 
 /// A failed call to the outside.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,6 +126,18 @@ impl Error {
         report.no_login = self.no_login;
         report
     }
+}
+
+/// Iterates over an error and its sources, outermost first.
+pub(super) fn error_chain<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source()).take(MAX_CHAIN)
+}
+
+/// Returns the innermost source of an error, or the error itself if it has none.
+pub(super) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'static) {
+    error_chain(error).last().unwrap_or(error)
 }
 
 impl fmt::Display for Error {

@@ -1,6 +1,6 @@
 //! What went wrong with a member, in our words: TLS, connection, gRPC.
 
-use crate::backend::error::Error;
+use crate::backend::error::{Error, root_cause};
 use crate::domain::report::FailureKind;
 use rustls::{AlertDescription, CertificateError};
 use std::error::Error as _;
@@ -15,12 +15,8 @@ pub(super) fn is_transport(status: &Status) -> bool {
 /// An answer of a member as an error. The kind is decided by the code, never by the text.
 pub(super) fn of_status(op: &'static str, label: &str, status: &Status) -> Error {
     if is_transport(status) {
-        let mut cause: &dyn std::error::Error = status;
-        while let Some(inner) = cause.source() {
-            cause = inner;
-        }
         return Error::new(FailureKind::Unreachable, op, label, "the connection was lost")
-            .because(cause.to_string());
+            .because(root_cause(status).to_string());
     }
     let kind = match status.code() {
         Code::Unavailable | Code::Aborted => FailureKind::Unreachable,

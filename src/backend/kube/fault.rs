@@ -4,7 +4,7 @@ use super::answer::pause;
 use super::denial::Denial;
 use super::refusal;
 use super::request::ApiRequest;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, error_chain, root_cause};
 use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
 use serde::Deserialize;
@@ -177,7 +177,7 @@ pub(super) fn transport(ask: &ApiRequest, server: &str, error: &::kube::Error) -
     if let Some(auth) = find::<::kube::client::AuthError>(error) {
         return (credentials(ask.op, auth), false);
     }
-    if let Some(tls) = find_tls(error) {
+    if let Some(tls) = find::<rustls::Error>(error) {
         return (untrusted(ask, server, tls), false);
     }
     let is_connect = find::<hyper_util::client::legacy::Error>(error)
@@ -191,12 +191,12 @@ pub(super) fn transport(ask: &ApiRequest, server: &str, error: &::kube::Error) -
             _ => (FailureKind::Unreachable, "cannot be reached"),
         };
         let failure = base(kind, format!("{server} {why}"))
-            .because(innermost(error))
+            .because(root_cause(error).to_string())
             .hint("kubectl config view shows the address; when it is right, look at the API server's host");
         return (failure, true);
     }
     let failure = base(FailureKind::Unreachable, format!("the connection to {server} was lost"));
-    (Error { is_lost: true, ..failure.because(innermost(error)) }, false)
+    (Error { is_lost: true, ..failure.because(root_cause(error).to_string()) }, false)
 }
 
 /// The same for a server that a proxy leads to: no connection means that the proxy gave none.
@@ -280,32 +280,14 @@ fn find<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Optio
     None
 }
 
-fn find_tls<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
-    find(error)
-}
-
-pub(super) fn innermost(error: &(dyn StdError + 'static)) -> String {
-    let mut last = error;
-    for _ in 0..16 {
-        match last.source() {
-            Some(source) => last = source,
-            None => break,
-        }
-    }
-    last.to_string()
-}
-
 /// All messages of a chain, outermost first, without repetition.
 pub(super) fn chain(error: &(dyn StdError + 'static)) -> String {
     let mut words = vec![error.to_string()];
-    let mut next = error.source();
-    for _ in 0..16 {
-        let Some(source) = next else { break };
+    for source in error_chain(error).skip(1) {
         let text = source.to_string();
         if !words.iter().any(|known| known.contains(&text)) {
             words.push(text);
         }
-        next = source.source();
     }
     words.join(": ")
 }

@@ -4,6 +4,7 @@
 //! proxy's address holds of credentials is never part of an error.
 
 use super::{ProxyVariables, complete};
+use crate::backend::error::root_cause;
 use http::{HeaderMap, HeaderValue, Uri, header};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
@@ -98,10 +99,7 @@ async fn straight(mut tcp: HttpConnector, to: Uri) -> io::Result<ProxiedStream> 
 
 /// The innermost cause keeps its kind: who asks tells a refused connection from others by it.
 fn root(error: &(dyn std::error::Error + 'static)) -> io::Error {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
+    let cause = root_cause(error);
     match cause.downcast_ref::<io::Error>() {
         Some(found) => io::Error::new(found.kind(), found.to_string()),
         None => io::Error::other(cause.to_string()),

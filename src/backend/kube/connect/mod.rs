@@ -14,7 +14,7 @@ pub use plugin::hear_plugins;
 use super::endpoints::Route;
 use super::fault::{self, UserName};
 use super::{Cluster, KubeOptions};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, root_cause};
 use crate::backend::proxy;
 use crate::domain::report::FailureKind;
 use ::kube::config::{AuthInfo, Config, Kubeconfig};
@@ -111,7 +111,7 @@ pub(super) async fn client(mut config: Config, refused: Option<Instant>) -> Resu
     match build.await {
         Ok(Ok(client)) => Ok(Login { client, again, until, since: Instant::now() }),
         Ok(Err(::kube::Error::Auth(error))) => Err(fault::credentials("connect", &error)),
-        Ok(Err(error)) => Err(wrong("the kubeconfig cannot be used").because(fault::innermost(&error))),
+        Ok(Err(error)) => Err(wrong("the kubeconfig cannot be used").because(root_cause(&error).to_string())),
         Err(_) => Err(wrong("making a client failed")),
     }
 }

@@ -3,8 +3,8 @@
 //! refresh token only once.
 
 use super::plugin::{Credential, MARGIN, OP};
-use super::{fault, identity, proxy};
-use crate::backend::error::Error;
+use super::{identity, proxy};
+use crate::backend::error::{Error, root_cause};
 use crate::backend::kube::request::encoded;
 use crate::domain::report::FailureKind;
 use ::kube::Client;
@@ -157,7 +157,7 @@ async fn ask(
         Ok::<_, ::kube::Error>((parts.status, body.collect().await?.to_bytes().to_vec()))
     };
     let answer = tokio::time::timeout(LIMIT, whole).await.map_err(|_| failed("it does not answer".into()))?;
-    answer.map_err(|error| failed("it cannot be reached".into()).because(fault::innermost(&error)))
+    answer.map_err(|error| failed("it cannot be reached".into()).because(root_cause(&error).to_string()))
 }
 
 /// Writes new tokens into the kubeconfig, in the place of the old ones: nothing else of the file changes.

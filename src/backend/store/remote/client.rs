@@ -1,6 +1,7 @@
 //! HTTP for object stores: TLS by the provider that everything else here uses, the proxies of the environment, deadlines on
 //! each step.
 
+use crate::backend::error::error_chain;
 use crate::backend::proxy::ProxyConnector;
 use http::Response;
 use http_body_util::BodyExt;
@@ -107,17 +108,9 @@ fn kind(error: &Error) -> HttpErrorKind {
     if error.is_connect() {
         return HttpErrorKind::Connect;
     }
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        if let Some(hyper) = cause.downcast_ref::<hyper::Error>()
-            && (hyper.is_closed() || hyper.is_incomplete_message() || hyper.is_body_write_aborted())
-        {
-            return HttpErrorKind::Interrupted;
-        }
-        if cause.downcast_ref::<io::Error>().is_some() {
-            return HttpErrorKind::Interrupted;
-        }
-        source = cause.source();
-    }
-    HttpErrorKind::Unknown
+    let is_interrupted = error_chain(error).any(|cause| match cause.downcast_ref::<hyper::Error>() {
+        Some(hyper) => hyper.is_closed() || hyper.is_incomplete_message() || hyper.is_body_write_aborted(),
+        None => cause.is::<io::Error>(),
+    });
+    if is_interrupted { HttpErrorKind::Interrupted } else { HttpErrorKind::Unknown }
 }

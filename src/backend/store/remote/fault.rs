@@ -4,9 +4,8 @@
 use super::Bucket;
 use super::location::Scheme;
 use super::program::NotGiven;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, error_chain, root_cause};
 use crate::domain::report::FailureKind;
-use std::error::Error as _;
 
 const NO_BUCKET: &str = "there is no such bucket";
 
@@ -22,15 +21,12 @@ pub(super) fn of(op: &'static str, bucket: &Bucket, error: &object_store::Error)
     let code = code(&text);
     let coded =
         |words: &str| code.as_ref().map_or_else(|| words.to_owned(), |code| format!("{words} ({code})"));
+    let refused = || {
+        fail(FailureKind::Unauthorized, &coded("the store refused the credentials")).hint(credentials(bucket))
+    };
     match error {
-        E::Unauthenticated { .. } => {
-            fail(FailureKind::Unauthorized, &coded("the store refused the credentials"))
-                .hint(credentials(bucket))
-        }
-        E::PermissionDenied { .. } if is_about_the_key(code.as_deref()) => {
-            fail(FailureKind::Unauthorized, &coded("the store refused the credentials"))
-                .hint(credentials(bucket))
-        }
+        E::Unauthenticated { .. } => refused(),
+        E::PermissionDenied { .. } if is_about_the_key(code.as_deref()) => refused(),
         // Azure says so of a key, of a firewall and of a right alike
         E::PermissionDenied { .. } if code.as_deref() == Some("AuthorizationFailure") => fail(
             FailureKind::Unauthorized,
@@ -52,8 +48,7 @@ pub(super) fn of(op: &'static str, bucket: &Bucket, error: &object_store::Error)
         _ if is_about_the_key(code.as_deref())
             || matches!(code.as_deref(), Some("HTTP 401" | "HTTP 403")) =>
         {
-            fail(FailureKind::Unauthorized, &coded("the store refused the credentials"))
-                .hint(credentials(bucket))
+            refused()
         }
         _ => unexpected(op, bucket, error, code),
     }
@@ -66,11 +61,11 @@ fn unexpected(op: &'static str, bucket: &Bucket, error: &object_store::Error, co
     }
     if op == "open" {
         // what stands in quotes may be a part of a key
-        let words = root(error).to_string();
+        let words = root_cause(error).to_string();
         let words = short(words.split(['"', '`', '\'']).next().unwrap_or_default());
         return no_credentials(bucket, &words);
     }
-    let root = root(error);
+    let root = root_cause(error);
     if let Some(why) = root.downcast_ref::<NotGiven>() {
         return fail(FailureKind::Unauthorized, format!("there are no credentials: {why}"))
             .hint(credentials(bucket));
@@ -98,14 +93,6 @@ pub(super) fn no_credentials(bucket: &Bucket, why: &str) -> Error {
     Error::new(FailureKind::Local, "open", bucket.to_string(), words).hint(credentials(bucket))
 }
 
-fn root(error: &object_store::Error) -> &(dyn std::error::Error + 'static) {
-    let mut root: &(dyn std::error::Error + 'static) = error;
-    while let Some(inner) = root.source() {
-        root = inner;
-    }
-    root
-}
-
 /// The first line of a text from elsewhere, and only the part that cannot hold an answer's body.
 fn short(words: &str) -> String {
     words.split(['<', '\n', '{']).next().unwrap_or_default().trim().chars().take(200).collect()
@@ -113,14 +100,7 @@ fn short(words: &str) -> String {
 
 /// The chain of an error as one text, for looking at only.
 fn whole(error: &object_store::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push('\n');
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
+    error_chain(error).map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 /// `<Code>X</Code>` of S3 and Azure, `"code": X` or `"error": "X"` of others, else the HTTP status.
