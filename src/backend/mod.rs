@@ -6,6 +6,7 @@ pub mod dial;
 pub mod error;
 pub mod etcd;
 pub mod host;
+mod http;
 pub mod kube;
 pub mod local;
 pub mod notifier;

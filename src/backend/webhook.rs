@@ -3,13 +3,10 @@
 //! The address is a secret, as whoever has it may post: it is never shown, logged or put into an error; errors name the
 //! host.
 
-use crate::backend::proxy::ProxyConnector;
+use crate::backend::http::tls::{NO_SYSTEM_ROOTS, client_config};
+use crate::backend::http::{PooledClient, USER_AGENT};
 use crate::domain::report::{FailureKind, Report};
 use http::{Method, Request, Uri, header};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use kube::client::Body;
 use std::fmt;
 use std::time::Duration;
 
@@ -20,8 +17,7 @@ pub struct Webhook {
     url: Uri,
     host: String,
     deadline: Duration,
-    client: Client<HttpsConnector<ProxyConnector>, Body>,
-    way: ProxyConnector,
+    client: PooledClient,
 }
 
 impl fmt::Debug for Webhook {
@@ -41,18 +37,9 @@ impl Webhook {
         if !matches!(url.scheme_str(), Some("http" | "https")) {
             return Err(wrong());
         }
-        let way = ProxyConnector::new();
-        let connector = HttpsConnectorBuilder::new()
-            .with_provider_and_native_roots(rustls::crypto::ring::default_provider())
-            .map_err(|error| {
-                let words = format!("the machine's certificate authorities cannot be read: {error}");
-                Report::new(FailureKind::Local, words)
-            })?
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(way.clone());
-        let client = Client::builder(TokioExecutor::new()).build(connector);
-        Ok(Self { url, host, deadline: DEADLINE, client, way })
+        let tls = client_config(None)
+            .map_err(|error| Report::new(FailureKind::Local, format!("{NO_SYSTEM_ROOTS}: {error}")))?;
+        Ok(Self { url, host, deadline: DEADLINE, client: PooledClient::new(tls) })
     }
 
     pub fn host(&self) -> &str {
@@ -65,13 +52,11 @@ impl Webhook {
             .method(Method::POST)
             .uri(self.url.clone())
             .header(header::CONTENT_TYPE, "application/json")
-            .header(header::USER_AGENT, concat!("pitstop/", env!("CARGO_PKG_VERSION")))
-            .body(Body::from(body.into_bytes()));
+            .header(header::USER_AGENT, USER_AGENT)
+            .body(body.into());
         let failed = |kind, words: String| Report::new(kind, format!("the webhook at {} {words}", self.host));
-        let mut request =
-            request.map_err(|_| failed(FailureKind::Local, "has no usable address".to_owned()))?;
-        self.way.authorize(&self.url, request.headers_mut());
-        match tokio::time::timeout(self.deadline, self.client.request(request)).await {
+        let request = request.map_err(|_| failed(FailureKind::Local, "has no usable address".to_owned()))?;
+        match tokio::time::timeout(self.deadline, self.client.send(request)).await {
             Err(_) => {
                 let words = format!("did not answer within {} s", self.deadline.as_secs());
                 Err(failed(FailureKind::Timeout, words))

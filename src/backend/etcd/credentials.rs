@@ -3,6 +3,7 @@
 use super::options::Files;
 use crate::backend::error::Error;
 use crate::backend::host::Hosts;
+use crate::backend::http::tls::config_builder;
 use crate::domain::etcd::place::EtcdLocation;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
@@ -164,10 +165,8 @@ impl Credentials {
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| {
             fail("etcd.key", "holds no private key in PEM that can be used without a passphrase")
         })?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let shown = certs(&self.cert, "etcd.cert")?;
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+        let mut config = config_builder()
             .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(shown, key))
             .map_err(|error| fail("etcd.cert", format!("does not go with its key: {error}")))?;
         config.alpn_protocols = vec![b"h2".to_vec()];

@@ -11,13 +11,11 @@ use super::slots::with_port;
 use super::view::MemberView;
 use super::{Etcd, MemberSlot};
 use crate::backend::clock;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, root_cause};
+use crate::backend::http::send;
 use crate::domain::etcd::EtcdView;
 use crate::domain::report::FailureKind;
 use bytes::Bytes;
-use futures::future::Either;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -130,26 +128,10 @@ impl Etcd {
 }
 
 async fn fetch(stream: crate::backend::dial::Stream, path: &str) -> Result<(u16, String), String> {
-    let words = |error: &dyn std::error::Error| {
-        std::iter::successors(Some(error), |error| error.source())
-            .last()
-            .map_or_else(String::new, ToString::to_string)
-    };
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| words(&error))?;
-    let request =
-        http::Request::get(path).header(http::header::HOST, "127.0.0.1").body(Empty::<Bytes>::new());
-    let request = request.map_err(|error| words(&error))?;
-    let asking = async move {
-        let response = sender.send_request(request).await.map_err(|error| words(&error))?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), LARGEST).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        Ok((status, String::from_utf8_lossy(&body).into_owned()))
-    };
-    // the other side may take seconds to close, as an API server does that forwards
-    match futures::future::select(std::pin::pin!(asking), std::pin::pin!(connection)).await {
-        Either::Left((answer, _)) => answer,
-        Either::Right((_, asking)) => asking.await,
-    }
+    let request = http::Request::get(path).header(http::header::HOST, "127.0.0.1").body(Bytes::new());
+    let request = request.map_err(|error| root_cause(&error).to_string())?;
+    let response = send(stream, request).await.map_err(|error| root_cause(&error).to_string())?;
+    let status = response.status().as_u16();
+    let body = response.into_body().read(LARGEST).await.map_err(|error| error.to_string())?;
+    Ok((status, String::from_utf8_lossy(&body).into_owned()))
 }

@@ -2,16 +2,14 @@
 
 use super::{Bmc, Protocol, Switch, tls, wrong_password};
 use crate::backend::error::Error;
+use crate::backend::http::send;
 use crate::domain::ids::NodeName;
 use crate::domain::power::{NextBoot, PowerState};
 use crate::domain::report::FailureKind;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, Request, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -298,10 +296,6 @@ impl<'a> RedfishClient<'a> {
                 &format!("its certificate is not the one that is configured, or TLS failed: {error}"),
             )
         })?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(&error))?;
-        let driving = tokio::spawn(connection);
-        let _ends = scopeguard(driving.abort_handle());
         let text = Zeroizing::new(body.map(Value::to_string).unwrap_or_default());
         let (header_name, value) = &self.credentials;
         let mut value = http::HeaderValue::from_str(value).map_err(|_| {
@@ -316,27 +310,13 @@ impl<'a> RedfishClient<'a> {
             .header(header::CONTENT_TYPE, "application/json")
             .header("odata-version", "4.0")
             .header(*header_name, value)
-            .body(Full::new(Bytes::copy_from_slice(text.as_bytes())))
+            .body(Bytes::copy_from_slice(text.as_bytes()))
             .map_err(|error| self.fail(FailureKind::Unexpected, op, &error.to_string()))?;
-        let response = sender.send_request(request).await.map_err(|error| unreachable(&error))?;
+        let response = send(Box::new(stream), request).await.map_err(|error| unreachable(&error))?;
         let (parts, body) = response.into_parts();
-        let body =
-            Limited::new(body, MOST_BODY).collect().await.map_err(|error| unreachable(&error))?.to_bytes();
+        let body = body.read(MOST_BODY).await.map_err(|error| unreachable(&error))?;
         let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
         Ok(RedfishResponse { status: parts.status, headers: parts.headers, body })
-    }
-}
-
-/// Ends the connection's task when the exchange is over, however it ended.
-struct ConnectionGuard(tokio::task::AbortHandle);
-
-fn scopeguard(task: tokio::task::AbortHandle) -> ConnectionGuard {
-    ConnectionGuard(task)
-}
-
-impl Drop for ConnectionGuard {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

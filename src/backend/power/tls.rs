@@ -2,12 +2,12 @@
 //! authority, or the certificate itself by its fingerprint. Neither = no connection.
 
 use crate::backend::error::Error;
+use crate::backend::http::tls::{config_builder, load_roots};
 use crate::domain::report::FailureKind;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
 use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,29 +18,21 @@ pub(super) fn config(
     label: &str,
 ) -> Result<ClientConfig, Error> {
     let fail = |why: String| Error::new(FailureKind::Local, "prepare TLS for", label, why);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| fail(error.to_string()))?;
+    let builder = config_builder().map_err(|error| fail(error.to_string()))?;
     if let Some(wanted) = fingerprint {
         let wanted = normal(wanted);
         if wanted.len() != 64 || !wanted.chars().all(|c| c.is_ascii_hexdigit()) {
             return Err(fail("the fingerprint is not a SHA-256 in hex".to_owned()));
         }
-        let verifier = Arc::new(Pinned { wanted, provider });
+        let algorithms = builder.crypto_provider().signature_verification_algorithms;
+        let verifier = Arc::new(Pinned { wanted, algorithms });
         return Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth());
     }
     let Some(path) = ca else {
         return Err(fail("neither ca nor fingerprint is configured: its certificate cannot be judged".to_owned())
             .hint(format!("openssl s_client -connect HOST:443 </dev/null | openssl x509 -noout -fingerprint -sha256  # for {label}, over a network that you trust")));
     };
-    let mut roots = RootCertStore::empty();
-    let certificates =
-        CertificateDer::pem_file_iter(path).map_err(|error| fail(format!("{}: {error}", path.display())))?;
-    for certificate in certificates {
-        let certificate = certificate.map_err(|error| fail(format!("{}: {error}", path.display())))?;
-        roots.add(certificate).map_err(|error| fail(format!("{}: {error}", path.display())))?;
-    }
+    let roots = load_roots(path).map_err(|error| fail(format!("{}: {error}", path.display())))?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
@@ -57,7 +49,7 @@ pub(super) fn fingerprint(certificate: &[u8]) -> String {
 #[derive(Debug)]
 struct Pinned {
     wanted: String,
-    provider: Arc<CryptoProvider>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for Pinned {
@@ -82,12 +74,7 @@ impl ServerCertVerifier for Pinned {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -96,15 +83,10 @@ impl ServerCertVerifier for Pinned {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -2,17 +2,14 @@
 
 use super::{Failure, MOST_BODY, words};
 use crate::backend::dial::{Dialer, Stream};
+use crate::backend::http::tls::{NO_SYSTEM_ROOTS, client_config};
+use crate::backend::http::{USER_AGENT, send};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, Uri, header};
-use http_body_util::{BodyExt, Empty};
-use hyper::client::conn::http1;
-use hyper_rustls::ConfigBuilderExt as _;
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use http_body_util::LengthLimitError;
+use rustls::pki_types::ServerName;
 use std::path::Path;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
@@ -46,7 +43,11 @@ impl HttpTarget {
         let bare = name.trim_start_matches('[').trim_end_matches(']').to_owned();
         let tls = if is_tls {
             let server = ServerName::try_from(bare).map_err(|_| "its host is no name for TLS")?;
-            Some((TlsConnector::from(Arc::new(config(ca)?)), server))
+            let config = client_config(ca).map_err(|error| match ca {
+                None => format!("{NO_SYSTEM_ROOTS}: {error}"),
+                Some(_) => error.to_string(),
+            })?;
+            Some((TlsConnector::from(Arc::new(config)), server))
         } else {
             None
         };
@@ -69,47 +70,24 @@ impl HttpTarget {
                 Box::new(tls.connect(name.clone(), stream).await.map_err(|error| words(&error))?)
             }
         };
-        let closed = |_| "the connection was closed".to_owned();
-        let (mut sender, connection) =
-            http1::handshake::<_, Empty<Bytes>>(TokioIo::new(stream)).await.map_err(closed)?;
-        let request = self.request()?;
-        let exchange = async {
-            let answer = sender.send_request(request).await.map_err(closed)?;
-            let status = answer.status();
-            let mut body = answer.into_body();
-            let mut read = 0;
-            while let Some(frame) = body.frame().await {
-                read += frame.map_err(closed)?.data_ref().map_or(0, Bytes::len);
-                if read > MOST_BODY {
-                    break;
-                }
-            }
-            match status.as_u16() {
-                200..=399 => Ok(()),
-                code => Err(format!("answered {code}")),
-            }
-        };
-        let mut exchange = std::pin::pin!(exchange);
-        let mut connection = std::pin::pin!(connection);
-        let mut is_open = true;
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut exchange => return answer,
-                _ = &mut connection, if is_open => is_open = false,
-            }
+        let closed = || "the connection was closed".to_owned();
+        let response = send(stream, self.request()?).await.map_err(|_| closed())?;
+        match (response.status().as_u16(), response.into_body().read(MOST_BODY).await) {
+            (_, Err(error)) if !error.is::<LengthLimitError>() => Err(closed()),
+            (200..=399, _) => Ok(()),
+            (code, _) => Err(format!("answered {code}")),
         }
     }
 
-    fn request(&self) -> Result<Request<Empty<Bytes>>, Failure> {
+    fn request(&self) -> Result<Request<Bytes>, Failure> {
         let mut request = Request::get(&self.path)
             .header(header::HOST, &self.host)
             .header(header::CONNECTION, "close")
-            .header(header::USER_AGENT, concat!("pitstop/", env!("CARGO_PKG_VERSION")));
+            .header(header::USER_AGENT, USER_AGENT);
         if let Some(login) = &self.login {
             request = request.header(header::AUTHORIZATION, login.as_str());
         }
-        request.body(Empty::new()).map_err(|_| "the request cannot be built".to_owned())
+        request.body(Bytes::new()).map_err(|_| "the request cannot be built".to_owned())
     }
 }
 
@@ -126,28 +104,4 @@ fn decoded(text: &str) -> Zeroizing<Vec<u8>> {
         at += step;
     }
     Zeroizing::new(out)
-}
-
-fn config(ca: Option<&Path>) -> Result<ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    let builder = match ca {
-        None => builder
-            .with_native_roots()
-            .map_err(|error| format!("the machine's certificate authorities cannot be read: {error}"))?,
-        Some(path) => builder.with_root_certificates(roots(path)?),
-    };
-    Ok(builder.with_no_client_auth())
-}
-
-fn roots(path: &Path) -> Result<RootCertStore, String> {
-    let fail = |why: String| format!("the authorities in {}: {why}", path.display());
-    let mut roots = RootCertStore::empty();
-    for cert in CertificateDer::pem_file_iter(path).map_err(|error| fail(error.to_string()))? {
-        let cert = cert.map_err(|error| fail(error.to_string()))?;
-        roots.add(cert).map_err(|error| fail(error.to_string()))?;
-    }
-    if roots.is_empty() { Err(fail("no certificate in PEM".to_owned())) } else { Ok(roots) }
 }
