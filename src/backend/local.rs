@@ -1,6 +1,7 @@
 //! Programs on this machine: one list of words, never a shell; output line by line, with a deadline.
 
 use super::error::Error;
+use super::process;
 use crate::domain::report::FailureKind;
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
@@ -11,7 +12,7 @@ use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
@@ -50,15 +51,11 @@ pub async fn run(
     limit: impl Fn() -> Duration + Send,
     tell: mpsc::Sender<String>,
 ) -> Result<i32, Error> {
-    let Some((program, words)) = argv.split_first() else {
-        return Err(Error::new(FailureKind::Local, "run", "", "the command is empty"));
-    };
+    let (program, mut command) = process::from_argv(argv)?;
     let fail = |kind, why: String| Error::new(kind, "run", program, why);
-    let mut child = Command::new(program)
-        .args(words)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
+    // `ProcessGroup` sends SIGTERM on drop instead
+    let mut child = command
+        .kill_on_drop(false)
         .process_group(0)
         .spawn()
         .map_err(|error| fail(FailureKind::Local, error.to_string()))?;
@@ -212,18 +209,10 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
 
 /// The first line that a program prints: for secrets. Nothing of it is ever in an error.
 pub async fn secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>, Error> {
-    let Some((program, words)) = argv.split_first() else {
-        return Err(Error::new(FailureKind::Local, "run", "", "the command is empty"));
-    };
+    let (program, mut command) = process::from_argv(argv)?;
     let fail = |kind, why: String| Error::new(kind, "get a password from", program, why);
-    let mut child = Command::new(program)
-        .args(words)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    let mut child =
+        command.stderr(Stdio::null()).spawn().map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     let Some(out) = child.stdout.take() else {
         return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
     };

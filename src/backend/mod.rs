@@ -13,6 +13,7 @@ pub mod notifier;
 mod pipe;
 pub mod power;
 pub mod probe;
+mod process;
 mod proxy;
 pub mod store;
 pub mod webhook;

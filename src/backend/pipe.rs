@@ -2,18 +2,18 @@
 
 use super::dial::Stream;
 use super::error::Error;
+use super::process;
 use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use std::io;
 use std::pin::Pin;
-use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, BufReader, ReadBuf};
-use tokio::process::{ChildStderr, Command};
+use tokio::process::ChildStderr;
 use tokio::time::timeout;
 
 const WORD: Duration = Duration::from_millis(300);
@@ -85,24 +85,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 /// dropped. It has a process group of its own, so that it cannot read the keys of the terminal. The last line that it
 /// printed as an error is the error of a read that meets the end.
 pub(super) fn open(argv: &[String]) -> Result<Stream, Error> {
-    let Some((program, words)) = argv.split_first() else {
-        return Err(Error::new(FailureKind::Local, "run", "", "the command is empty"));
-    };
-    let fail = |why: &str| Error::new(FailureKind::Local, "run", program, why);
-    let mut child = Command::new(program)
-        .args(words)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| fail(&error.to_string()))?;
-    let (Some(input), Some(output), Some(errors)) =
-        (child.stdin.take(), child.stdout.take(), child.stderr.take())
-    else {
-        return Err(fail("its input and output cannot be used"));
-    };
+    let (program, mut command) = process::from_argv(argv)?;
+    let (child, input, output, errors) = process::spawn_piped(command.process_group(0))
+        .map_err(|error| Error::new(FailureKind::Local, "run", program, error.to_string()))?;
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
     let last = Arc::new(Mutex::new(String::new()));
     let reading = tokio::spawn(keep_last(errors, Arc::clone(&last)));

@@ -3,12 +3,10 @@
 use super::keys::fingerprint;
 use super::known_hosts::HostNames;
 use super::tokens::SshTokens;
+use crate::backend::process::{self, ProcessError};
 use crate::domain::shell;
 use russh::keys::PublicKey;
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::process::Command;
-use tokio::time::timeout;
 
 pub(super) const NAME: &str = "KnownHostsCommand";
 const LIMIT: Duration = Duration::from_secs(5);
@@ -30,10 +28,11 @@ pub(super) async fn run(
     let mut words = shell::split(command)?.into_iter();
     let program = words.next().filter(|program| program.starts_with('/')).ok_or("it is no absolute path")?;
     let arguments = words.map(|word| tokens.expand(&word)).collect::<Result<Vec<_>, _>>()?;
-    let mut command = Command::new(&program);
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(LIMIT, command.output()).await.map_err(|_| format!("{program} does not end"))?;
-    let output = output.map_err(|error| format!("{program}: {error}"))?;
+    let output = process::output(process::command(&program).args(arguments), LIMIT).await;
+    let output = output.map_err(|error| match error {
+        ProcessError::Timeout => format!("{program} does not end"),
+        ProcessError::Io(error) => format!("{program}: {error}"),
+    })?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {

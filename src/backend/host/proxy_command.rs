@@ -1,11 +1,11 @@
 //! `ProxyCommand`: a program of the operator's whose input and output are the connection, as tunnels of clouds have it.
 
 use crate::backend::dial::Stream;
+use crate::backend::process;
 use std::io;
-use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader, copy, duplex, split};
-use tokio::process::{Child, Command};
+use tokio::process::ChildStderr;
 use tokio::time::timeout;
 
 const ON_ITS_WAY: usize = 64 * 1024;
@@ -13,19 +13,11 @@ const FAREWELL: Duration = Duration::from_secs(2);
 
 /// Starts it as `ssh` does, by a shell. It is ended with the connection.
 pub(super) fn open(command: &str) -> io::Result<Stream> {
-    let mut child = Command::new("sh")
-        .args(["-c", &format!("exec {command}")])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
+    let (mut child, mut input, mut output, errors) =
+        process::spawn_piped(process::command("sh").args(["-c", &format!("exec {command}")]))?;
     let (ours, theirs) = duplex(ON_ITS_WAY);
     let (mut from_us, mut to_us) = split(theirs);
-    let (Some(mut input), Some(mut output)) = (child.stdin.take(), child.stdout.take()) else {
-        return Err(io::Error::other("it cannot be spoken to"));
-    };
-    tell(&mut child);
+    tell(errors);
     tokio::spawn(async move {
         // whichever side ends first ends the connection
         tokio::select! {
@@ -39,8 +31,7 @@ pub(super) fn open(command: &str) -> io::Result<Stream> {
     Ok(Box::new(ours))
 }
 
-fn tell(child: &mut Child) {
-    let Some(errors) = child.stderr.take() else { return };
+fn tell(errors: ChildStderr) {
     tokio::spawn(async move {
         let mut lines = BufReader::new(errors).lines();
         while let Ok(Some(line)) = lines.next_line().await {

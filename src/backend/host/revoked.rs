@@ -1,12 +1,12 @@
 //! Host keys that are not accepted any more: the file of `RevokedHostKeys`, a list of public keys or a key revocation list (KRL).
 
+use crate::backend::process;
 use russh::keys::{Certificate, PublicKey, PublicKeyOrCertificate};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 use tokio::time::timeout;
 
 /// What a KRL begins with (OpenSSH's `PROTOCOL.krl`).
@@ -51,10 +51,9 @@ async fn in_krl(file: &Path, key: &str) -> Result<bool, String> {
         ErrorKind::NotFound => "ssh-keygen, which reads it, is not installed".to_owned(),
         _ => format!("ssh-keygen: {error}"),
     };
-    let mut command = Command::new("ssh-keygen");
-    command.args(["-Q", "-f"]).arg(file).arg("/dev/stdin").env("LC_ALL", "C").kill_on_drop(true);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(fail)?;
+    let mut command = process::command("ssh-keygen");
+    command.args(["-Q", "-f"]).arg(file).arg("/dev/stdin").env("LC_ALL", "C");
+    let mut child = command.stdin(Stdio::piped()).spawn().map_err(fail)?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(format!("{}\n", key.trim()).as_bytes()).await.map_err(fail)?;
     }

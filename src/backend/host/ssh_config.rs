@@ -5,11 +5,10 @@
 
 use super::tokens::{Connection, SshTokens};
 use crate::backend::error::Error;
+use crate::backend::process::{self, ProcessError};
 use crate::domain::report::FailureKind;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::process::Command;
 
 /// Usually 5 ms; a `Match exec` of the operator may take longer.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -78,7 +77,7 @@ impl OpenSsh {
         user: Option<&str>,
     ) -> Result<Option<Advice>, Error> {
         let fail = |kind, why: &str| Error::new(kind, "read the SSH configuration for", host, why);
-        let mut command = Command::new(&self.program);
+        let mut command = process::command(&self.program);
         command.arg("-G");
         if let Some(file) = &self.config {
             command.arg("-F").arg(file);
@@ -90,12 +89,14 @@ impl OpenSsh {
         if let Some(user) = user {
             command.arg("-l").arg(user);
         }
-        command.arg("--").arg(host).stdin(Stdio::null()).kill_on_drop(true);
-        let output = match tokio::time::timeout(LIMIT, command.output()).await {
-            Ok(Ok(output)) => output,
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Ok(Err(error)) => return Err(fail(FailureKind::Local, &error.to_string())),
-            Err(_) => return Err(fail(FailureKind::Timeout, "ssh -G took longer than 5 s")),
+        command.arg("--").arg(host);
+        let output = match process::output(&mut command, LIMIT).await {
+            Ok(output) => output,
+            Err(ProcessError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(ProcessError::Io(error)) => return Err(fail(FailureKind::Local, &error.to_string())),
+            Err(ProcessError::Timeout) => {
+                return Err(fail(FailureKind::Timeout, "ssh -G took longer than 5 s"));
+            }
         };
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);

@@ -2,13 +2,13 @@
 
 use super::{Bmc, Protocol, Switch, wrong_password};
 use crate::backend::error::Error;
+use crate::backend::process::{self, ProcessError};
 use crate::domain::ids::NodeName;
 use crate::domain::power::{NextBoot, PowerState};
 use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
-use std::process::{Output, Stdio};
+use std::process::Output;
 use std::time::Duration;
-use tokio::process::Command;
 
 /// `ipmitool` tries four times, some seconds each.
 const LIMIT: Duration = Duration::from_secs(40);
@@ -75,7 +75,7 @@ async fn run(
     };
     let fail = |kind, why: String| Error::new(kind, op, bmc.label(node), why);
     let password = bmc.password(node).await?;
-    let mut command = Command::new(program);
+    let mut command = process::command(program);
     // -v: without it ipmitool says the same of a wrong password as of nobody there (-vvv would print keys)
     command.args(["-I", interface, "-H", &bmc.host, "-U", &bmc.user, "-E", "-v", "-N", "1", "-R", "3"]);
     command.args(["-L", level]);
@@ -83,14 +83,12 @@ async fn run(
         command.arg("-p").arg(port.to_string());
     }
     command.args(words).env("IPMI_PASSWORD", password.as_str()).env("IPMITOOL_PASSWORD", password.as_str());
-    command.stdin(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(LIMIT, command.output()).await {
-        Ok(Ok(output)) => Ok(output),
-        Ok(Err(error)) => {
-            Err(fail(FailureKind::Local, format!("{}: {error}", program.display())).hint("install ipmitool"))
+    process::output(&mut command, LIMIT).await.map_err(|error| match error {
+        ProcessError::Io(error) => {
+            fail(FailureKind::Local, format!("{}: {error}", program.display())).hint("install ipmitool")
         }
-        Err(_) => Err(fail(FailureKind::Timeout, "ipmitool did not end in time".to_owned())),
-    }
+        ProcessError::Timeout => fail(FailureKind::Timeout, "ipmitool did not end in time".to_owned()),
+    })
 }
 
 fn said(output: &Output) -> String {

@@ -7,6 +7,7 @@
 
 use super::oidc;
 use crate::backend::error::Error;
+use crate::backend::process;
 use crate::domain::report::FailureKind;
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
@@ -183,7 +184,7 @@ async fn run(exec: &ExecConfig, listener: Option<mpsc::Sender<String>>) -> Resul
 }
 
 fn command(exec: &ExecConfig, name: &str, may_ask: bool) -> Command {
-    let mut command = Command::new(name);
+    let mut command = process::command(name);
     command.args(exec.args.iter().flatten());
     for pair in exec.env.iter().flatten() {
         if let (Some(name), Some(value)) = (pair.get("name"), pair.get("value")) {
@@ -198,7 +199,6 @@ fn command(exec: &ExecConfig, name: &str, may_ask: bool) -> Command {
     let info = serde_json::json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": spec });
     command.env("KUBERNETES_EXEC_INFO", info.to_string());
     command.stdin(if may_ask { Stdio::inherit() } else { Stdio::null() });
-    command.stdout(Stdio::piped()).kill_on_drop(true);
     command
 }
 

@@ -1,16 +1,15 @@
 //! Credentials that a program prints: a cloud's own command line tool, which knows logins, roles and sessions, or the one that a
 //! profile names. Kept in memory until shortly before their end; nothing of them is ever in an error.
 
+use crate::backend::process::{self, ProcessError};
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 use object_store::CredentialProvider;
 use std::fmt;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::process::Command;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 const LIMIT: Duration = Duration::from_mins(1);
@@ -58,13 +57,12 @@ impl<C> ByProgram<C> {
     async fn run(&self) -> Result<(C, Duration), NotGiven> {
         let program = self.argv.first().map(String::as_str).unwrap_or_default();
         let shown = self.argv.join(" ");
-        let mut command = Command::new(program);
+        let mut command = process::command(program);
         command.args(&self.argv[1..]).envs(self.environment.iter().map(|(name, value)| (name, value)));
-        command.stdin(Stdio::null()).kill_on_drop(true);
-        let Ok(ended) = timeout(LIMIT, command.output()).await else {
-            return Err(NotGiven(format!("{shown} took longer than {} s", LIMIT.as_secs())));
-        };
-        let output = ended.map_err(|error| NotGiven(format!("{program} cannot be run: {error}")))?;
+        let output = process::output(&mut command, LIMIT).await.map_err(|error| match error {
+            ProcessError::Timeout => NotGiven(format!("{shown} took longer than {} s", LIMIT.as_secs())),
+            ProcessError::Io(error) => NotGiven(format!("{program} cannot be run: {error}")),
+        })?;
         let text = Zeroizing::new(String::from_utf8_lossy(&output.stdout).into_owned());
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr).into_owned();
