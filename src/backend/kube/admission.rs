@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::tidy;
-use super::survey::Items;
+use super::shapes::{Items, KubeObject};
 use crate::backend::error::Error;
 use crate::domain::report::FailureKind;
 use crate::domain::wave::Admission;
@@ -52,7 +52,7 @@ impl Cluster {
     ) -> Result<Option<(String, BTreeMap<String, String>)>, Error> {
         let to = path(&["api", "v1", "namespaces", namespace, "services", name]);
         let ask = ApiRequest::get("read a webhook's service", format!("{namespace}/{name}"), to);
-        match self.inner.fetch::<ServiceWire>(&ask).await {
+        match self.inner.fetch::<KubeObject<ServiceSpec>>(&ask).await {
             Ok(wire) => Ok(Some((tidy(namespace.clone()), wire.spec.selector.unwrap_or_default()))),
             Err(error) if error.kind == FailureKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -90,12 +90,6 @@ struct ClientConfig {
 struct ServiceName {
     namespace: String,
     name: String,
-}
-
-#[derive(Deserialize)]
-struct ServiceWire {
-    #[serde(default)]
-    spec: ServiceSpec,
 }
 
 #[derive(Default, Deserialize)]

@@ -2,8 +2,8 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use super::rows::{Meta, WireCondition, nullable, tidy, time};
-use super::survey::Items;
+use super::rows::{Meta, nullable, tidy};
+use super::shapes::{Items, KubeObject, ObjectStatus, WorkloadObject, WorkloadSpec};
 use crate::backend::error::Error;
 use crate::domain::etcd::scheduled::{JobLook, ScheduledBackup};
 use crate::domain::time::Stamp;
@@ -19,14 +19,14 @@ impl Cluster {
         );
         let (crons, jobs) = futures::join!(
             self.inner.fetch::<Items<CronWire>>(&crons),
-            self.inner.fetch::<Items<BackupJobWire>>(&jobs)
+            self.inner.fetch::<Items<WorkloadObject>>(&jobs)
         );
         Ok(gather(crons?.items, jobs?.items))
     }
 }
 
 /// One row for each CronJob, with what its Jobs say, and one for each Job that none owns.
-fn gather(crons: Vec<CronWire>, jobs: Vec<BackupJobWire>) -> Vec<ScheduledBackup> {
+fn gather(crons: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<ScheduledBackup> {
     let mut found: BTreeMap<(String, String), ScheduledBackup> = BTreeMap::new();
     for cron in crons {
         let template = &cron.spec.job_template;
@@ -73,7 +73,7 @@ fn gather(crons: Vec<CronWire>, jobs: Vec<BackupJobWire>) -> Vec<ScheduledBackup
     found.into_values().collect()
 }
 
-fn look(metadata: &Meta, labels: &[&BTreeMap<String, String>], spec: &JobSpec) -> JobLook {
+fn look(metadata: &Meta, labels: &[&BTreeMap<String, String>], spec: &WorkloadSpec) -> JobLook {
     let pod = &spec.template;
     let labels = labels.iter().copied().chain([&metadata.labels, &pod.metadata.labels]);
     let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
@@ -88,14 +88,7 @@ fn look(metadata: &Meta, labels: &[&BTreeMap<String, String>], spec: &JobSpec) -
     }
 }
 
-#[derive(Deserialize)]
-struct CronWire {
-    metadata: Meta,
-    #[serde(default)]
-    spec: CronSpec,
-    #[serde(default)]
-    status: CronStatus,
-}
+type CronWire = KubeObject<CronSpec, ObjectStatus>;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -103,77 +96,12 @@ struct CronSpec {
     schedule: String,
     #[serde(deserialize_with = "nullable")]
     suspend: bool,
-    job_template: JobTemplate,
+    job_template: WorkloadObject,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct JobTemplate {
-    metadata: Meta,
-    spec: JobSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct CronStatus {
-    #[serde(deserialize_with = "time")]
-    last_successful_time: Option<Stamp>,
-}
-
-#[derive(Deserialize)]
-struct BackupJobWire {
-    metadata: Meta,
-    #[serde(default)]
-    spec: JobSpec,
-    #[serde(default)]
-    status: JobStatus,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct JobSpec {
-    template: PodTemplate,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct PodTemplate {
-    metadata: Meta,
-    spec: PodSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct PodSpec {
-    #[serde(deserialize_with = "nullable")]
-    containers: Vec<BackupContainer>,
-    #[serde(deserialize_with = "nullable")]
-    init_containers: Vec<BackupContainer>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct BackupContainer {
-    image: String,
-    #[serde(deserialize_with = "nullable")]
-    command: Vec<String>,
-    #[serde(deserialize_with = "nullable")]
-    args: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct JobStatus {
-    #[serde(deserialize_with = "nullable")]
-    conditions: Vec<WireCondition>,
-    #[serde(deserialize_with = "time")]
-    completion_time: Option<Stamp>,
-}
-
-impl JobStatus {
+impl ObjectStatus {
     fn ended(&self, how: &str) -> Option<Stamp> {
-        let condition =
-            self.conditions.iter().find(|condition| condition.kind == how && condition.status == "True")?;
+        let condition = self.true_condition(how)?;
         let at = if how == "Complete" { self.completion_time } else { None };
         at.or(condition.last_transition_time)
     }

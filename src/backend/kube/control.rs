@@ -2,13 +2,12 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use super::rows::nullable;
+use super::shapes::{ConfigMapWire, Items, PodObject};
 use crate::backend::error::Error;
 use crate::domain::etcd::place::ControlPod;
 use crate::domain::ids::NodeName;
 use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
-use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// Where control planes run as pods: namespace and labels.
@@ -18,67 +17,8 @@ const PODS: [(&str, &str); 3] = [
     ("openshift-etcd", "app=etcd"),
 ];
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ListWire {
-    #[serde(deserialize_with = "nullable")]
-    items: Vec<ControlPodWire>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ControlPodWire {
-    metadata: MetaWire,
-    #[serde(deserialize_with = "nullable")]
-    spec: SpecWire,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct MetaWire {
-    namespace: String,
-    name: String,
-    uid: String,
-    #[serde(deserialize_with = "nullable")]
-    labels: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct SpecWire {
-    node_name: Option<String>,
-    #[serde(deserialize_with = "nullable")]
-    containers: Vec<ContainerWire>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ContainerWire {
-    #[serde(deserialize_with = "nullable")]
-    command: Vec<String>,
-    #[serde(deserialize_with = "nullable")]
-    args: Vec<String>,
-    #[serde(deserialize_with = "nullable")]
-    env: Vec<EnvWire>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct EnvWire {
-    name: String,
-    #[serde(deserialize_with = "nullable")]
-    value: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ConfigMapWire {
-    #[serde(deserialize_with = "nullable")]
-    data: BTreeMap<String, String>,
-}
-
-impl From<ControlPodWire> for ControlPod {
-    fn from(wire: ControlPodWire) -> Self {
+impl From<PodObject> for ControlPod {
+    fn from(wire: PodObject) -> Self {
         let env = wire.spec.containers.iter().flat_map(|one| &one.env);
         // etcd's own settings alone: others may hold secrets
         let env = env.filter(|one| one.name.starts_with("ETCD_QUOTA"));
@@ -102,7 +42,7 @@ impl Cluster {
         for (namespace, labels) in PODS {
             let list = path(&["api", "v1", "namespaces", namespace, "pods"]);
             let ask = ApiRequest::list("list the control plane's pods", list).query("labelSelector", labels);
-            let wire: ListWire = self.inner.fetch(&ask).await?;
+            let wire: Items<PodObject> = self.inner.fetch(&ask).await?;
             pods.extend(wire.items.into_iter().map(ControlPod::from));
         }
         Ok(pods)

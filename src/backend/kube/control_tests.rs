@@ -6,7 +6,7 @@ use crate::domain::node::{NodeRow, sample};
 use serde_json::{Value, json};
 
 fn pods(items: Value) -> Vec<ControlPod> {
-    let list: ListWire =
+    let list: Items<PodObject> =
         serde_json::from_value(json!({ "kind": "PodList", "items": items })).expect("a list");
     list.items.into_iter().map(ControlPod::from).collect()
 }

@@ -5,14 +5,14 @@ use super::Cluster;
 use super::answer::decode;
 use super::lease::NAME;
 use super::request::{ApiRequest, path};
-use super::rows::{MANAGER, nullable};
+use super::rows::MANAGER;
+use super::shapes::ConfigMapWire;
 use crate::backend::error::Error;
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
 use crate::domain::report::FailureKind;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,20 +28,6 @@ pub struct Copies {
     pub entries: BTreeMap<String, Vec<u8>>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct CopiesWire {
-    metadata: CopiesMeta,
-    #[serde(deserialize_with = "nullable")]
-    binary_data: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct CopiesMeta {
-    resource_version: String,
-}
-
 fn place(namespace: &str) -> String {
     path(&["api", "v1", "namespaces", namespace, "configmaps"])
 }
@@ -50,9 +36,9 @@ impl Cluster {
     pub async fn copies(&self) -> Result<Copies, Error> {
         let to = format!("{}/{NAME}", place(self.maintenance_namespace()));
         let ask = ApiRequest::get("read the copies of runs", NAME, to).within(LIMIT);
-        match self.inner.fetch::<CopiesWire>(&ask).await {
+        match self.inner.fetch::<ConfigMapWire>(&ask).await {
             Ok(wire) => Ok(Copies {
-                version: Some(wire.metadata.resource_version),
+                version: Some(wire.metadata.resource_version.into()),
                 entries: wire
                     .binary_data
                     .into_iter()
@@ -88,7 +74,7 @@ impl Cluster {
         };
         let ask = ask.query("fieldManager", MANAGER).within(LIMIT);
         let answer = self.inner.ask(&ask).await?;
-        let wire: CopiesWire = decode(&ask, &answer.body)?;
-        Ok(Some(wire.metadata.resource_version))
+        let wire: ConfigMapWire = decode(&ask, &answer.body)?;
+        Ok(Some(wire.metadata.resource_version.into()))
     }
 }

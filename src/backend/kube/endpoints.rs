@@ -6,13 +6,13 @@
 use super::answer::timed;
 use super::late::AttemptVia;
 use super::request::{ApiRequest, path};
+use super::shapes::{Items, Slice};
 use super::{Cluster, connect};
 use crate::backend::error::Error;
 use crate::backend::store::part::hex;
 use crate::domain::report::FailureKind;
 use ::kube::{Client, Config};
 use futures::future::join_all;
-use serde::Deserialize;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -307,35 +307,10 @@ pub(super) fn authority(url: &http::Uri) -> String {
     format!("{}:{port}", url.host().unwrap_or_default())
 }
 
-#[derive(Deserialize)]
-struct Slices {
-    #[serde(default)]
-    items: Vec<Slice>,
-}
-
-#[derive(Deserialize)]
-struct Slice {
-    #[serde(default)]
-    endpoints: Option<Vec<SliceEndpoint>>,
-    #[serde(default)]
-    ports: Option<Vec<SlicePort>>,
-}
-
-#[derive(Deserialize)]
-struct SliceEndpoint {
-    #[serde(default)]
-    addresses: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct SlicePort {
-    port: Option<u16>,
-}
-
 impl Slice {
     fn addresses(&self) -> impl Iterator<Item = String> {
-        let port = self.ports.iter().flatten().find_map(|port| port.port).unwrap_or(443);
-        self.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses).map(move |address| {
+        let port = self.ports.iter().find_map(|port| port.port).unwrap_or(443);
+        self.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).map(move |address| {
             if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
         })
     }
@@ -354,7 +329,7 @@ impl Cluster {
             path(&["apis", "discovery.k8s.io", "v1", "namespaces", "default", "endpointslices"]),
         )
         .query("labelSelector", "kubernetes.io/service-name=kubernetes");
-        let slices: Slices = self.inner.fetch(&ask).await?;
+        let slices: Items<Slice> = self.inner.fetch(&ask).await?;
         let mut addresses: Vec<String> = slices.items.iter().flat_map(Slice::addresses).collect();
         addresses.sort();
         addresses.dedup();

@@ -3,8 +3,8 @@
 use super::Cluster;
 use super::answer::{lost, next_chunk};
 use super::request::{ApiRequest, path};
-use super::rows::{EventWire, WireCondition, nullable, time};
-use super::survey::Items;
+use super::rows::{Annotations, EventWire, WireCondition, nullable, time};
+use super::shapes::{ContainerWire, Items, KubeObject, PodSpec};
 use crate::backend::error::Error;
 use crate::domain::detail::{ContainerDetails, PodDetail, PodEvent};
 use crate::domain::ids::PodKey;
@@ -12,7 +12,6 @@ use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
 use crate::domain::time::Stamp;
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
@@ -27,39 +26,7 @@ pub struct LogWish {
     pub previous: bool,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct PodWithContainers {
-    metadata: AnnotatedMeta,
-    #[serde(deserialize_with = "nullable")]
-    spec: ContainersSpec,
-    #[serde(deserialize_with = "nullable")]
-    status: PodStatus,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct AnnotatedMeta {
-    uid: String,
-    #[serde(deserialize_with = "nullable")]
-    annotations: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ContainersSpec {
-    #[serde(deserialize_with = "nullable")]
-    init_containers: Vec<NamedImage>,
-    #[serde(deserialize_with = "nullable")]
-    containers: Vec<NamedImage>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct NamedImage {
-    name: String,
-    image: String,
-}
+type PodWithContainers = KubeObject<PodSpec, PodStatus, Annotations>;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -131,7 +98,7 @@ impl PodWithContainers {
         let main = self.metadata.annotations.get(DEFAULT_CONTAINER).map(|name| clean(name));
         let known = |name: &String| self.spec.containers.iter().any(|one| one.name == *name);
         let main = main.filter(known).or_else(|| self.spec.containers.first().map(|one| clean(&one.name)));
-        let one = |named: &NamedImage, statuses: &[ContainerStatus], is_init: bool| {
+        let one = |named: &ContainerWire, statuses: &[ContainerStatus], is_init: bool| {
             let none = ContainerStatus::default();
             let status = statuses.iter().find(|status| status.name == named.name).unwrap_or(&none);
             let (state, since) = status.state.words();
@@ -176,7 +143,7 @@ impl Cluster {
         let place = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
         let ask = ApiRequest::get("read pod", pod.to_string(), place);
         let found: PodWithContainers = self.inner.fetch(&ask).await?;
-        if found.metadata.uid != *pod.uid {
+        if found.metadata.uid != pod.uid {
             let why = "the pod is gone; another one has its name now";
             return Err(Error::new(FailureKind::NotFound, ask.op, &ask.target, why));
         }

@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::{EventWire, Wire as _};
-use super::survey::Items;
+use super::shapes::Items;
 use crate::backend::error::Error;
 use crate::domain::log::{Level, LogLine};
 use crate::domain::secret::scrub;

@@ -45,6 +45,7 @@ pub mod refusal;
 mod removal;
 mod request;
 mod service;
+mod shapes;
 mod sizes;
 mod survey;
 mod versions;

@@ -5,8 +5,8 @@
 //! silence is no proof of absence.
 
 use super::request::{ApiRequest, path};
-use super::rows::{Annotations, LeaseWire, Meta, nullable, tidy, time};
-use super::survey::Items;
+use super::rows::{Annotations, LeaseWire, nullable, tidy, time};
+use super::shapes::{Items, KubeObject};
 use super::{Cluster, lease};
 use crate::backend::error::Error;
 use crate::domain::actor::Actor;
@@ -43,14 +43,7 @@ struct GroupVersion {
 }
 
 /// An object of one of the tools; a field that it does not have stays empty.
-#[derive(Deserialize)]
-struct ToolObject {
-    metadata: Meta<Annotations>,
-    #[serde(default, deserialize_with = "nullable")]
-    spec: ThingSpec,
-    #[serde(default, deserialize_with = "nullable")]
-    status: ThingStatus,
-}
+type ToolObject = KubeObject<ThingSpec, ThingStatus, Annotations>;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

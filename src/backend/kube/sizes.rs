@@ -2,32 +2,18 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use super::rows::{Meta, WireCondition, nullable, tidy};
-use super::survey::Items;
+use super::rows::tidy;
+use super::shapes::{Items, KubeObject, ObjectStatus};
 use crate::backend::error::Error;
 use crate::domain::apps::{AppSize, Application};
 use serde::Deserialize;
 
-#[derive(Deserialize)]
-struct SizeWire {
-    metadata: Meta,
-    #[serde(default, deserialize_with = "nullable")]
-    spec: SizeSpec,
-    #[serde(default, deserialize_with = "nullable")]
-    status: SizeStatus,
-}
+type SizeWire = KubeObject<SizeSpec, ObjectStatus>;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct SizeSpec {
     replicas: Option<usize>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct SizeStatus {
-    #[serde(deserialize_with = "nullable")]
-    conditions: Vec<WireCondition>,
 }
 
 impl Cluster {
@@ -44,8 +30,7 @@ impl Cluster {
         to.push(&plural);
         let found: Items<SizeWire> = self.inner.fetch(&ApiRequest::list("list workloads", path(&to))).await?;
         let row = |wire: SizeWire| {
-            let failure = wire.status.conditions.into_iter();
-            let mut failure = failure.filter(|one| one.kind == "ReplicaFailure" && one.status == "True");
+            let failure = wire.status.true_condition("ReplicaFailure").map(|one| tidy(one.message.clone()));
             AppSize {
                 app: Application {
                     namespace: tidy(wire.metadata.namespace),
@@ -53,7 +38,7 @@ impl Cluster {
                     name: tidy(wire.metadata.name),
                 },
                 wants: wire.spec.replicas.unwrap_or(1),
-                failure: failure.next().map(|one| tidy(one.message)),
+                failure,
             }
         };
         Ok(found.items.into_iter().map(row).collect())

@@ -3,7 +3,8 @@
 
 use super::answer::decode;
 use super::request::{ApiRequest, path};
-use super::rows::{EventWire, LeaseWire, tidy};
+use super::rows::{Annotations, EventWire, LeaseWire, tidy};
+use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
 use super::{Cluster, kured, lease};
 use crate::backend::clock;
 use crate::backend::error::Error;
@@ -11,7 +12,6 @@ use crate::domain::actor::{Actor, DaemonRow, Leader};
 use crate::domain::ids::NodeName;
 use crate::domain::report::FailureKind;
 use crate::domain::time::Stamp;
-use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -19,13 +19,6 @@ const ELECTED: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 const HOME: &str = "kube-system";
 const DNS: &str = "kube-dns";
 const DNS_LABELS: [&str; 2] = ["k8s-app=kube-dns", "dns.operator.openshift.io/owning-dns=default"];
-
-/// A list whose items are read one by one.
-#[derive(Deserialize)]
-pub(super) struct Items<T> {
-    #[serde(default = "Vec::new")]
-    pub(super) items: Vec<T>,
-}
 
 impl Cluster {
     /// The time by the API server's clock, from the `Date` of an answer (whole seconds); by ours when it gives none.
@@ -66,7 +59,7 @@ impl Cluster {
         }
         for labels in DNS_LABELS {
             let ask = ApiRequest::get("find the name service", "", path(&["api", "v1", "services"]));
-            let found: Items<SurveyedService> = self.inner.fetch(&ask.query("labelSelector", labels)).await?;
+            let found: Items<KubeObject> = self.inner.fetch(&ask.query("labelSelector", labels)).await?;
             if let Some(service) = found.items.first() {
                 let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
                 return Ok(Some(self.addresses_of(namespace, name).await?.unwrap_or_default()));
@@ -80,20 +73,19 @@ impl Cluster {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
         let ask = ApiRequest::get("read the name service's endpoints", name, slices)
             .query("labelSelector", &format!("kubernetes.io/service-name={name}"));
-        let found: Items<SliceWire> = self.inner.fetch(&ask).await?;
-        let all: Vec<&EndpointWire> =
-            found.items.iter().flat_map(|slice| slice.endpoints.iter().flatten()).collect();
+        let found: Items<Slice> = self.inner.fetch(&ask).await?;
+        let all: Vec<&EndpointWire> = found.items.iter().flat_map(|slice| &slice.endpoints).collect();
         let ready = all.iter().filter(|endpoint| endpoint.conditions.ready != Some(false)).count();
         Ok((!found.items.is_empty()).then_some((ready, all.len())))
     }
 
     pub async fn ready_endpoints(&self, namespace: &str) -> Result<BTreeMap<String, Vec<NodeName>>, Error> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
-        let found: Items<NamedSlice> = self.inner.fetch(&ApiRequest::list("list endpoints", slices)).await?;
+        let found: Items<Slice> = self.inner.fetch(&ApiRequest::list("list endpoints", slices)).await?;
         let mut ready: BTreeMap<String, Vec<NodeName>> = BTreeMap::new();
         for slice in &found.items {
             let Some(service) = slice.metadata.labels.get("kubernetes.io/service-name") else { continue };
-            let endpoints = slice.endpoints.iter().flatten();
+            let endpoints = slice.endpoints.iter();
             let here = endpoints.filter(|endpoint| endpoint.conditions.ready != Some(false));
             let nodes = here.map(|endpoint| tidy(endpoint.node_name.clone()));
             ready.entry(tidy(service.clone())).or_default().extend(nodes);
@@ -154,79 +146,11 @@ pub struct NotReadyCount {
     pub last: Stamp,
 }
 
-#[derive(Deserialize)]
-struct SurveyedService {
-    metadata: super::rows::Meta,
-}
-
-#[derive(Deserialize)]
-struct SliceWire {
-    #[serde(default)]
-    endpoints: Option<Vec<EndpointWire>>,
-}
-
-#[derive(Deserialize)]
-struct NamedSlice {
-    metadata: super::rows::Meta,
-    #[serde(default)]
-    endpoints: Option<Vec<EndpointWire>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct EndpointWire {
-    #[serde(default)]
-    conditions: EndpointConditions,
-    #[serde(default, deserialize_with = "super::rows::nullable")]
-    node_name: String,
-}
-
-/// An absent `ready` counts as true (the API's own rule).
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct EndpointConditions {
-    ready: Option<bool>,
-}
-
-#[derive(Deserialize)]
-struct DaemonWire {
-    metadata: super::rows::Meta<super::rows::Annotations>,
-    #[serde(default)]
-    spec: DaemonSpec,
-    #[serde(default)]
-    status: DaemonStatus,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct DaemonStatus {
-    desired_number_scheduled: Option<usize>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct DaemonSpec {
-    template: SurveyedTemplate,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct SurveyedTemplate {
-    metadata: super::rows::Meta,
-    spec: TemplateSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct TemplateSpec {
-    host_network: bool,
-    #[serde(deserialize_with = "super::rows::nullable")]
-    priority_class_name: String,
-}
+type DaemonWire = WorkloadObject<Annotations>;
 
 impl DaemonWire {
     fn row(self) -> DaemonRow {
-        let SurveyedTemplate { metadata, spec } = self.spec.template;
+        let KubeObject { metadata, spec, .. } = self.spec.template;
         let app =
             ["k8s-app", "app.kubernetes.io/name", "app"].iter().find_map(|key| metadata.labels.get(*key));
         DaemonRow {

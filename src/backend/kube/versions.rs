@@ -3,8 +3,8 @@
 use super::Cluster;
 use super::answer::ApiResponse;
 use super::request::{ApiRequest, path};
-use super::rows::{WireCondition, nullable, tidy};
-use super::survey::Items;
+use super::rows::{Meta, nullable, tidy};
+use super::shapes::{ConfigMapWire, ContainerWire, Items, PodObject, WorkloadObject};
 use crate::backend::error::Error;
 use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
@@ -18,73 +18,8 @@ const METRICS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct PodWithImages {
-    metadata: LabelledMeta,
-    #[serde(deserialize_with = "nullable")]
-    spec: ImagesSpec,
-    #[serde(deserialize_with = "nullable")]
-    status: ConditionsStatus,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct LabelledMeta {
-    name: String,
-    #[serde(deserialize_with = "nullable")]
-    labels: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ImagesSpec {
-    node_name: Option<String>,
-    #[serde(deserialize_with = "nullable")]
-    containers: Vec<ImageContainer>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ImageContainer {
-    image: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ConditionsStatus {
-    #[serde(deserialize_with = "nullable")]
-    conditions: Vec<WireCondition>,
-}
-
-/// A `DaemonSet` or Deployment, of which the first image matters.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ImageOwner {
-    spec: OwnerSpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct OwnerSpec {
-    template: Template,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Template {
-    spec: ImagesSpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ConfigMap {
-    #[serde(deserialize_with = "nullable")]
-    data: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 struct Webhooks {
-    metadata: LabelledMeta,
+    metadata: Meta,
     #[serde(deserialize_with = "nullable")]
     webhooks: Vec<WebhookRules>,
 }
@@ -112,7 +47,7 @@ impl WebhookRules {
 }
 
 /// The tag of an image, whatever the registry: `v1.36.3` of `registry.k8s.io/kube-apiserver:v1.36.3@sha256:…`.
-fn tag(containers: &[ImageContainer]) -> String {
+fn tag(containers: &[ContainerWire]) -> String {
     let image = containers.first().map(|container| container.image.as_str()).unwrap_or_default();
     let image = image.split('@').next().unwrap_or_default();
     let last = image.rsplit('/').next().unwrap_or_default();
@@ -162,18 +97,14 @@ impl Cluster {
         let pods = path(&["api", "v1", "namespaces", HOME, "pods"]);
         let ask = ApiRequest::list("list the control plane's pods", pods)
             .query("labelSelector", "tier=control-plane");
-        let found: Items<PodWithImages> = self.inner.fetch(&ask).await?;
-        let component = |pod: PodWithImages| {
+        let found: Items<PodObject> = self.inner.fetch(&ask).await?;
+        let component = |pod: PodObject| {
             let name = pod.metadata.labels.get("component")?.clone();
             Some(Component {
                 name: tidy(name),
                 node: pod.spec.node_name.map(tidy),
                 version: tag(&pod.spec.containers),
-                is_running: pod
-                    .status
-                    .conditions
-                    .iter()
-                    .any(|one| one.kind == "Ready" && one.status == "True"),
+                is_running: pod.status.true_condition("Ready").is_some(),
             })
         };
         Ok(found.items.into_iter().filter_map(component).collect())
@@ -181,8 +112,8 @@ impl Cluster {
 
     async fn addon(&self, plural: &str, name: &str) -> Result<Option<Component>, Error> {
         let to = path(&["apis", "apps", "v1", "namespaces", HOME, plural, name]);
-        let found = self.inner.fetch::<ImageOwner>(&ApiRequest::get("read an addon", name, to)).await;
-        let of = |owner: ImageOwner| Component {
+        let found = self.inner.fetch::<WorkloadObject>(&ApiRequest::get("read an addon", name, to)).await;
+        let of = |owner: WorkloadObject| Component {
             name: name.to_owned(),
             node: None,
             version: tag(&owner.spec.template.spec.containers),
@@ -195,8 +126,8 @@ impl Cluster {
     pub async fn kubeadm(&self) -> Result<Option<Configuration>, Error> {
         let to = path(&["api", "v1", "namespaces", HOME, "configmaps", "kubeadm-config"]);
         let found =
-            self.inner.fetch::<ConfigMap>(&ApiRequest::get("read kubeadm's configuration", "", to)).await;
-        let read = |map: ConfigMap| Configuration::read(map.data.get("ClusterConfiguration")?);
+            self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read kubeadm's configuration", "", to)).await;
+        let read = |map: ConfigMapWire| Configuration::read(map.data.get("ClusterConfiguration")?);
         found.map(read).or_else(none)
     }
 
@@ -294,7 +225,7 @@ mod tests {
 
     #[test]
     fn the_tag_is_found_behind_ports_and_before_digests() {
-        let of = |image: &str| tag(&[ImageContainer { image: image.to_owned() }]);
+        let of = |image: &str| tag(&[ContainerWire { image: image.to_owned(), ..ContainerWire::default() }]);
         assert_eq!(of("registry.k8s.io/kube-apiserver:v1.36.3"), "v1.36.3");
         assert_eq!(of("mirror.lab:5000/k8s/etcd:3.6.8-0@sha256:abc"), "3.6.8-0");
         assert_eq!(of("mirror.lab:5000/k8s/etcd"), "");
