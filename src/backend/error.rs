@@ -128,6 +128,14 @@ impl Error {
     }
 }
 
+/// Turns a [`FailureKind::NotFound`] error into `Ok(None)`.
+pub(super) fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.kind == FailureKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Iterates over an error and its sources, outermost first.
 pub(super) fn error_chain<'a>(
     error: &'a (dyn StdError + 'static),

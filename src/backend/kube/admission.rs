@@ -4,8 +4,7 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::tidy;
 use super::shapes::{Items, KubeObject};
-use crate::backend::error::Error;
-use crate::domain::report::FailureKind;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::wave::Admission;
 use futures::future::try_join_all;
 use serde::Deserialize;
@@ -35,14 +34,10 @@ impl Cluster {
 
     async fn called_by(&self, op: &'static str, plural: &str) -> Result<BTreeSet<WebhookService>, Error> {
         let to = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
-        let found: Result<Items<ConfigurationWire>, Error> =
-            self.inner.fetch(&ApiRequest::get(op, "", to)).await;
-        match found {
-            Ok(found) => Ok(found.items.into_iter().flat_map(ConfigurationWire::services).collect()),
-            // no such kind: nothing is called
-            Err(error) if error.kind == FailureKind::NotFound => Ok(BTreeSet::new()),
-            Err(error) => Err(error),
-        }
+        let found = self.inner.fetch::<Items<ConfigurationWire>>(&ApiRequest::get(op, "", to)).await;
+        // no such kind: nothing is called
+        let found = ignore_not_found(found)?.into_iter().flat_map(|list| list.items);
+        Ok(found.flat_map(ConfigurationWire::services).collect())
     }
 
     /// What a Service selects, in its namespace; `None` = there is no such Service.
@@ -52,11 +47,8 @@ impl Cluster {
     ) -> Result<Option<(String, BTreeMap<String, String>)>, Error> {
         let to = path(&["api", "v1", "namespaces", namespace, "services", name]);
         let ask = ApiRequest::get("read a webhook's service", format!("{namespace}/{name}"), to);
-        match self.inner.fetch::<KubeObject<ServiceSpec>>(&ask).await {
-            Ok(wire) => Ok(Some((tidy(namespace.clone()), wire.spec.selector.unwrap_or_default()))),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let found = ignore_not_found(self.inner.fetch::<KubeObject<ServiceSpec>>(&ask).await)?;
+        Ok(found.map(|wire| (tidy(namespace.clone()), wire.spec.selector.unwrap_or_default())))
     }
 }
 

@@ -3,10 +3,9 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::shapes::{ConfigMapWire, Items, PodObject};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::etcd::place::ControlPod;
 use crate::domain::ids::NodeName;
-use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
 use std::collections::BTreeMap;
 
@@ -55,11 +54,8 @@ impl Cluster {
         name: &str,
     ) -> Result<Option<BTreeMap<String, String>>, Error> {
         let place = path(&["api", "v1", "namespaces", namespace, "configmaps", name]);
-        match self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read config map", name, place)).await {
-            Ok(wire) => Ok(Some(wire.data)),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let found = self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read config map", name, place)).await;
+        ignore_not_found(found.map(|wire| wire.data))
     }
 }
 

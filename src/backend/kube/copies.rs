@@ -7,10 +7,9 @@ use super::lease::NAME;
 use super::request::{ApiRequest, path};
 use super::rows::MANAGER;
 use super::shapes::ConfigMapWire;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
-use crate::domain::report::FailureKind;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -36,18 +35,11 @@ impl Cluster {
     pub async fn copies(&self) -> Result<Copies, Error> {
         let to = format!("{}/{NAME}", place(self.maintenance_namespace()));
         let ask = ApiRequest::get("read the copies of runs", NAME, to).within(LIMIT);
-        match self.inner.fetch::<ConfigMapWire>(&ask).await {
-            Ok(wire) => Ok(Copies {
-                version: Some(wire.metadata.resource_version.into()),
-                entries: wire
-                    .binary_data
-                    .into_iter()
-                    .map(|(name, text)| (name, STANDARD.decode(text).unwrap_or_default()))
-                    .collect(),
-            }),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(Copies::default()),
-            Err(error) => Err(error),
-        }
+        let found = ignore_not_found(self.inner.fetch::<ConfigMapWire>(&ask).await)?;
+        let Some(wire) = found else { return Ok(Copies::default()) };
+        let decoded = |(name, text): (String, String)| (name, STANDARD.decode(text).unwrap_or_default());
+        let entries = wire.binary_data.into_iter().map(decoded).collect();
+        Ok(Copies { version: Some(wire.metadata.resource_version.into()), entries })
     }
 
     /// Writes entries, and removes those without bytes; returns the new version. They belong to the maintenance lock, and need the

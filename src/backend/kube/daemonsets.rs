@@ -4,7 +4,7 @@ use super::request::{ApiRequest, path};
 use super::rows::DaemonSetWire;
 use super::watch::ListScope;
 use super::{Cluster, ClusterInner};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::report::FailureKind;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -60,10 +60,7 @@ impl Cluster {
             return Ok(true);
         }
         let to = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);
-        match self.inner.ask(&ApiRequest::get("get daemonset", format!("{namespace}/{name}"), to)).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+        let ask = ApiRequest::get("get daemonset", format!("{namespace}/{name}"), to);
+        Ok(ignore_not_found(self.inner.ask(&ask).await)?.is_some())
     }
 }

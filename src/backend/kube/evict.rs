@@ -2,7 +2,7 @@
 
 use super::request::{ApiRequest, LATE_CHANGE, path};
 use super::{Cluster, Eviction, RefusalClass};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
 use crate::domain::ids::{NodeName, PodKey};
@@ -151,11 +151,7 @@ impl Cluster {
         }
         let to = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
         let ask = ApiRequest::get("read pod", pod.to_string(), to);
-        match self.inner.fetch::<Only>(&ask).await {
-            Ok(only) => Ok(Some(only.metadata.uid)),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        ignore_not_found(self.inner.fetch::<Only>(&ask).await.map(|only| only.metadata.uid))
     }
 }
 

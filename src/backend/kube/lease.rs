@@ -10,7 +10,7 @@ use super::request::{ApiRequest, LATE, path};
 use super::rows::{LeaseWire, MANAGER, lease_step};
 use super::{Cluster, LeaseClaim, LeaseHeld, LeaseRefused};
 use crate::backend::clock;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
 use crate::domain::ids::RunId;
@@ -246,11 +246,7 @@ impl Cluster {
     async fn lease(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
         let ask =
             ApiRequest::get("read the maintenance lease", NAME, format!("{}/pitstop", leases(namespace)));
-        match self.inner.fetch(&ask).await {
-            Ok(wire) => Ok(Some(wire)),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        ignore_not_found(self.inner.fetch(&ask).await)
     }
 }
 

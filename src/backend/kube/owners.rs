@@ -5,7 +5,7 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::{BeatWire, BudgetWire, PodWire, Wire as _, tidy};
 use crate::backend::clock;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::budget::{Amount, BudgetRow, UnhealthyPolicy};
 use crate::domain::change::{BudgetSpec, ObjectKey};
 use crate::domain::ids::{BudgetKey, PodKey, Text};
@@ -68,14 +68,9 @@ impl Cluster {
     pub async fn pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>, Error> {
         let to = path(&["api", "v1", "namespaces", namespace, "pods", name]);
         let ask = ApiRequest::get("read pod", format!("{namespace}/{name}"), to);
-        match self.inner.fetch::<PodWire>(&ask).await {
-            Ok(wire) => {
-                let version = wire.version().to_owned();
-                Ok(wire.row().map(|row| (row, version)))
-            }
-            Err(error) if error.kind == FailureKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let Some(wire) = ignore_not_found(self.inner.fetch::<PodWire>(&ask).await)? else { return Ok(None) };
+        let version = wire.version().to_owned();
+        Ok(wire.row().map(|row| (row, version)))
     }
 
     pub async fn pod_as_is(&self, key: &PodKey) -> Result<Option<(PodRow, String)>, Error> {
@@ -115,12 +110,9 @@ impl Cluster {
     async fn autoscaler(&self, of: &ObjectKey) -> Result<Option<Autoscaler>, Error> {
         let to =
             path(&["apis", "autoscaling", "v2", "namespaces", &of.namespace, "horizontalpodautoscalers"]);
-        let list: Value = match self.inner.fetch(&ApiRequest::list("list autoscalers", to)).await {
-            Ok(list) => list,
-            // a server without that group has no autoscalers
-            Err(error) if error.kind == FailureKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let list = self.inner.fetch::<Value>(&ApiRequest::list("list autoscalers", to)).await;
+        // a server without that group has no autoscalers
+        let Some(list) = ignore_not_found(list)? else { return Ok(None) };
         Ok(list["items"].as_array().into_iter().flatten().find_map(|object| autoscaler(object, of)))
     }
 

@@ -7,10 +7,9 @@ use super::rows::{Annotations, EventWire, LeaseWire, tidy};
 use super::shapes::{EndpointWire, Items, KubeObject, Slice, WorkloadObject};
 use super::{Cluster, kured, lease};
 use crate::backend::clock;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::actor::{Actor, DaemonRow, Leader};
 use crate::domain::ids::NodeName;
-use crate::domain::report::FailureKind;
 use crate::domain::time::Stamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,10 +39,9 @@ impl Cluster {
     /// By the Lease where most have it, else by the newest one of that name in any namespace (OpenShift's scheduler has its own).
     async fn leader(&self, component: &'static str) -> Result<Option<Leader>, Error> {
         let ask = |to| ApiRequest::get("read the leader's lease", component, to);
-        match self.inner.fetch::<LeaseWire>(&ask(format!("{}/{component}", lease::leases(HOME)))).await {
-            Ok(wire) => return Ok(Some(wire.leader(component))),
-            Err(error) if error.kind == FailureKind::NotFound => {}
-            Err(error) => return Err(error),
+        let usual = self.inner.fetch::<LeaseWire>(&ask(format!("{}/{component}", lease::leases(HOME)))).await;
+        if let Some(wire) = ignore_not_found(usual)? {
+            return Ok(Some(wire.leader(component)));
         }
         let all = path(&["apis", "coordination.k8s.io", "v1", "leases"]);
         let ask = ask(all).query("fieldSelector", &format!("metadata.name={component}"));

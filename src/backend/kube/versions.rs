@@ -5,9 +5,8 @@ use super::answer::ApiResponse;
 use super::request::{ApiRequest, path};
 use super::rows::{Meta, nullable, tidy};
 use super::shapes::{ConfigMapWire, ContainerWire, Items, PodObject, WorkloadObject};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 use crate::domain::upgrade::{AskedApi, Component, Configuration, Versions};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +118,7 @@ impl Cluster {
             version: tag(&owner.spec.template.spec.containers),
             is_running: true,
         };
-        found.map(of).map(Some).or_else(none)
+        ignore_not_found(found.map(of))
     }
 
     /// What kubeadm keeps for the cluster; `None` = it does not manage it.
@@ -128,7 +127,7 @@ impl Cluster {
         let found =
             self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read kubeadm's configuration", "", to)).await;
         let read = |map: ConfigMapWire| Configuration::read(map.data.get("ClusterConfiguration")?);
-        found.map(read).or_else(none)
+        Ok(ignore_not_found(found)?.and_then(read))
     }
 
     async fn exact_webhooks(&self) -> Result<Vec<String>, Error> {
@@ -167,10 +166,6 @@ impl Cluster {
         let unasked = count.saturating_sub(found.len());
         Ok((found.into_values().flatten().collect::<BTreeSet<_>>().into_iter().collect(), unasked))
     }
-}
-
-fn none<T>(error: Error) -> Result<Option<T>, Error> {
-    if error.kind == FailureKind::NotFound { Ok(None) } else { Err(error) }
 }
 
 fn asked(metrics: &str) -> Vec<AskedApi> {
