@@ -13,9 +13,9 @@ use ::kube::Client;
 use ::kube::client::Body;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Response};
-use hyper::body::Body as _;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Frame};
 use serde::de::DeserializeOwned;
-use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -202,13 +202,9 @@ pub(super) fn lost(ask: &ApiRequest, error: &(dyn std::error::Error + 'static)) 
 /// The next piece of a body's data; `None` at its end.
 pub(super) async fn next_chunk(body: &mut Body) -> Option<Result<bytes::Bytes, ::kube::Error>> {
     loop {
-        let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await?;
-        match frame {
-            Ok(frame) => {
-                if let Ok(data) = frame.into_data() {
-                    return Some(Ok(data));
-                }
-            }
+        match body.frame().await?.map(Frame::into_data) {
+            Ok(Ok(data)) => return Some(Ok(data)),
+            Ok(Err(_trailers)) => {}
             Err(error) => return Some(Err(::kube::Error::Service(error.into()))),
         }
     }

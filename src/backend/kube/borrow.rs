@@ -2,10 +2,8 @@
 //! read (uid and resourceVersion), and each answer is checked.
 
 use super::Cluster;
-use super::answer::decode;
-use super::owners::{BudgetDetail, budget_path, detail, object_path};
+use super::owners::{BudgetDetail, budget_path, detail, int, object_path};
 use super::request::ApiRequest;
-use super::rows::MANAGER;
 use crate::backend::error::Error;
 use crate::domain::change::{BudgetSpec, Change, ObjectKey};
 use crate::domain::guard::Permit;
@@ -31,12 +29,10 @@ pub struct Bound {
     version: String,
 }
 
-fn no_kind(op: &'static str, key: &ObjectKey) -> Error {
-    Error::new(FailureKind::Unexpected, op, key.to_string(), "it is of no built-in kind")
-}
-
-fn number(value: &Value) -> Option<i32> {
-    value.as_i64().and_then(|count| i32::try_from(count).ok())
+/// Returns the API path of an object or one of its subresources. Fails if the kind is not built in.
+fn builtin_path(op: &'static str, key: &ObjectKey, subresource: &[&str]) -> Result<String, Error> {
+    object_path(key, subresource)
+        .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "it is of no built-in kind"))
 }
 
 fn word(value: &Value) -> String {
@@ -64,15 +60,14 @@ impl Cluster {
             "metadata": {"uid": was.row.uid, "resourceVersion": was.version},
             "spec": to.patch_from(&was.spec),
         });
-        let ask = ApiRequest::merge("change budget", key.to_string(), budget_path(key), &body)
-            .query("fieldManager", MANAGER);
-        let answer: Value = decode(&ask, &self.inner.ask(&ask).await?.body)?;
+        let ask = ApiRequest::merge("change budget", key.to_string(), budget_path(key), &body);
+        let answer: Value = self.inner.fetch(&ask).await?;
         detail(&answer).filter(|after| after.spec == *to).ok_or_else(|| undone(&ask))
     }
 
     pub async fn scale(&self, key: &ObjectKey) -> Result<ScaleObject, Error> {
         let op = "read the scale of";
-        let to = object_path(key, &["scale"]).ok_or_else(|| no_kind(op, key))?;
+        let to = builtin_path(op, key, &["scale"])?;
         let object: Value = self.inner.fetch(&ApiRequest::get(op, key.to_string(), to)).await?;
         scale_of(&object)
             .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "the answer is no scale"))
@@ -88,19 +83,19 @@ impl Cluster {
     ) -> Result<ScaleObject, Error> {
         permit.check(change)?;
         let op = "scale";
-        let to = object_path(key, &["scale"]).ok_or_else(|| no_kind(op, key))?;
+        let to = builtin_path(op, key, &["scale"])?;
         let body = json!({
             "metadata": {"uid": was.uid, "resourceVersion": was.version},
             "spec": {"replicas": replicas},
         });
-        let ask = ApiRequest::merge(op, key.to_string(), to, &body).query("fieldManager", MANAGER);
-        let answer: Value = decode(&ask, &self.inner.ask(&ask).await?.body)?;
+        let ask = ApiRequest::merge(op, key.to_string(), to, &body);
+        let answer: Value = self.inner.fetch(&ask).await?;
         scale_of(&answer).filter(|after| after.replicas == replicas).ok_or_else(|| undone(&ask))
     }
 
     pub async fn bound(&self, key: &ObjectKey) -> Result<Bound, Error> {
         let op = "read autoscaler";
-        let to = object_path(key, &[]).ok_or_else(|| no_kind(op, key))?;
+        let to = builtin_path(op, key, &[])?;
         Ok(bound_of(&self.inner.fetch(&ApiRequest::get(op, key.to_string(), to)).await?))
     }
 
@@ -114,13 +109,13 @@ impl Cluster {
     ) -> Result<Bound, Error> {
         permit.check(change)?;
         let op = "change autoscaler";
-        let to = object_path(key, &[]).ok_or_else(|| no_kind(op, key))?;
+        let to = builtin_path(op, key, &[])?;
         let body = json!({
             "metadata": {"uid": was.uid, "resourceVersion": was.version},
             "spec": {"minReplicas": min},
         });
-        let ask = ApiRequest::merge(op, key.to_string(), to, &body).query("fieldManager", MANAGER);
-        let after = bound_of(&decode(&ask, &self.inner.ask(&ask).await?.body)?);
+        let ask = ApiRequest::merge(op, key.to_string(), to, &body);
+        let after = bound_of(&self.inner.fetch(&ask).await?);
         // a server that has a default writes it where a field was taken away
         let is_set = after.min == min || (min.is_none() && after.min == Some(1));
         if is_set { Ok(after) } else { Err(undone(&ask)) }
@@ -136,13 +131,13 @@ impl Cluster {
     ) -> Result<(), Error> {
         permit.check(change)?;
         let op = "restart the rollout of";
-        let to = object_path(key, &[]).ok_or_else(|| no_kind(op, key))?;
+        let to = builtin_path(op, key, &[])?;
         let annotations = json!({"kubectl.kubernetes.io/restartedAt": stamp});
         let body = json!({
             "metadata": {"uid": key.uid},
             "spec": {"template": {"metadata": {"annotations": annotations}}},
         });
-        let ask = ApiRequest::merge(op, key.to_string(), to, &body).query("fieldManager", MANAGER);
+        let ask = ApiRequest::merge(op, key.to_string(), to, &body);
         self.inner.ask(&ask).await.map(drop)
     }
 }
@@ -151,9 +146,7 @@ fn scale_of(object: &Value) -> Option<ScaleObject> {
     let metadata = &object["metadata"];
     Some(ScaleObject {
         // a replica count of zero is left out of the answer
-        replicas: object["spec"]
-            .as_object()
-            .map(|spec| spec.get("replicas").and_then(number).unwrap_or(0))?,
+        replicas: object["spec"].as_object().map(|spec| spec.get("replicas").and_then(int).unwrap_or(0))?,
         uid: word(&metadata["uid"]),
         version: word(&metadata["resourceVersion"]),
     })
@@ -162,7 +155,7 @@ fn scale_of(object: &Value) -> Option<ScaleObject> {
 fn bound_of(object: &Value) -> Bound {
     let metadata = &object["metadata"];
     Bound {
-        min: number(&object["spec"]["minReplicas"]),
+        min: int(&object["spec"]["minReplicas"]),
         uid: word(&metadata["uid"]),
         version: word(&metadata["resourceVersion"]),
     }

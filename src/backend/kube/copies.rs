@@ -2,7 +2,6 @@
 //! its own. Every write holds only for the version that was read.
 
 use super::Cluster;
-use super::answer::decode;
 use super::lease::NAME;
 use super::request::{ApiRequest, path};
 use super::rows::MANAGER;
@@ -62,11 +61,9 @@ impl Cluster {
             ApiRequest::merge("keep a copy of the run", NAME, format!("{to}/{NAME}"), &body)
         } else {
             body["metadata"] = json!({"name": NAME, "labels": {"app.kubernetes.io/managed-by": NAME}});
-            ApiRequest::post("keep a copy of the run", NAME, to, &body)
+            ApiRequest::post("keep a copy of the run", NAME, to, &body).query("fieldManager", MANAGER)
         };
-        let ask = ask.query("fieldManager", MANAGER).within(LIMIT);
-        let answer = self.inner.ask(&ask).await?;
-        let wire: ConfigMapWire = decode(&ask, &answer.body)?;
+        let wire: ConfigMapWire = self.inner.fetch(&ask.within(LIMIT)).await?;
         Ok(Some(wire.metadata.resource_version.into()))
     }
 }

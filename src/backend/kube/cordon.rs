@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::answer::decode;
 use super::request::{ApiRequest, path};
-use super::rows::{MANAGER, NodeWire, Wire as _};
+use super::rows::{NodeWire, Wire as _};
 use crate::backend::clock;
 use crate::backend::error::Error;
 use crate::domain::change::Change;
@@ -86,8 +86,7 @@ impl Cluster {
                 "metadata": {"uid": node.uid, "resourceVersion": version, "annotations": annotations},
                 "spec": {"unschedulable": if cordon { Value::Bool(true) } else { Value::Null }},
             });
-            let ask =
-                ApiRequest::merge(op, node.name.as_str(), to.clone(), &body).query("fieldManager", MANAGER);
+            let ask = ApiRequest::merge(op, node.name.as_str(), to.clone(), &body);
             if stop.is_cancelled() {
                 return Err(Error::new(FailureKind::Cancelled, op, node.name.as_str(), "stopped before it"));
             }

@@ -162,8 +162,7 @@ impl Cluster {
         }
         let body = given_back(&found.metadata.uid, &found.metadata.resource_version);
         let to = format!("{}/pitstop", leases(namespace));
-        let ask =
-            ApiRequest::merge("clear the maintenance lease", NAME, to, &body).query("fieldManager", MANAGER);
+        let ask = ApiRequest::merge("clear the maintenance lease", NAME, to, &body);
         self.inner.ask(&ask).await?;
         Ok(())
     }
@@ -184,7 +183,7 @@ impl Cluster {
                 "annotations": {lease_step::WANTED_BY: who},
             }});
             let to = format!("{}/pitstop", leases(namespace));
-            let ask = ApiRequest::merge("ask for the run", NAME, to, &body).query("fieldManager", MANAGER);
+            let ask = ApiRequest::merge("ask for the run", NAME, to, &body);
             match self.inner.ask(&ask).await {
                 // it was renewed meanwhile
                 Err(error) if error.kind == FailureKind::Conflict => {}
@@ -200,7 +199,7 @@ impl Cluster {
         let mut body = body.clone();
         let mut is_second = false;
         loop {
-            let ask = ApiRequest::merge(op, NAME, to.clone(), &body).query("fieldManager", MANAGER);
+            let ask = ApiRequest::merge(op, NAME, to.clone(), &body);
             let ask = ask.within(RENEWAL).patient(Some(LATE));
             let error = match self.inner.ask(&ask).await {
                 Ok(answer) => {

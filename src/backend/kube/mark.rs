@@ -2,7 +2,6 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use super::rows::MANAGER;
 use crate::backend::error::Error;
 use crate::domain::change::{Change, MARK, OUT_OF_SERVICE};
 use crate::domain::guard::Permit;
@@ -62,7 +61,7 @@ impl Cluster {
                 },
                 "spec": {"taints": if taints.is_empty() { Value::Null } else { Value::Array(taints) }},
             });
-            let ask = ApiRequest::merge(op, node.as_str(), to.clone(), &body).query("fieldManager", MANAGER);
+            let ask = ApiRequest::merge(op, node.as_str(), to.clone(), &body);
             match self.inner.ask(&ask).await {
                 Ok(_) => return Ok(true),
                 Err(error) if error.kind == FailureKind::Conflict => last = Some(error),

@@ -343,14 +343,10 @@ impl Cluster {
 
     /// One node, with its last sign of life as for [`nodes`](Self::nodes).
     pub async fn node(&self, name: &NodeName) -> Result<NodeRow, Error> {
-        let ask = ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
         let lease = format!("{}/{name}", lease::leases(lease::BEATS));
         let beat = ApiRequest::get("read the node's lease", name.as_str(), lease);
-        let (wire, beat) =
-            futures::join!(self.inner.fetch::<NodeWire>(&ask), self.inner.fetch::<BeatWire>(&beat));
-        let mut row = wire?.row().ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read node", name.as_str(), "it is not a node")
-        })?;
+        let (row, beat) = futures::join!(self.node_object(name), self.inner.fetch::<BeatWire>(&beat));
+        let mut row = row?;
         row.heartbeat = row.heartbeat.max(beat.ok().and_then(BeatWire::row).map(|beat| beat.at));
         Ok(row)
     }

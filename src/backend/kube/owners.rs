@@ -142,7 +142,7 @@ fn text(value: &Value) -> String {
     tidy(value.as_str().unwrap_or_default().to_owned())
 }
 
-fn int(value: &Value) -> Option<i32> {
+pub(super) fn int(value: &Value) -> Option<i32> {
     i32::try_from(value.as_i64()?).ok()
 }
 

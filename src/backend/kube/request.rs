@@ -1,6 +1,7 @@
 //! One request to the API server: what is asked, by when, and in which words it is reported.
 
 use super::list::NextPage;
+use super::rows::MANAGER;
 use crate::backend::error::Error;
 use crate::domain::ids::PodKey;
 use crate::domain::report::FailureKind;
@@ -96,13 +97,16 @@ impl ApiRequest {
         Self::new(op, target, Method::PUT, path, CHANGE).json("application/json", body)
     }
 
+    /// Builds a JSON merge patch that names pitstop as the field manager.
     pub(super) fn merge(
         op: &'static str,
         target: impl Into<String>,
         path: String,
         body: &impl serde::Serialize,
     ) -> Self {
-        Self::new(op, target, Method::PATCH, path, CHANGE).json("application/merge-patch+json", body)
+        Self::new(op, target, Method::PATCH, path, CHANGE)
+            .json("application/merge-patch+json", body)
+            .query("fieldManager", MANAGER)
     }
 
     pub(super) fn delete(
