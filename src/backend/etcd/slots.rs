@@ -1,6 +1,7 @@
 //! Where members are looked for: names, the nodes to go through, the ways and their addresses. Pure.
 
 use super::options::{EtcdOptions, EtcdRoute};
+use crate::backend::dial::joined;
 use crate::backend::host::split_address;
 use crate::domain::etcd::place::EtcdLocation;
 use crate::domain::ids::{NodeName, PodKey};
@@ -88,11 +89,6 @@ fn usual(route: EtcdRoute, row: Option<&NodeRow>, port: u16) -> Option<String> {
         EtcdRoute::Ssh | EtcdRoute::PortForward => Some(format!("127.0.0.1:{port}")),
         EtcdRoute::Direct | EtcdRoute::Command => Some(joined(row?.address.as_ref()?, port)),
     }
-}
-
-/// `host:port`, with brackets around an IPv6 host.
-pub(super) fn joined(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 pub(super) fn with_port(address: &str, port: u16) -> String {

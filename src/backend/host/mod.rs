@@ -43,7 +43,7 @@ pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;
 pub use unit::Unit;
 
-use super::dial::{Dialer, Stream};
+use super::dial::{Dialer, Stream, joined, split_port};
 use super::error::Error;
 use crate::domain::host::HostQuestion;
 use crate::domain::ids::NodeName;
@@ -169,13 +169,7 @@ impl HostTarget {
 
     /// `host:port`, with brackets around an IPv6 host; without the port where it is still open (0).
     fn address(&self) -> String {
-        if self.port == 0 {
-            self.host.clone()
-        } else if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+        if self.port == 0 { self.host.clone() } else { joined(&self.host, self.port) }
     }
 
     fn label(&self) -> String {
@@ -363,17 +357,8 @@ fn usable(slot: Option<&Arc<HostSession>>, asked: &str) -> Option<Arc<HostSessio
 
 /// Host and port of `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
 pub(super) fn split_address(address: &str, default_port: u16) -> (String, u16) {
-    if let Some((host, rest)) = address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        let port = rest.strip_prefix(':').and_then(|port| port.parse().ok());
-        return (host.to_owned(), port.unwrap_or(default_port));
-    }
-    match address.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') => match port.parse() {
-            Ok(port) => (host.to_owned(), port),
-            Err(_) => (address.to_owned(), default_port),
-        },
-        _ => (address.to_owned(), default_port),
-    }
+    let (host, port) = split_port(address);
+    (host.to_owned(), port.unwrap_or(default_port))
 }
 
 #[cfg(test)]

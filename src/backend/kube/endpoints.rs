@@ -8,6 +8,7 @@ use super::late::AttemptVia;
 use super::request::{ApiRequest, path};
 use super::shapes::{Items, Slice};
 use super::{Cluster, connect};
+use crate::backend::dial::joined;
 use crate::backend::error::Error;
 use crate::backend::store::part::hex;
 use crate::domain::report::FailureKind;
@@ -310,9 +311,10 @@ pub(super) fn authority(url: &http::Uri) -> String {
 impl Slice {
     fn addresses(&self) -> impl Iterator<Item = String> {
         let port = self.ports.iter().find_map(|port| port.port).unwrap_or(443);
-        self.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).map(move |address| {
-            if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
-        })
+        self.endpoints
+            .iter()
+            .flat_map(|endpoint| &endpoint.addresses)
+            .map(move |address| joined(address, port))
     }
 }
 

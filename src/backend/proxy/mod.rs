@@ -4,6 +4,7 @@ mod way;
 
 pub(super) use way::ProxyConnector;
 
+use super::dial::split_port;
 use std::net::IpAddr;
 
 #[derive(Default)]
@@ -64,21 +65,6 @@ impl ProxyVariables {
                 }
             },
         )
-    }
-}
-
-fn split_port(entry: &str) -> (&str, Option<u16>) {
-    if let Some(rest) = entry.strip_prefix('[')
-        && let Some((host, port)) = rest.split_once(']')
-    {
-        return (host, port.strip_prefix(':').and_then(|port| port.parse().ok()));
-    }
-    match entry.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') => match port.parse() {
-            Ok(port) => (host, Some(port)),
-            Err(_) => (entry, None),
-        },
-        _ => (entry, None),
     }
 }
 
