@@ -1,6 +1,6 @@
 //! Retention: which stored files are beyond the number to keep, and their removal. The last good one always stays.
 
-use super::part::sidecar;
+use super::part::{read_sidecar, sidecar};
 use super::{ArchiveMeta, Listed, list, verify};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
@@ -46,10 +46,9 @@ pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathB
     }
     let mut ours = Vec::new();
     for path in files(dir)? {
-        let is_archive = super::seal::is_kind(&path, "tar");
-        let meta = std::fs::read(sidecar(&path)).ok().filter(|_| is_archive);
-        let meta: Option<ArchiveMeta> = meta.and_then(|text| serde_json::from_slice(&text).ok());
-        if let Some(meta) = meta.filter(|meta| meta.node == node)
+        if super::seal::is_kind(&path, "tar")
+            && let Ok(meta) = read_sidecar::<ArchiveMeta>(&path)
+            && meta.node == node
             && path.metadata().is_ok_and(|found| found.len() == meta.size)
         {
             ours.push((meta.taken, path));

@@ -1,6 +1,6 @@
 //! What is in a directory of snapshots.
 
-use super::part::sidecar;
+use super::part::read_sidecar;
 use super::{SnapshotFile, SnapshotMeta, verify};
 use crate::backend::error::Error;
 use crate::domain::report::FailureKind;
@@ -18,10 +18,7 @@ pub enum Listed {
 
 impl Listed {
     fn of(path: PathBuf, size: u64) -> Self {
-        let meta: Result<SnapshotMeta, String> = std::fs::read(sidecar(&path))
-            .map_err(|error| format!("its sidecar: {error}"))
-            .and_then(|text| serde_json::from_slice(&text).map_err(|error| format!("its sidecar: {error}")));
-        match meta {
+        match read_sidecar::<SnapshotMeta>(&path) {
             Ok(meta) if meta.size == size => Self::Snapshot(Box::new(SnapshotFile { path, meta })),
             Ok(meta) => Self::Odd(path, format!("has {size} bytes, its sidecar says {}", meta.size)),
             Err(why) => Self::Odd(path, why),

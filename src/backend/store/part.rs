@@ -6,6 +6,7 @@ use crate::backend::error::Error;
 use crate::domain::report::FailureKind;
 use crate::domain::text::bytes as size_in_words;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -52,6 +53,12 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 pub(crate) fn sidecar(path: &Path) -> PathBuf {
     with_suffix(path, ".json")
+}
+
+/// Reads and parses the sidecar of a stored file. The error is a message about that file.
+pub(super) fn read_sidecar<M: DeserializeOwned>(path: &Path) -> Result<M, String> {
+    let text = std::fs::read(sidecar(path)).map_err(|error| format!("its sidecar: {error}"))?;
+    serde_json::from_slice(&text).map_err(|error| format!("its sidecar: {error}"))
 }
 
 /// Creates a file that is locked as long as it is open: whoever finds it locked leaves it alone.

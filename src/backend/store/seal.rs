@@ -2,7 +2,7 @@
 //! `age --decrypt`, this program never can.
 
 use super::keep;
-use super::part::{PartFile, hex, sidecar};
+use super::part::{PartFile, hex, read_sidecar};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
@@ -113,9 +113,7 @@ pub fn plain_name(path: &Path) -> PathBuf {
 pub async fn seal(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf, Error> {
     permit.check(&Change::File(format!("seal {}", file.display())))?;
     let fail = |why: String| Error::new(FailureKind::Local, OP, file.display().to_string(), why);
-    let text = std::fs::read(sidecar(file)).map_err(|error| fail(format!("its sidecar: {error}")))?;
-    let mut meta: Value =
-        serde_json::from_slice(&text).map_err(|error| fail(format!("its sidecar: {error}")))?;
+    let mut meta: Value = read_sidecar(file).map_err(fail)?;
     let dir = file.parent().unwrap_or(Path::new("."));
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let mut part = PartFile::create(dir, &format!("{name}.{ENDING}")).await?;
@@ -187,6 +185,7 @@ impl Write for Outlet {
 #[cfg(test)]
 mod tests {
     use super::super::list::tests::store;
+    use super::super::part::sidecar;
     use super::super::{newest_verified, verify};
     use super::*;
     use crate::domain::config::Policy;

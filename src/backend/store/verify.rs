@@ -3,7 +3,7 @@
 //! A snapshot is the member's bbolt file followed by the SHA-256 of all of it (etcd `server/etcdserver/api/v3rpc/
 //! maintenance.go`). `etcdctl snapshot status` does not check that digest; this does.
 
-use super::part::{hex, sidecar};
+use super::part::{hex, read_sidecar};
 use super::writer::forget_cached;
 use super::{SnapshotFile, SnapshotMeta};
 use crate::backend::error::Error;
@@ -117,9 +117,7 @@ pub fn verify(path: &Path) -> Result<SnapshotFile, Error> {
         Error::new(FailureKind::Local, "verify snapshot", path.display().to_string(), message)
     };
     let io = |error: std::io::Error| fail(error.to_string());
-    let meta = std::fs::read(sidecar(path)).map_err(|error| fail(format!("its sidecar: {error}")))?;
-    let meta: SnapshotMeta =
-        serde_json::from_slice(&meta).map_err(|error| fail(format!("its sidecar: {error}")))?;
+    let meta: SnapshotMeta = read_sidecar(path).map_err(fail)?;
     let mut file = std::fs::File::open(path).map_err(io)?;
     forget_cached(&file, 0, 0);
     // what is inside a sealed file was judged before it was sealed; only its reader can look again

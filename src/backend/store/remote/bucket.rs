@@ -74,21 +74,18 @@ pub(super) async fn copy(
     let transfer = Transfer { original, bucket, store, progress };
     let cancelled = || Error::new(FailureKind::Cancelled, OP, bucket.to_string(), "cancelled");
     let at = format!("{bucket}/{}", original.name);
-    match cancel.run_until_cancelled(transfer.there(&sidecar)).await {
-        None => return Err(cancelled()),
-        Some(found) => match found? {
-            None => {}
-            // an earlier try sent it: it counts when it is read back whole now
-            Some(known) if known == original.sidecar => {
-                let compared = cancel.run_until_cancelled(transfer.compare(&key)).await;
-                compared.unwrap_or_else(|| Err(cancelled()))?;
-                return Ok(Copied { at, size: original.expected.size });
-            }
-            Some(_) => {
-                let why = "another object of that name exists already; it is not overwritten";
-                return Err(Error::new(FailureKind::Conflict, OP, at, why));
-            }
-        },
+    match cancel.run_until_cancelled(transfer.there(&sidecar)).await.ok_or_else(cancelled)?? {
+        None => {}
+        // an earlier try sent it: it counts when it is read back whole now
+        Some(known) if known == original.sidecar => {
+            let compared = cancel.run_until_cancelled(transfer.compare(&key)).await;
+            compared.unwrap_or_else(|| Err(cancelled()))?;
+            return Ok(Copied { at, size: original.expected.size });
+        }
+        Some(_) => {
+            let why = "another object of that name exists already; it is not overwritten";
+            return Err(Error::new(FailureKind::Conflict, OP, at, why));
+        }
     }
     transfer.send(&key, cancel).await?;
     let finishing = async {
@@ -139,10 +136,8 @@ impl Transfer<'_> {
     async fn send(&self, key: &Key, cancel: &CancellationToken) -> Result<(), Error> {
         let opening = self.store.put_multipart(key);
         let cancelled = || Error::new(FailureKind::Cancelled, OP, self.bucket.to_string(), "cancelled");
-        let mut upload = match cancel.run_until_cancelled(opening).await {
-            None => return Err(cancelled()),
-            Some(opened) => opened.map_err(|error| self.fail(&error))?,
-        };
+        let opened = cancel.run_until_cancelled(opening).await.ok_or_else(cancelled)?;
+        let mut upload = opened.map_err(|error| self.fail(&error))?;
         let sent = cancel.run_until_cancelled(self.send_parts(upload.as_mut())).await;
         let sent = sent.unwrap_or_else(|| Err(cancelled()));
         if sent.is_err() {
