@@ -1,6 +1,7 @@
 //! Talks to the outside (Kubernetes, etcd, hosts, disks) and reports in domain types.
 
 pub mod account;
+pub mod backoff;
 pub mod clock;
 pub mod dial;
 pub mod error;

@@ -12,7 +12,6 @@
 mod access;
 mod admission;
 mod answer;
-mod backoff;
 mod backups;
 mod borrow;
 mod connect;

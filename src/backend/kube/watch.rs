@@ -5,12 +5,13 @@
 //! for dead and resumed. Where watching is forbidden, listing every few seconds takes its place.
 
 use super::ClusterInner;
+use super::Feed;
 use super::answer::{lost, next_chunk};
 use super::fault::{self, ApiStatus};
 use super::list::ListStart;
 use super::request::ApiRequest;
 use super::rows::Wire;
-use super::{Feed, backoff::Backoff};
+use crate::backend::backoff::Backoff;
 use crate::backend::error::Error;
 use crate::domain::feed::Delta;
 use crate::domain::report::FailureKind;
@@ -29,6 +30,8 @@ const POLLED: Duration = Duration::from_mins(1);
 /// No single object is larger (etcd's own limit is far below).
 const LONGEST: usize = 64 << 20;
 const QUEUE: usize = 256;
+const BACKOFF: Backoff =
+    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15), min_factor: 0.75 };
 
 #[derive(Debug, Clone)]
 pub(super) struct ListScope {
@@ -93,8 +96,8 @@ pub(super) fn feed<W: Wire>(
     start: Option<ListStart<W>>,
 ) -> Feed<W::Row> {
     let (to, from) = mpsc::channel(QUEUE);
-    let (inner, backoff, calls) = (inner.clone(), Backoff::new(), inner.routes.calls());
-    let follower = Follower::<W> { inner, scope, to: to.clone(), calls, backoff, is_relisted: false };
+    let (inner, calls) = (inner.clone(), inner.routes.calls());
+    let follower = Follower::<W> { inner, scope, to: to.clone(), calls, retries: 0, is_relisted: false };
     tokio::spawn(async move {
         tokio::select! {
             () = to.closed() => {}
@@ -117,7 +120,7 @@ struct Follower<W: Wire> {
     scope: ListScope,
     to: mpsc::Sender<Result<Delta<W::Row>, Error>>,
     calls: watch::Receiver<u64>,
-    backoff: Backoff,
+    retries: u32,
     /// The last watch could not go on, and nothing was seen since.
     is_relisted: bool,
 }
@@ -170,7 +173,7 @@ impl<W: Wire> Follower<W> {
     }
 
     fn is_well(&mut self) {
-        self.backoff.reset();
+        self.retries = 0;
         self.is_relisted = false;
     }
 
@@ -279,7 +282,8 @@ impl<W: Wire> Follower<W> {
     }
 
     async fn pause(&mut self) {
-        let pause = self.backoff.next();
+        let pause = BACKOFF.delay(self.retries);
+        self.retries = self.retries.saturating_add(1);
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = called(&mut self.calls) => {}
