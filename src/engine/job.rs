@@ -8,6 +8,7 @@ use super::journal::JournalLine;
 use super::lock::{self, LeaseRenewer};
 use super::roll_context::{RollContext, RollState};
 use super::settings::Backends;
+use crate::backend::backoff::Backoff;
 use crate::backend::clock::now;
 use crate::backend::error::Error;
 use crate::domain::change::{Change, RecordedChanges, TemporaryChange};
@@ -445,6 +446,5 @@ impl Job {
 
 /// The pause after a failure: 1, 2, 4, then 8 s, each up to a quarter longer.
 pub(super) fn pause(tries: u32) -> Duration {
-    let base = Duration::from_secs(1 << tries.min(3));
-    base.mul_f64(1.0 + rand::random::<f64>() / 4.0)
+    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(8), min_factor: 1.0 }.delay(tries)
 }
