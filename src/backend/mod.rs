@@ -16,5 +16,6 @@ pub mod power;
 pub mod probe;
 mod process;
 mod proxy;
+pub mod state_file;
 pub mod store;
 pub mod webhook;

@@ -7,12 +7,13 @@ use super::Hosts;
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
 use crate::backend::error::Error;
+use crate::backend::state_file::create_private_dir;
 use crate::domain::host::{HostQuestion, UnknownHost};
 use crate::domain::report::FailureKind;
 use russh::keys::{PrivateKey, PublicKey};
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
@@ -118,7 +119,7 @@ impl Hosts {
 /// Adds a line; on the disk when this returns. The file is made for its owner only.
 fn append(file: &Path, line: &str) -> std::io::Result<()> {
     if let Some(dir) = file.parent() {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        create_private_dir(dir)?;
     }
     let is_open_ended = std::fs::read(file).is_ok_and(|text| !text.is_empty() && !text.ends_with(b"\n"));
     let mut out = std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(file)?;

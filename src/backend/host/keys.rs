@@ -1,6 +1,7 @@
 //! Private keys in files, and the certificates beside them. Errors name a file's defect and never quote its content.
 
 use super::ask::PendingQuestions;
+use crate::backend::state_file::with_suffix;
 use russh::keys::{Certificate, HashAlg, PrivateKey, PublicKey};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -49,12 +50,6 @@ pub(super) fn read_all(
             file
         })
         .collect()
-}
-
-pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
 }
 
 fn read(path: &Path, desk: &PendingQuestions) -> KeyFile {

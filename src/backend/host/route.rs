@@ -5,9 +5,10 @@ use super::ask::PendingQuestions;
 use super::known_hosts::{self, HostNames, KnownHosts};
 use super::ssh_config::{Advice, AgentAdvice, is_host_name, is_user_name};
 use super::tokens::SshTokens;
-use super::{HostTarget, SshOptions, keys, split_address};
+use super::{HostTarget, SshOptions, split_address};
 use crate::backend::account::account;
 use crate::backend::error::Error;
+use crate::backend::state_file::with_suffix;
 use crate::domain::host::{HostQuestion, NoLogin};
 use crate::domain::ids::NodeName;
 use crate::domain::report::FailureKind;
@@ -283,7 +284,7 @@ fn identity_files(options: &SshOptions, advice: &Advice) -> Vec<PathBuf> {
         return options.identity_files.clone();
     }
     // the public half alone names a key of an agent
-    let is_there = |path: &PathBuf| path.exists() || keys::with_suffix(path, ".pub").exists();
+    let is_there = |path: &PathBuf| path.exists() || with_suffix(path, ".pub").exists();
     if advice.identity_files.iter().any(is_there) {
         // ssh names its defaults too, whether they exist or not
         return advice.identity_files.iter().filter(|path| is_there(path)).cloned().collect();

@@ -3,13 +3,13 @@
 use super::verify::{Judge, Whole};
 use super::writer::Writer;
 use crate::backend::error::Error;
+use crate::backend::state_file::{create_private_dir, with_suffix};
 use crate::domain::report::FailureKind;
 use crate::domain::text::bytes as size_in_words;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 const RESERVE: u64 = 16 * 1024 * 1024;
@@ -43,12 +43,6 @@ impl Drop for Leftover {
 
 fn local(path: &Path, error: &io::Error) -> Error {
     Error::new(FailureKind::Local, "write", path.display().to_string(), error.to_string())
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = OsString::from(path);
-    name.push(suffix);
-    PathBuf::from(name)
 }
 
 pub(crate) fn sidecar(path: &Path) -> PathBuf {
@@ -147,7 +141,7 @@ impl PartFile {
         let (dir, kind) = (dir.to_owned(), kind.to_owned());
         let asked = wanted.clone();
         let (path, file, lock) = blocking(&wanted, move || {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+            create_private_dir(&dir)?;
             sweep(&dir, &kind);
             let (path, file) = begin(&asked)?;
             let lock = file.try_clone()?;
