@@ -9,12 +9,12 @@ mod timing;
 use crate::backend::clock;
 use crate::backend::kube::Cluster;
 use crate::backend::kube::extract::{Extracted, ListSource, OF_EVENTS, OF_PODS, SOURCES};
+use crate::backend::state_file::write_atomic;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::text::count;
 use crate::headless::{Exit, line, notice};
 use crate::sim::scenario::captured::{FORMAT, Header, Unknown};
 use pack::Packer;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone)]
@@ -90,22 +90,5 @@ async fn gather(cluster: &Cluster, source: &ListSource, packer: &mut Packer) -> 
 
 /// A file that is whole or not there, and that only its owner reads: names tell much about a company.
 fn write(copy: &Packer, path: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}", std::process::id()));
-    let draft = path.with_file_name(name);
-    let written = (|| {
-        let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-        let mut out = std::io::BufWriter::new(file);
-        for text in copy.lines() {
-            writeln!(out, "{text}")?;
-        }
-        out.into_inner().map_err(std::io::IntoInnerError::into_error)?.sync_all()?;
-        std::fs::rename(&draft, path)
-    })();
-    if written.is_err() {
-        // what was begun is of no use, and the first error counts
-        let _ = std::fs::remove_file(&draft);
-    }
-    written
+    write_atomic(path, |out| copy.lines().try_for_each(|text| writeln!(out, "{text}")))
 }

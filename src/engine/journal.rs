@@ -17,6 +17,7 @@ pub use copy::{JournalCopy, JournalPacker};
 pub use record::{Announced, Record, find, list, list_all, read};
 pub use turns::{turn, turns};
 
+use crate::backend::state_file::create_private_dir;
 use crate::domain::change::Change;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::plan::Kind;
@@ -191,7 +192,7 @@ impl Journal {
     pub fn create(state_dir: &Path, header: JournalHeader) -> Result<Self, Report> {
         let directory = directory(state_dir);
         let path = directory.join(format!("{}.jsonl", header.run));
-        private_directory(&directory).map_err(|error| trouble(&path, "created", &error))?;
+        create_private_dir(&directory).map_err(|error| trouble(&path, "created", &error))?;
         let mut options = OpenOptions::new();
         options.append(true).create_new(true);
         #[cfg(unix)]
@@ -287,25 +288,4 @@ impl Journal {
         }
         self.write_or_keep(&JournalLine::Event { event }, is_durable)
     }
-}
-
-/// A new file, on the disk when this returns; half of one has another name.
-fn write_whole(path: &Path, text: &[u8]) -> std::io::Result<()> {
-    let half = path.with_extension("part");
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&half)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    std::fs::rename(half, path)
-}
-
-fn private_directory(path: &Path) -> std::io::Result<()> {
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path)
 }

@@ -1,6 +1,7 @@
 //! Rehearsals are kept, so that the real run can be held against them: the last one of the same run on the same nodes.
 
 use super::journal::{self, Record};
+use crate::backend::state_file::{create_private_dir, write_atomic};
 use crate::domain::plan::{Kind, Plan, StepKind};
 use crate::domain::rehearsal::Rehearsal;
 use crate::domain::roll::RollAction;
@@ -8,7 +9,6 @@ use crate::domain::run::{Outcome, RunState, RunView, StepState};
 use crate::domain::upgrade::PastUpgrade;
 use sha2::{Digest, Sha256};
 use std::fs;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -53,12 +53,9 @@ pub fn keep(state_dir: &Path, rehearsal: &Rehearsal) -> std::io::Result<()> {
     let nodes = rehearsal.nodes.iter().map(|node| node.as_str());
     let path = place(state_dir, &rehearsal.context, &what(rehearsal.kind, &rehearsal.action), nodes);
     if let Some(dir) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        create_private_dir(dir)?;
     }
-    let draft = path.with_extension(format!("{}", std::process::id()));
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-    std::io::Write::write_all(&mut file, &serde_json::to_vec(rehearsal)?)?;
-    fs::rename(draft, path)
+    write_atomic(&path, |out| Ok(serde_json::to_writer(out, rehearsal)?))
 }
 
 /// How long the hosts of a context take from going down until their node is Ready again: the median of the reboots that are on

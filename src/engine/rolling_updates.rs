@@ -1,12 +1,13 @@
 //! What is known of a rolling update, kept in the state directory so that its story survives a restart: one file for each roll
 //! under `rolling_updates/CONTEXT/`, written whole and put in place at once.
 
+use crate::backend::state_file::write_atomic;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::rolling_update::RollingUpdate;
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -109,20 +110,7 @@ fn save(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Resu
 
 pub(super) fn put(dir: &Path, name: &str, text: &[u8]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    let draft = dir.join(format!(".{name}.{}", std::process::id()));
-    let written = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&draft)
-        .and_then(|mut file| file.write_all(text).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&draft, dir.join(name)))
-        .and_then(|()| File::open(dir)?.sync_all());
-    if written.is_err() {
-        drop(fs::remove_file(&draft));
-    }
-    written
+    write_atomic(&dir.join(name), |out| out.write_all(text))
 }
 
 /// The files of a directory, the newest roll first.

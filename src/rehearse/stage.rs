@@ -4,13 +4,14 @@ use crate::backend::dial::{Dialer, Stream};
 use crate::backend::etcd::{Access, Etcd, EtcdOptions};
 use crate::backend::host::{Hosts, SshOptions};
 use crate::backend::kube::Cluster;
+use crate::backend::state_file::create_private_dir;
 use crate::domain::report::{FailureKind, Report};
 use crate::engine::probe::ProbeRunner;
 use crate::engine::reserved::Reserved;
 use crate::engine::{Backends, Settings};
 use crate::sim::{self, Pace, Scenario};
 use std::fs;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ struct Scratch(PathBuf);
 
 impl Scratch {
     fn new(path: PathBuf) -> std::io::Result<Self> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        create_private_dir(&path)?;
         Ok(Self(path))
     }
 

@@ -4,6 +4,7 @@
 //! nodes that are done only the steps are kept. What a journal grows by is read once.
 
 use super::{Record, directory, record, trouble};
+use crate::backend::state_file::{create_private_dir, write_atomic};
 use crate::domain::ids::RunId;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::RunState;
@@ -264,7 +265,7 @@ impl JournalCopy {
     /// another process has gone on with its run since.
     pub fn install(&self, state_dir: &Path) -> Result<PathBuf, Report> {
         let directory = directory(state_dir);
-        super::private_directory(&directory).map_err(|error| trouble(&directory, "created", &error))?;
+        create_private_dir(&directory).map_err(|error| trouble(&directory, "created", &error))?;
         let path_of = |run: &RunId| directory.join(format!("{run}.jsonl"));
         for (run, text) in &self.parts {
             let path = path_of(run);
@@ -276,7 +277,8 @@ impl JournalCopy {
                 let aside = path.with_extension(format!("{}.before", copy.last_header().at.0));
                 std::fs::rename(&path, aside).map_err(|error| trouble(&path, "put aside", &error))?;
             }
-            super::write_whole(&path, text.as_bytes()).map_err(|error| trouble(&path, "written", &error))?;
+            write_atomic(&path, |out| out.write_all(text.as_bytes()))
+                .map_err(|error| trouble(&path, "written", &error))?;
         }
         Ok(path_of(&self.parts[0].0))
     }
