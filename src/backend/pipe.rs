@@ -7,9 +7,10 @@ use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, BufReader, ReadBuf};
@@ -94,7 +95,7 @@ pub(super) fn open(argv: &[String]) -> Result<Stream, Error> {
     let why = async move {
         // a child of its own may keep the other end open: what was said until then counts
         let _ = timeout(WORD / 2, reading).await;
-        let line = last.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let line = last.lock().clone();
         Some(if line.is_empty() { format!("{name} ended") } else { format!("{name}: {line}") })
     };
     Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), why, child)))
@@ -107,7 +108,7 @@ async fn keep_last(errors: ChildStderr, last: Arc<Mutex<String>>) {
     while let Ok(1..) = (&mut errors).take(MOST_LINE).read_until(b'\n', &mut line).await {
         let text = clean(String::from_utf8_lossy(&line).trim());
         if !text.is_empty() {
-            *last.lock().unwrap_or_else(PoisonError::into_inner) = text;
+            *last.lock() = text;
         }
         line.clear();
     }

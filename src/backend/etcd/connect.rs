@@ -2,7 +2,7 @@
 
 use super::options::EtcdRoute;
 use super::slots::MemberWay;
-use super::{Etcd, MemberSlot, fault, lock};
+use super::{Etcd, MemberSlot, fault};
 use crate::backend::dial::Stream;
 use crate::backend::error::Error;
 use crate::backend::host::split_address;
@@ -109,14 +109,14 @@ impl Etcd {
             }
         };
         if is_transport || error.kind == FailureKind::Timeout {
-            lock(&slot.link).take();
+            slot.link.lock().take();
         }
         Err((error, is_transport))
     }
 
     /// The member's connection, opened when there is none; and whether it was opened now.
     pub(super) async fn link(&self, slot: &Arc<MemberSlot>) -> Result<(MemberLink, bool), Error> {
-        let kept = lock(&slot.link).clone();
+        let kept = slot.link.lock().clone();
         match kept {
             Some(link) => Ok((link, false)),
             None => self.opening(slot).await.map(|link| (link, true)),
@@ -126,7 +126,7 @@ impl Etcd {
     /// The attempt that is under way, else a new one. It goes on when nobody waits for it any more, so that a host that is slow
     /// to answer is there for the next question.
     fn opening(&self, slot: &Arc<MemberSlot>) -> OpeningLink {
-        let mut kept = lock(&slot.opening);
+        let mut kept = slot.opening.lock();
         if let Some(opening) = kept.as_ref().filter(|opening| opening.peek().is_none()) {
             return opening.clone();
         }
@@ -148,7 +148,7 @@ impl Etcd {
         let deadline = CONNECT_THROUGH + STAGGER * turns;
         let opened = timeout(deadline, self.open(slot, tls.as_ref())).await;
         let link = opened.unwrap_or_else(|_| Err(late(slot, deadline)))?;
-        *lock(&slot.link) = Some(link.clone());
+        *slot.link.lock() = Some(link.clone());
         Ok(link)
     }
 
@@ -181,7 +181,7 @@ impl Etcd {
         }
         failed.sort_by_key(|(route, _)| slot.ways.iter().position(|way| way.route == *route));
         let words = failed.iter().map(|(route, error)| format!("{}: {error}", route.word())).collect();
-        *lock(&slot.tried) = words;
+        *slot.tried.lock() = words;
         opened.ok_or_else(|| none_leads(slot, failed))
     }
 

@@ -3,7 +3,7 @@
 use super::connect::late;
 use super::options::EtcdRoute;
 use super::view::{MemberResponse, MemberView};
-use super::{Etcd, MemberSlot, lock};
+use super::{Etcd, MemberSlot};
 use crate::backend::clock;
 use crate::backend::error::Error;
 use crate::domain::etcd::{EtcdNews, EtcdView, MemberStatus, parse_version};
@@ -66,7 +66,7 @@ impl Etcd {
                 .hint("name the members in etcd.endpoints if they are not on control-plane nodes"));
         }
         // what is open already needs no certificate any more
-        let is_closed = |slot: &Arc<MemberSlot>| lock(&slot.link).is_none();
+        let is_closed = |slot: &Arc<MemberSlot>| slot.link.lock().is_none();
         if slots.iter().all(is_closed)
             && slots.iter().any(|slot| !slot.is_plain())
             && let Err(error) = self.tls().await
@@ -166,9 +166,9 @@ where
 fn ways_taken(routes: &[EtcdRoute], slots: &[Arc<MemberSlot>]) -> (String, Vec<String>) {
     let (mut taken, mut tried) = (BTreeSet::new(), Vec::new());
     for slot in slots {
-        let Some(route) = lock(&slot.link).as_ref().map(|link| link.route) else { continue };
+        let Some(route) = slot.link.lock().as_ref().map(|link| link.route) else { continue };
         taken.insert(route);
-        tried.extend(lock(&slot.tried).iter().map(|words| format!("{}: {words}", slot.node)));
+        tried.extend(slot.tried.lock().iter().map(|words| format!("{}: {words}", slot.node)));
     }
     let words = |route: &EtcdRoute| route.word();
     let access: Vec<&str> =

@@ -36,11 +36,12 @@ use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
 use connect::{MemberLink, OpeningLink};
 use options::{EtcdRoute, Reachable};
+use parking_lot::{Mutex, MutexGuard};
 use slots::MemberWay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tls::Tls;
 use view::Memory;
 
@@ -124,7 +125,7 @@ impl Etcd {
 
     /// Whether it is not known yet where etcd lives.
     pub fn wants_place(&self) -> bool {
-        self.inner.is_place_old.load(Ordering::Acquire) || lock(&self.inner.place).is_none()
+        self.inner.is_place_old.load(Ordering::Acquire) || self.inner.place.lock().is_none()
     }
 
     /// Tells where etcd lived when that was last found out; it is still wanted.
@@ -136,9 +137,9 @@ impl Etcd {
     /// Tells where etcd lives, as far as it was found out. What the configuration says wins.
     pub fn set_place(&self, found: Discovery) {
         if let Discovery::Found(place) = &found {
-            *lock(&self.inner.others) = place.others.iter().map(|other| self.beside(other)).collect();
+            *self.inner.others.lock() = place.others.iter().map(|other| self.beside(other)).collect();
         }
-        *lock(&self.inner.place) = Some(found);
+        *self.inner.place.lock() = Some(found);
         self.inner.is_place_old.store(false, Ordering::Release);
     }
 
@@ -162,11 +163,11 @@ impl Etcd {
     }
 
     fn others(&self) -> Vec<Self> {
-        lock(&self.inner.others).clone()
+        self.inner.others.lock().clone()
     }
 
     pub fn place(&self) -> Option<Discovery> {
-        lock(&self.inner.place).clone()
+        self.inner.place.lock().clone()
     }
 
     pub fn distribution(&self) -> Option<Distribution> {
@@ -175,7 +176,7 @@ impl Etcd {
 
     /// There is no etcd that could be reached here, and none is configured.
     pub fn is_absent(&self) -> bool {
-        let is_none = matches!(*lock(&self.inner.place), Some(Discovery::NotAvailable { .. }));
+        let is_none = matches!(*self.inner.place.lock(), Some(Discovery::NotAvailable { .. }));
         let options = &self.inner.options;
         let is_told =
             options.files().is_some() || !options.endpoints.is_empty() || !options.command.is_empty();
@@ -193,12 +194,12 @@ impl Etcd {
     /// Whether a member is looked for on a node: by its role, by what was found out, or by the configuration. Nobody has to
     /// answer for that.
     pub fn may_host(&self, node: &NodeName) -> bool {
-        lock(&self.inner.slots).contains_key(node)
+        self.inner.slots.lock().contains_key(node)
     }
 
     /// The nodes of [`Etcd::may_host`].
     pub fn hosts(&self) -> BTreeSet<NodeName> {
-        lock(&self.inner.slots).keys().cloned().collect()
+        self.inner.slots.lock().keys().cloned().collect()
     }
 
     pub fn found(&self) -> Option<EtcdLocation> {
@@ -218,7 +219,7 @@ impl Etcd {
         let place = self.found();
         let wanted = slots::wanted(&self.inner.options, &routes, place.as_ref(), nodes);
         let what = place.map_or_else(|| "etcd".to_owned(), |place| place.label());
-        let mut slots = lock(&self.inner.slots);
+        let mut slots = self.inner.slots.lock();
         let old = std::mem::take(&mut *slots);
         for slots::MemberWanted { name, row, ways, pod } in wanted {
             let is_same = |slot: &&Arc<MemberSlot>| {
@@ -255,14 +256,10 @@ impl Etcd {
     }
 
     fn slots(&self) -> Vec<Arc<MemberSlot>> {
-        lock(&self.inner.slots).values().cloned().collect()
+        self.inner.slots.lock().values().cloned().collect()
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        lock(&self.inner.memory)
+        self.inner.memory.lock()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

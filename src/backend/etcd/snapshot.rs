@@ -1,7 +1,7 @@
 //! Snapshots: streamed from one member, checked on the way, flushed, read back, and only then named.
 
 use super::connect::MemberLink;
-use super::{Etcd, MemberSlot, fault, lock};
+use super::{Etcd, MemberSlot, fault};
 use crate::backend::clock;
 use crate::backend::error::Error;
 use crate::backend::store::part::PartFile;
@@ -136,7 +136,7 @@ pub(super) async fn patiently<T>(
         Ok(Ok(message)) => Ok(message),
         Ok(Err(status)) => Err(fault::of_status(OP, &slot.label, &status)),
         Err(_) => {
-            lock(&slot.link).take();
+            slot.link.lock().take();
             let why = format!("nothing came for {} s", QUIET.as_secs());
             Err(Error::new(FailureKind::Timeout, OP, &slot.label, why))
         }

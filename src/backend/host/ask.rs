@@ -10,12 +10,13 @@ use crate::backend::error::Error;
 use crate::backend::state_file::create_private_dir;
 use crate::domain::host::{HostQuestion, UnknownHost};
 use crate::domain::report::FailureKind;
+use parking_lot::Mutex;
 use russh::keys::{PrivateKey, PublicKey};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
@@ -54,7 +55,7 @@ impl PendingQuestions {
     }
 
     pub(super) fn key(&self, path: &Path) -> Option<Arc<PrivateKey>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).get(path).cloned()
+        self.keys.lock().get(path).cloned()
     }
 }
 
@@ -80,7 +81,7 @@ impl Hosts {
             Ok(Err(why)) => return Err(fail(&why)),
             Err(_) => return Err(fail("it could not be opened")),
         };
-        let mut kept = self.inner.desk.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.inner.desk.keys.lock();
         kept.insert(path.to_owned(), Arc::new(key));
         drop(kept);
         self.inner.desk.settle(|question| *question == HostQuestion::Passphrase(shown.clone()));

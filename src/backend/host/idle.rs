@@ -3,7 +3,7 @@
 use super::Hosts;
 use super::session::HostSession;
 use crate::domain::ids::NodeName;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A connection that was not used for so long is closed, at the latest when as much has passed again.
@@ -38,7 +38,7 @@ impl Hosts {
             session.was_used();
         }
         let oldest = {
-            let mut shown = self.inner.shown.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut shown = self.inner.shown.lock();
             shown.retain(|other| other != node);
             shown.push_back(node.clone());
             if shown.len() > SHOWN { shown.pop_front() } else { None }

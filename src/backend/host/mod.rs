@@ -50,13 +50,14 @@ use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use route::HostRoute;
 use session::HostSession;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -135,12 +136,12 @@ pub struct Hosts {
 struct HostsInner {
     options: SshOptions,
     dialer: Dialer,
-    slots: std::sync::Mutex<BTreeMap<String, SessionSlot>>,
+    slots: Mutex<BTreeMap<String, SessionSlot>>,
     /// Nodes whose hosts were only looked at, the last one at the end.
-    shown: std::sync::Mutex<VecDeque<NodeName>>,
+    shown: Mutex<VecDeque<NodeName>>,
     desk: ask::PendingQuestions,
     /// The address by which a login to each node's host went well last.
-    led: std::sync::Mutex<BTreeMap<NodeName, String>>,
+    led: Mutex<BTreeMap<NodeName, String>>,
 }
 
 type SessionSlot = Arc<tokio::sync::Mutex<Option<Arc<HostSession>>>>;
@@ -183,10 +184,10 @@ impl Hosts {
             inner: Arc::new(HostsInner {
                 options,
                 dialer,
-                slots: std::sync::Mutex::default(),
-                shown: std::sync::Mutex::default(),
+                slots: Mutex::default(),
+                shown: Mutex::default(),
                 desk: ask::PendingQuestions::default(),
-                led: std::sync::Mutex::default(),
+                led: Mutex::default(),
             }),
         }
     }
@@ -263,7 +264,7 @@ impl Hosts {
                 () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => continue,
                 else => {
                     // while a host is away, what stands at another of its addresses is another machine
-                    let led = self.led().get(&target.node).cloned();
+                    let led = self.inner.led.lock().get(&target.node).cloned();
                     let is_it = |(way, _): &(&HostRoute, Error)| Some(way.host.target.address()) == led;
                     if let Some(at) = failed.iter().position(is_it) {
                         failed = vec![failed.swap_remove(at)];
@@ -278,7 +279,7 @@ impl Hosts {
             };
             match opened {
                 Ok(session) => {
-                    self.led().insert(target.node.clone(), way.host.target.address());
+                    self.inner.led.lock().insert(target.node.clone(), way.host.target.address());
                     return Ok(session);
                 }
                 Err(error) => failed.push((way, error)),
@@ -326,10 +327,6 @@ impl Hosts {
         Ok((via, stream))
     }
 
-    fn led(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeName, String>> {
-        self.inner.led.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn session_kept(&self, target: &HostTarget) -> Option<Arc<HostSession>> {
         self.slot(target.node.as_str()).lock().await.clone()
     }
@@ -344,7 +341,7 @@ impl Hosts {
     }
 
     fn slot(&self, name: &str) -> SessionSlot {
-        let mut slots = self.inner.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.inner.slots.lock();
         Arc::clone(slots.entry(name.to_owned()).or_default())
     }
 }

@@ -15,8 +15,8 @@ use russh::keys::Algorithm;
 use russh::{Channel, ChannelOpenFailure, Disconnect, Preferred, SshId};
 use std::borrow::Cow;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::error::Elapsed;
@@ -90,7 +90,7 @@ impl HostSession {
         let opened = timeout(limit, client::connect_stream(config, stream, guard)).await;
         let mut handle =
             opened.map_err(|_| late(hop, "no answer", limit))?.map_err(|error| {
-                match refused.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                match refused.lock().take() {
                     Some((verdict, key)) => {
                         not_trusted(&verdict, &key, hop, desk).without_login(Some(NoLogin::NotAccepted))
                     }

@@ -10,11 +10,12 @@ use crate::backend::clock;
 use crate::backend::error::Error;
 use crate::domain::host::{HostQuestion, UnknownHost};
 use crate::domain::report::FailureKind;
+use parking_lot::Mutex;
 use russh::client;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Certificate, HashAlg, PublicKey, PublicKeyOrCertificate};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// `ssh` shows the key's fingerprint, and records it where it is looked for here.
 fn log_in(hop: &Hop) -> String {
@@ -122,7 +123,7 @@ impl client::Handler for HostKeyGuard {
             self.known = KnownHosts::default();
             return Ok(true);
         }
-        *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some((verdict, key));
+        *self.refused.lock() = Some((verdict, key));
         Ok(false)
     }
 }

@@ -6,8 +6,9 @@ use super::watch::ListScope;
 use super::{Cluster, ClusterInner};
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::report::FailureKind;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,14 +24,14 @@ type DaemonSetNames = BTreeSet<(String, String)>;
 impl KnownDaemonSets {
     /// Whether it is known to exist; `None` = there is no fresh list.
     fn has(&self, namespace: &str, name: &str) -> Option<bool> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let (at, names) = known.as_ref()?;
         let key = (namespace.to_owned(), name.to_owned());
         (at.elapsed() < FRESH).then(|| names.contains(&key))
     }
 
     fn keep(&self, at: Instant, names: DaemonSetNames) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((at, names));
+        *self.0.lock() = Some((at, names));
     }
 }
 

@@ -14,8 +14,9 @@ use crate::backend::store::part::hex;
 use crate::domain::report::FailureKind;
 use ::kube::{Client, Config};
 use futures::future::join_all;
+use parking_lot::RwLock;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -148,7 +149,7 @@ impl Routes {
     }
 
     pub(super) fn over(known: &Self) -> Self {
-        let state = known.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = known.state.read();
         let (all, preferred) = (state.all.clone(), state.preferred);
         let state = RouteState { all, preferred, reachable: None, silence: None };
         Self { state: state.into(), calls: watch::Sender::default() }
@@ -187,29 +188,29 @@ impl Routes {
             silent.address()
         );
         tracing::warn!("{words}");
-        self.state.write().unwrap_or_else(PoisonError::into_inner).silence = Some(words);
+        self.state.write().silence = Some(words);
         self.call();
     }
 
     pub(super) fn silence(&self) -> Option<String> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).silence.clone()
+        self.state.read().silence.clone()
     }
 
     /// The preferred one first, then the others.
     pub(super) fn in_order(&self) -> Vec<Arc<Route>> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let first = state.all.get(state.preferred).cloned();
         let others = state.all.iter().enumerate().filter(|(i, _)| *i != state.preferred);
         first.into_iter().chain(others.map(|(_, route)| route.clone())).collect()
     }
 
     pub(super) fn current(&self) -> Arc<Route> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.all[state.preferred.min(state.all.len() - 1)].clone()
     }
 
     pub(super) fn identity(&self) -> String {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.all.first().map(|home| home.identity()).unwrap_or_default()
     }
 
@@ -218,7 +219,7 @@ impl Routes {
         if Arc::ptr_eq(&known, route) {
             return;
         }
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         if let Some(at) = state.all.iter().position(|other| Arc::ptr_eq(other, route)) {
             tracing::info!(from = known.address(), to = route.address(), "another API endpoint is used now");
             state.preferred = at;
@@ -230,7 +231,7 @@ impl Routes {
     /// so that a network in which they cannot be reached from here costs a second, not a deadline.
     pub(super) async fn reachable(&self) -> Vec<Arc<Route>> {
         let others = {
-            let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+            let state = self.state.read();
             if let Some((at, known)) = &state.reachable
                 && at.elapsed() < REMEMBERED
             {
@@ -250,20 +251,20 @@ impl Routes {
         .await;
         let reachable: Vec<_> =
             others.into_iter().zip(answers).filter(|(_, is_open)| *is_open).map(|(route, _)| route).collect();
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         state.reachable = Some((Instant::now(), reachable.clone()));
         reachable
     }
 
     /// Every way but the kubeconfig's.
     fn others(&self) -> Vec<Arc<Route>> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.all.iter().skip(1).cloned().collect()
     }
 
     /// Takes over the endpoints that the cluster names; ways that are known already keep their clients.
     fn learn(&self, addresses: &[String]) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         let home = state.all[0].clone();
         let Some(config) = home.config.as_ref().filter(|config| may_have_others(config)) else { return };
         let preferred = state.all[state.preferred.min(state.all.len() - 1)].clone();

@@ -7,7 +7,8 @@ use super::rows::{PageMeta, PageRead, Wire};
 use super::watch::ListScope;
 use crate::backend::error::Error;
 use crate::domain::report::FailureKind;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,7 +27,7 @@ pub(super) struct NextPage(Arc<Mutex<Option<oneshot::Sender<String>>>>);
 impl NextPage {
     /// `front` = what has come so far.
     pub fn hear(&self, front: &[u8]) {
-        let is_waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_waiting = self.0.lock().is_some();
         let named = || PageMeta::of(front).filter(|meta| !meta.r#continue.is_empty());
         if let Some(meta) = is_waiting.then(named).flatten() {
             self.tell(meta.r#continue);
@@ -34,7 +35,7 @@ impl NextPage {
     }
 
     fn tell(&self, token: String) {
-        if let Some(to) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(to) = self.0.lock().take() {
             // who asked may be gone
             let _ = to.send(token);
         }

@@ -12,8 +12,8 @@ use crate::domain::pod::PodRow;
 use crate::domain::shared::Shared;
 use crate::domain::table::Table;
 use crate::domain::wave::Admission;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -59,7 +59,7 @@ pub(super) struct Recent(Mutex<RecentLists>);
 
 impl Recent {
     fn lists(&self) -> MutexGuard<'_, RecentLists> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn keep_pods(&self, at: Instant, rows: &Table<PodRow>, version: String) {

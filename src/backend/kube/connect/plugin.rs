@@ -14,11 +14,12 @@ use crate::domain::text::clean;
 use ::kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{ChildStderr, Command};
@@ -65,12 +66,12 @@ static LISTENER: Mutex<Option<mpsc::Sender<String>>> = Mutex::new(None);
 /// From now on the terminal belongs to a screen: plugins neither read nor write it, and what they say comes out here.
 pub fn hear_plugins() -> mpsc::Receiver<String> {
     let (to, from) = mpsc::channel(64);
-    *LISTENER.lock().unwrap_or_else(PoisonError::into_inner) = Some(to);
+    *LISTENER.lock() = Some(to);
     from
 }
 
 fn listener() -> Option<mpsc::Sender<String>> {
-    let listener = LISTENER.lock().unwrap_or_else(PoisonError::into_inner);
+    let listener = LISTENER.lock();
     listener.clone().filter(|to| !to.is_closed())
 }
 
@@ -102,7 +103,7 @@ pub(super) async fn credential(
         (None, Some(exec)) => serde_json::json!([exec, exec.cluster]).to_string(),
         (None, None) => return Ok(None),
     };
-    let slot = KEPT.lock().unwrap_or_else(PoisonError::into_inner).entry(described).or_default().clone();
+    let slot = KEPT.lock().entry(described).or_default().clone();
     let mut slot = slot.lock().await;
     let soon = jiff::Timestamp::now() + MARGIN;
     let serves = |known: &&Credential| {
@@ -151,7 +152,7 @@ async fn run(exec: &ExecConfig, listener: Option<mpsc::Sender<String>>) -> Resul
     command.stderr(if listener.is_some() { Stdio::piped() } else { Stdio::inherit() });
     let mut child = command.spawn().map_err(|error| unstarted(failure, exec, &error))?;
     let said = Mutex::new(Vec::new());
-    let words = || said.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let words = || said.lock().clone();
     let output = match (child.stderr.take(), listener) {
         (Some(from), Some(to)) => {
             let ended = async { tokio::join!(child.wait_with_output(), hear(name, from, &to, &said)).0 };
@@ -224,7 +225,7 @@ async fn hear(name: &str, from: ChildStderr, to: &mpsc::Sender<String>, said: &M
         }
         // a screen that is closing needs no words
         let _ = to.send(format!("{name}: {line}")).await;
-        said.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+        said.lock().push(line);
     }
 }
 
