@@ -4,8 +4,8 @@
 
 use crate::domain::gate::{Gate, Unacceptable, Verdict, unacceptable};
 use crate::domain::plan::StepKind;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AcceptedGate {
@@ -37,20 +37,20 @@ impl Accepted {
             return Err(why);
         }
         let one = AcceptedGate { gate: gate.to_owned(), is_after_reboot, reason: reason.to_owned() };
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.list.lock();
         list.retain(|known| known.gate != one.gate || known.is_after_reboot != is_after_reboot);
         list.push(one);
         Ok(())
     }
 
     pub fn has(&self, gate: &str, kind: StepKind) -> bool {
-        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let list = self.list.lock();
         list.iter().any(|one| one.gate == gate && one.is_after_reboot == kind.is_after_reboot())
     }
 
     #[must_use]
     pub fn weigh(&self, mut gate: Gate, kind: StepKind) -> Gate {
-        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let list = self.list.lock();
         let one =
             list.iter().find(|one| one.gate == gate.name && one.is_after_reboot == kind.is_after_reboot());
         if let (Some(one), false) = (one, gate.verdict.is_open() || gate.is_final()) {

@@ -5,7 +5,7 @@ use crate::backend::clock::now;
 use crate::domain::ids::{OpId, RunId};
 use crate::domain::report::Report;
 use crate::domain::run::{Progress, RunChange, RunEvent, RunView};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 pub struct EventLog {
@@ -14,10 +14,6 @@ pub struct EventLog {
     events: mpsc::Sender<RunEvent>,
     view: Mutex<Option<RunView>>,
     journal: Option<Journal>,
-}
-
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl EventLog {
@@ -33,7 +29,7 @@ impl EventLog {
 
     fn note(&self, change: RunChange) -> RunEvent {
         let event = RunEvent { op: self.op, run: self.run.clone(), at: now(), change };
-        let mut view = held(&self.view);
+        let mut view = self.view.lock();
         match view.as_mut() {
             Some(view) => view.apply(&event),
             None => *view = RunView::begin(&event),
@@ -70,15 +66,15 @@ impl EventLog {
 
     /// Looks at the run as it is now; `None` = it was not planned yet.
     pub fn look<T>(&self, at: impl FnOnce(&RunView) -> T) -> Option<T> {
-        held(&self.view).as_ref().map(at)
+        self.view.lock().as_ref().map(at)
     }
 
     pub fn view(&self) -> Option<RunView> {
-        held(&self.view).clone()
+        self.view.lock().clone()
     }
 
     pub fn last_progress(&self, step: usize) -> Option<Progress> {
-        held(&self.view).as_ref()?.steps.get(step)?.progress.clone()
+        self.view.lock().as_ref()?.steps.get(step)?.progress.clone()
     }
 
     /// Writes a line about something that has happened; when there is no room for it, it is kept for later.

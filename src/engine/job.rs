@@ -22,8 +22,9 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, Progress, RunChange, RunView};
 use crate::domain::time::{Stamp, brief};
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -48,10 +49,6 @@ pub struct RunContext {
     checkpoint: Mutex<Checkpoint>,
     renewer: Mutex<Option<Arc<LeaseRenewer>>>,
     copier: OnceLock<Arc<Copier>>,
-}
-
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RunContext {
@@ -139,13 +136,13 @@ impl RunContext {
     }
 
     pub fn checkpoint(&self) -> Checkpoint {
-        held(&self.checkpoint).clone()
+        self.checkpoint.lock().clone()
     }
 
     pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Report> {
         let changes = self.events.look(RunView::changes).unwrap_or_default();
         let checkpoint = {
-            let mut checkpoint = held(&self.checkpoint);
+            let mut checkpoint = self.checkpoint.lock();
             change(&mut checkpoint);
             checkpoint.note_cordons(&changes);
             checkpoint.clone()
@@ -155,16 +152,16 @@ impl RunContext {
 
     /// Counts pods (uid) that a step let go, or that went from its nodes. The journal has it by the answers.
     pub fn note_moved(&self, step: usize, pods: impl IntoIterator<Item = String>) {
-        held(&self.checkpoint).moved.entry(step).or_default().extend(pods);
+        self.checkpoint.lock().moved.entry(step).or_default().extend(pods);
     }
 
     pub fn renewer(&self) -> Option<Arc<LeaseRenewer>> {
-        held(&self.renewer).clone()
+        self.renewer.lock().clone()
     }
 
     /// Puts a renewer in place, or takes it away; returns the one before.
     pub fn keep(&self, renewer: Option<Arc<LeaseRenewer>>) -> Option<Arc<LeaseRenewer>> {
-        std::mem::replace(&mut *held(&self.renewer), renewer)
+        std::mem::replace(&mut *self.renewer.lock(), renewer)
     }
 }
 
@@ -183,16 +180,16 @@ pub struct Job {
 
 impl Job {
     pub fn extra(&self) -> Duration {
-        *held(&self.more)
+        *self.more.lock()
     }
 
     pub fn extend(&self, by: Duration) {
-        *held(&self.more) += by;
+        *self.more.lock() += by;
     }
 
     /// Lets it take so long in all, at least.
     pub fn allow(&self, all: Duration) {
-        let mut more = held(&self.more);
+        let mut more = self.more.lock();
         *more = (*more).max(all.saturating_sub(self.step.timeout));
     }
 

@@ -25,12 +25,12 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunChange, RunEvent};
 use crate::domain::time::Stamp;
 use crate::engine::checkpoint::Checkpoint;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// The version of the format that this program writes, and the newest that it reads; it reads all older ones.
 ///
@@ -236,7 +236,7 @@ impl Journal {
     /// A line is some hundred bytes, written where it is called: waiting for the disk is the point.
     pub fn write(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         let text = self.text(line)?;
-        let mut pages = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.lock();
         let written = pages.write(&text, is_durable || death::is_due(&text));
         written.map_err(|error| trouble(&self.path, "written", &error))?;
         death::strike(&text);
@@ -247,7 +247,7 @@ impl Journal {
     /// the next one.
     pub fn write_or_keep(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         let text = self.text(line)?;
-        let mut pages = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.lock();
         if let Err(error) = pages.write(&text, is_durable || death::is_due(&text)) {
             pages.keep(text);
             return Err(trouble(&self.path, "written", &error));

@@ -5,8 +5,9 @@ use crate::domain::baseline::Baseline;
 use crate::domain::ids::NodeName;
 use crate::engine::copier::Copier;
 use crate::engine::lock::LeaseRenewer;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// The roll, as the runs of its nodes know it.
@@ -38,7 +39,7 @@ struct ReadyPods {
 
 impl RollState {
     fn apps(&self) -> MutexGuard<'_, ReadyPods> {
-        self.apps.lock().unwrap_or_else(PoisonError::into_inner)
+        self.apps.lock()
     }
 
     /// A node has these pods; its run needs to find each application as it was before the roll.
@@ -69,25 +70,25 @@ impl RollState {
     }
 
     pub fn under_way(&self) -> BTreeSet<NodeName> {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.under_way.lock().clone()
     }
 
     /// What was not in order before the first node; `None` = it was not looked at.
     pub fn baseline(&self) -> Option<Baseline> {
-        self.baseline.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.baseline.lock().clone()
     }
 
     /// This was not in order before the first node.
     pub(in crate::engine) fn found(&self, baseline: Baseline) {
-        *self.baseline.lock().unwrap_or_else(PoisonError::into_inner) = Some(baseline);
+        *self.baseline.lock() = Some(baseline);
     }
 
     pub(in crate::engine) fn enter(&self, node: &NodeName) {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner).insert(node.clone());
+        self.under_way.lock().insert(node.clone());
     }
 
     pub(in crate::engine) fn leave(&self, node: &NodeName) {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner).remove(node);
+        self.under_way.lock().remove(node);
         self.apps().away.remove(node);
     }
 }

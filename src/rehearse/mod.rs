@@ -19,9 +19,9 @@ use crate::domain::text::clean;
 use crate::engine::{Settings, rehearsals};
 use crate::headless::{Exit, json, line, notice};
 use crate::sim::Scenario;
+use parking_lot::Mutex;
 use stage::RehearsalCluster;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const STACK: usize = 32 << 20;
@@ -95,7 +95,7 @@ pub fn play_all(piece: &Piece) -> Result<Rehearsal, Report> {
                         return;
                     }
                     let played = play_one(piece, number);
-                    plays.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(played);
+                    plays.lock().push(played);
                 }
             };
             std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work)?;
@@ -104,7 +104,7 @@ pub fn play_all(piece: &Piece) -> Result<Rehearsal, Report> {
     })
     .map_err(|error: std::io::Error| local(error))?;
     let _ = std::fs::remove_dir(&piece.dir);
-    let plays = plays.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let plays = plays.into_inner();
     let plays: Vec<NodesPlayed> = plays.into_iter().collect::<Result<_, _>>()?;
     sum_up(piece, plays)
 }

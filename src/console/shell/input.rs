@@ -2,9 +2,9 @@
 
 use crossterm::event::Event;
 use futures::Stream;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,14 +28,14 @@ static READING: Mutex<InputReader> = Mutex::new(InputReader::Ours);
 static CHANGED: Condvar = Condvar::new();
 
 fn reading() -> MutexGuard<'static, InputReader> {
-    READING.lock().unwrap_or_else(PoisonError::into_inner)
+    READING.lock()
 }
 
 pub(super) fn pause() {
     let mut reading = reading();
     *reading = InputReader::Wanted;
     while *reading == InputReader::Wanted {
-        reading = CHANGED.wait(reading).unwrap_or_else(PoisonError::into_inner);
+        CHANGED.wait(&mut reading);
     }
 }
 
@@ -53,7 +53,7 @@ fn read() -> io::Result<Event> {
             CHANGED.notify_all();
         }
         while *reading != InputReader::Ours {
-            reading = CHANGED.wait(reading).unwrap_or_else(PoisonError::into_inner);
+            CHANGED.wait(&mut reading);
         }
         drop(reading);
         if crossterm::event::poll(GLANCE)? {

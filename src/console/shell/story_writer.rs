@@ -4,8 +4,9 @@
 use crate::console::model::Model;
 use crate::console::msg::Msg;
 use crate::engine::rolling_updates::{self, UpdateWriter};
+use parking_lot::Mutex;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -33,7 +34,7 @@ impl StoryWriter {
                 let _ = before.await;
             }
             let write = move || {
-                let mut pen = pen.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut pen = pen.lock();
                 // the rolls of each context have a pen of their own
                 pen.take_if(|pen| pen.context() != context);
                 pen.get_or_insert_with(|| UpdateWriter::new(dir, context)).save(&rolling_update)

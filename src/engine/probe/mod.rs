@@ -16,9 +16,10 @@ use crate::domain::probe::{
 };
 use crate::domain::report::Report;
 use crate::domain::time::Stamp;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -189,7 +190,7 @@ impl ProbeRunner {
 
 impl RunningProbes {
     fn state(&self) -> MutexGuard<'_, ProbeState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn judge(&self) {

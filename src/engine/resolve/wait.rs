@@ -10,7 +10,7 @@ use crate::domain::remedy::{Remedy, Waiting, analyse};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, Progress};
 use futures::StreamExt;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -141,7 +141,7 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
         if row.sync_failed.is_some() {
             return BudgetCheck::Enough;
         }
-        let mut since = empty.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = empty.lock();
         if row.is_current() && row.expected == 0 {
             since.get_or_insert_with(Instant::now);
             return BudgetCheck::NotYet(format!("{key} covers no pod: nothing has made another one yet"));
@@ -156,7 +156,7 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
     loop {
         let left = end.saturating_duration_since(Instant::now());
         let is_made_anew = || async {
-            let since = *empty.lock().unwrap_or_else(PoisonError::into_inner);
+            let since = *empty.lock();
             if since.is_none_or(|since| since.elapsed() < NOBODY) {
                 return Ok(());
             }

@@ -4,7 +4,7 @@ use crate::domain::run::Progress;
 use crate::domain::text::bytes;
 use crate::domain::time::brief;
 use crate::engine::job::Job;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ impl<'a> StreamProgress<'a> {
     pub(super) fn tell(&self, done: u64, total: Option<u64>) {
         let now = Instant::now();
         let since = {
-            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = self.seen.lock();
             let is_due = seen.told.is_none_or(|at| now.duration_since(at) >= EVERY);
             if !is_due && total.is_none_or(|total| done < total) {
                 return;
