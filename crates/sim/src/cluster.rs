@@ -1,9 +1,10 @@
 //! A whole simulated cluster: objects, controllers, machines, etcd, API servers and hosts, tied together.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -280,7 +281,7 @@ impl Cluster {
 
     /// The services of a control plane, made when first asked for.
     pub(super) fn control_plane(&self, machine: &Machine) -> Result<ControlPlane, Error> {
-        let mut known = self.control_planes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.control_planes.lock();
         if let Some(plane) = known.get(machine.name()) {
             return Ok(plane.clone());
         }

@@ -1,7 +1,8 @@
 //! The hosts of the machines, each made when somebody first connects to it: a thousand of them cost nothing before.
 
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
@@ -67,7 +68,7 @@ impl Hosts {
         credentials: &Credentials,
         furnish: impl FnOnce() -> Result<Furniture, Error>,
     ) -> Result<Host, Error> {
-        let made = || self.inner.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let made = || self.inner.made.lock();
         if let Some(host) = made().get(machine.name()) {
             return Ok(host.clone());
         }

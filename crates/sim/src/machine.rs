@@ -2,7 +2,8 @@
 //!
 //! Everything that runs on a node (kubelet, etcd member, API server endpoint, SSH) follows [`Machine::power`].
 
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
@@ -143,12 +144,12 @@ impl Machine {
 
     /// Sets what later requests to reboot lead to.
     pub fn set_reboot_outcome(&self, outcome: RebootOutcome) {
-        *self.inner.outcome.lock().unwrap_or_else(PoisonError::into_inner) = outcome;
+        *self.inner.outcome.lock() = outcome;
     }
 
     /// Asks for a graceful reboot and returns at once. Ignored while the machine is off or shutting down.
     pub fn reboot(&self) {
-        let outcome = *self.inner.outcome.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcome = *self.inner.outcome.lock();
         if outcome == RebootOutcome::Ignored || !self.begin_stopping() {
             return;
         }

@@ -1,7 +1,8 @@
 //! What befalls etcd members and hosts by a scenario's clock; what befalls objects and machines is the world's part.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +33,7 @@ impl Trouble {
 
     pub fn change_host(&self, node: &str, change: impl FnOnce(&mut HostFaults)) {
         if let Some(known) = self.hosts.get(node) {
-            change(&mut known.lock().unwrap_or_else(PoisonError::into_inner));
+            change(&mut known.lock());
         }
     }
 

@@ -4,10 +4,11 @@
 //! `pkg/util/proxy/upgradeaware.go` and containerd's `internal/cri/server/podsandbox_portforward_linux.go` (errors). The
 //! SPDY form, which kubectl asks for, is not spoken here.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -46,13 +47,13 @@ impl fmt::Debug for Loopbacks {
 impl Loopbacks {
     /// Lets something listen on a node.
     pub fn listen(&self, node: &str, ports: &BTreeMap<u16, Dial>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.extend(ports.iter().map(|(port, dial)| ((node.to_owned(), *port), Arc::clone(dial))));
     }
 
     fn dial(&self, node: &str, port: u16) -> io::Result<DuplexStream> {
         let key = (node.to_owned(), port);
-        let dial = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+        let dial = self.0.lock().get(&key).cloned();
         dial.map_or_else(|| Err(refused()), |dial| dial())
     }
 }

@@ -1,7 +1,8 @@
 //! Lists at a revision, whole or in chunks (`limit`, `continue`, `resourceVersion`, `resourceVersionMatch`).
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -68,7 +69,7 @@ impl Token {
 
 impl Chunks {
     fn keep(&self, revision: u64, items: Arc<Vec<Object>>) -> u64 {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.0 += 1;
         let id = open.0;
         open.1.push_back(Snapshot { id, revision, items, ends: Instant::now() + LASTS });
@@ -79,7 +80,7 @@ impl Chunks {
     }
 
     fn find(&self, id: u64) -> Option<Snapshot> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.lock();
         let now = Instant::now();
         open.1.iter().find(|s| s.id == id && now < s.ends).cloned()
     }

@@ -1,11 +1,10 @@
 //! A request as the API understands it: who, which verb, which object, with which options.
 
-use std::sync::{Mutex, PoisonError};
-
 use axum::extract::Request;
 use bytes::Bytes;
 use http::{HeaderMap, Method, header};
 use hyper::upgrade::OnUpgrade;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::forward::Held;
@@ -143,7 +142,7 @@ impl Call {
 
     /// The connection under the request, once; none when it cannot be taken over.
     pub(super) fn take_upgrade(&self) -> Option<(OnUpgrade, Option<Held>)> {
-        self.upgrade.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.upgrade.lock().take()
     }
 
     fn verb_of(&self) -> Result<&'static str, Status> {

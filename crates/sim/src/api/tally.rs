@@ -1,7 +1,8 @@
 //! How often what was asked: every request that the server answered, also reads and watches.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use serde::Serialize;
 
@@ -34,12 +35,12 @@ impl Tally {
         let what = Attributes::of(call);
         let agent = call.agent().split('/').next().unwrap_or_default().to_owned();
         let resource = if what.path.is_empty() { what.resource() } else { what.path };
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         *counts.entry([agent, what.verb, resource]).or_default().entry(code).or_default() += 1;
     }
 
     pub(super) fn all(&self) -> Vec<Counted> {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.counts.lock();
         let lines = counts.iter().flat_map(|([agent, verb, resource], codes)| {
             codes.iter().map(|(code, count)| Counted {
                 agent: agent.clone(),

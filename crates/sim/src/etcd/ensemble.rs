@@ -1,6 +1,7 @@
 //! The members of the simulated etcd over time: they follow their machines, elect and hand over.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -172,7 +173,7 @@ impl Ensemble {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.state.lock()
     }
 
     pub(super) fn member(&self, index: usize) -> Option<MemberState> {

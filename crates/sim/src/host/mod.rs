@@ -16,8 +16,8 @@ mod tests;
 mod units;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -194,11 +194,11 @@ impl Host {
     }
 
     pub fn faults(&self) -> HostFaults {
-        self.inner.faults.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.faults.lock().clone()
     }
 
     pub fn change_faults(&self, change: impl FnOnce(&mut HostFaults)) {
-        change(&mut self.inner.faults.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.inner.faults.lock());
     }
 
     /// Release of the kernel that runs.

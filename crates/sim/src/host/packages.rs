@@ -1,7 +1,7 @@
 //! The packages of Kubernetes on a host of Debian's family, and the words of apt and dpkg.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::commands::{Caller, Output, lines};
@@ -40,7 +40,7 @@ impl Software {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The version of a package, with its `v`.

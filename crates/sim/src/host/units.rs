@@ -1,7 +1,8 @@
 //! Transient units: commands that go on when the connection is gone, and what they have said.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use super::commands::{Caller, Output, lines};
 use super::{Host, kubeadm};
@@ -20,7 +21,7 @@ impl Log {
     }
 
     fn lines(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -45,7 +46,7 @@ pub fn is_asked(arguments: &[&str]) -> bool {
 
 impl Units {
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, Unit>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// `journalctl _SYSTEMD_INVOCATION_ID=…`
@@ -62,8 +63,7 @@ impl Units {
     /// Those in which kubeadm still runs, as `pgrep -a` lists them.
     pub fn kubeadms(&self, host: &Host) -> Vec<String> {
         let boots = host.machine().power().borrow().boots;
-        let runs =
-            |unit: &&Unit| unit.boots == boots && unit.status.lock().is_ok_and(|status| status.is_none());
+        let runs = |unit: &&Unit| unit.boots == boots && unit.status.lock().is_none();
         let known = self.known();
         let running = known.values().filter(runs).filter(|unit| unit.command.starts_with("kubeadm "));
         running.map(|unit| format!("5230 /usr/bin/{}", unit.command)).collect()
@@ -79,7 +79,7 @@ impl Units {
                 "LoadState=not-found\nActiveState=inactive\nSubState=dead\nExecMainStatus=0\n",
             );
         };
-        let status = *unit.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = *unit.status.lock();
         let (active, sub, result) = match status {
             None => ("active", "running", "success"),
             Some(0) => ("active", "exited", "success"),
@@ -136,7 +136,7 @@ pub fn begin(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
         if installs && !is_left_alone {
             host.restart_services();
         }
-        *status.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+        *status.lock() = Some(ended);
     };
     tokio::spawn(stop.run_until_cancelled_owned(work));
     Output::default()

@@ -1,7 +1,6 @@
 //! The kinds that one cluster knows: those of every API server, and those that its CustomResourceDefinitions add.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::meta;
@@ -52,7 +51,7 @@ fn resource_of(definition: &Value) -> Option<&'static Resource> {
     let version_name = text(&version["name"]);
     let has = |subresource: &str| !version["subresources"][subresource].is_null();
     let (status, scale, namespaced) = (has("status"), has("scale"), spec["scope"] == "Namespaced");
-    let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut made = MADE.lock();
     let is_same = |r: &&&'static Resource| {
         (r.group, r.version, r.plural, r.kind) == (&*group, &*version_name, &*plural, &*kind)
             && (r.status, r.scale, r.namespaced) == (status, scale, namespaced)
