@@ -185,18 +185,7 @@ fn not_after(der: &[u8]) -> Option<Stamp> {
         (0x18, 14) => digits.to_owned(),
         _ => return None,
     };
-    let part = |range: std::ops::Range<usize>| full.get(range)?.parse::<i16>().ok();
-    let small = |range: std::ops::Range<usize>| full.get(range)?.parse::<i8>().ok();
-    let at = jiff::civil::DateTime::new(
-        part(0..4)?,
-        small(4..6)?,
-        small(6..8)?,
-        small(8..10)?,
-        small(10..12)?,
-        small(12..14)?,
-        0,
-    )
-    .ok()?;
+    let at = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", full).ok()?;
     let at = at.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
     Some(Stamp(at.timestamp().as_millisecond()))
 }

@@ -7,7 +7,7 @@ use crate::domain::ids::PodKey;
 use crate::domain::report::FailureKind;
 use ::kube::client::Body;
 use http::{Method, Request};
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::time::Duration;
 
 const READ: Duration = Duration::from_secs(15);
@@ -128,7 +128,7 @@ impl ApiRequest {
         self.path.push(if self.path.contains('?') { '&' } else { '?' });
         self.path.push_str(key);
         self.path.push('=');
-        encode_into(&mut self.path, value);
+        self.path.push_str(&encoded(value));
         self
     }
 
@@ -221,29 +221,13 @@ impl ApiRequest {
 
 /// A path out of segments, each percent-encoded.
 pub(super) fn path(segments: &[&str]) -> String {
-    let mut path = String::new();
-    for segment in segments {
-        path.push('/');
-        encode_into(&mut path, segment);
-    }
-    path
+    segments.iter().map(|segment| format!("/{}", encoded(segment))).collect()
 }
 
 pub(super) fn encoded(text: &str) -> String {
-    let mut out = String::new();
-    encode_into(&mut out, text);
-    out
-}
-
-fn encode_into(out: &mut String, text: &str) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            // writing to a string cannot fail
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
+    /// Everything except the unreserved characters of RFC 3986.
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, Uri, header};
 use http_body_util::LengthLimitError;
+use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,12 +52,13 @@ impl HttpTarget {
         } else {
             None
         };
+        let login = login.map(|login| Zeroizing::new(percent_decode_str(login).collect::<Vec<u8>>()));
         Ok(Self {
             dialer: dialer.clone(),
             address: format!("{name}:{port}"),
             host: host.to_owned(),
             path,
-            login: login.map(|login| Zeroizing::new(format!("Basic {}", STANDARD.encode(decoded(login))))),
+            login: login.map(|login| Zeroizing::new(format!("Basic {}", STANDARD.encode(login)))),
             tls,
         })
     }
@@ -89,19 +91,4 @@ impl HttpTarget {
         }
         request.body(Bytes::new()).map_err(|_| "the request cannot be built".to_owned())
     }
-}
-
-/// `%40` → `@`; what is no escape stays as it is.
-fn decoded(text: &str) -> Zeroizing<Vec<u8>> {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(byte) = bytes.get(at) {
-        let escape = bytes.get(at + 1..at + 3).and_then(|pair| std::str::from_utf8(pair).ok());
-        let value = escape.and_then(|pair| u8::from_str_radix(pair, 16).ok());
-        let (byte, step) = value.filter(|_| *byte == b'%').map_or((*byte, 1), |value| (value, 3));
-        out.push(byte);
-        at += step;
-    }
-    Zeroizing::new(out)
 }

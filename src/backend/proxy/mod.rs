@@ -5,6 +5,7 @@ mod way;
 pub(super) use way::ProxyConnector;
 
 use super::dial::split_port;
+use ipnet::IpNet;
 use std::net::IpAddr;
 
 #[derive(Default)]
@@ -51,8 +52,8 @@ impl ProxyVariables {
                 if entry == "*" {
                     return true;
                 }
-                if let Some((network, bits)) = entry.split_once('/') {
-                    return address.is_some_and(|address| is_within(address, network, bits));
+                if let Ok(network) = entry.parse::<IpNet>() {
+                    return address.is_some_and(|address| network.contains(&address));
                 }
                 let (name, wanted) = split_port(&entry);
                 if wanted.is_some_and(|wanted| wanted != port) {
@@ -75,19 +76,6 @@ fn matches_domain(host: &str, name: &str) -> bool {
         return host.ends_with(below);
     }
     host == below || host.strip_suffix(below).is_some_and(|rest| rest.ends_with('.'))
-}
-
-fn is_within(address: IpAddr, network: &str, bits: &str) -> bool {
-    let (Ok(network), Ok(bits)) = (network.parse::<IpAddr>(), bits.parse::<u32>()) else { return false };
-    match (address, network) {
-        (IpAddr::V4(a), IpAddr::V4(n)) if bits <= 32 => {
-            bits == 0 || (u32::from(a) ^ u32::from(n)) >> (32 - bits) == 0
-        }
-        (IpAddr::V6(a), IpAddr::V6(n)) if bits <= 128 => {
-            bits == 0 || (u128::from(a) ^ u128::from(n)) >> (128 - bits) == 0
-        }
-        _ => false,
-    }
 }
 
 /// Completes what may be typed as `host:port`; `socks5h` is what the client does under the name `socks5`.
