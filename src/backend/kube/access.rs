@@ -2,17 +2,13 @@
 
 use super::Cluster;
 use super::request::ApiRequest;
+use super::shapes::KubeObject;
 use crate::backend::error::Error;
 use crate::domain::access::{AccessReview, Right};
 use crate::domain::text::clean;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
-
-#[derive(Deserialize)]
-struct Review {
-    #[serde(default)]
-    status: AccessStatus,
-}
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -20,12 +16,6 @@ struct AccessStatus {
     allowed: bool,
     reason: String,
     evaluation_error: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct WhoWire {
-    status: WhoStatus,
 }
 
 #[derive(Default, Deserialize)]
@@ -49,7 +39,8 @@ impl Cluster {
     pub async fn who(&self) -> Result<String, Error> {
         let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let to = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
-        let who: WhoWire = self.inner.fetch(&ApiRequest::review("ask who we are", to, &body)).await?;
+        let who: KubeObject<IgnoredAny, WhoStatus> =
+            self.inner.fetch(&ApiRequest::review("ask who we are", to, &body)).await?;
         let UserInfo { username, groups } = who.status.user_info;
         let all = if groups.iter().any(|group| group == MASTERS) {
             format!("; in group {MASTERS}, whose rights no role limits: better a user of your own")
@@ -99,7 +90,8 @@ impl Cluster {
             }},
         });
         let to = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
-        let review: Review = self.inner.fetch(&ApiRequest::review("ask for permission", to, &body)).await?;
+        let review: KubeObject<IgnoredAny, AccessStatus> =
+            self.inner.fetch(&ApiRequest::review("ask for permission", to, &body)).await?;
         if review.status.allowed {
             return Ok(None);
         }

@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::request::{ApiRequest, path};
 use super::rows::tidy;
-use super::shapes::{Items, KubeObject};
+use super::shapes::{ConfigurationWire, Items, KubeObject};
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::wave::Admission;
 use futures::future::try_join_all;
@@ -52,36 +52,11 @@ impl Cluster {
     }
 }
 
-#[derive(Deserialize)]
-struct ConfigurationWire {
-    #[serde(default)]
-    webhooks: Option<Vec<WebhookWire>>,
-}
-
 impl ConfigurationWire {
     fn services(self) -> impl Iterator<Item = WebhookService> {
-        let called = self.webhooks.into_iter().flatten().filter_map(|webhook| webhook.client_config.service);
+        let called = self.webhooks.into_iter().filter_map(|webhook| webhook.client_config.service);
         called.map(|service| (service.namespace, service.name))
     }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct WebhookWire {
-    #[serde(default)]
-    client_config: ClientConfig,
-}
-
-/// A webhook that is called by its URL has no Service: what serves it is not known to the cluster.
-#[derive(Default, Deserialize)]
-struct ClientConfig {
-    service: Option<ServiceName>,
-}
-
-#[derive(Deserialize)]
-struct ServiceName {
-    namespace: String,
-    name: String,
 }
 
 #[derive(Default, Deserialize)]

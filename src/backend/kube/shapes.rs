@@ -145,3 +145,41 @@ pub(super) struct EndpointConditions {
 pub(super) struct SlicePort {
     pub port: Option<u16>,
 }
+
+/// A ValidatingWebhookConfiguration or MutatingWebhookConfiguration.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ConfigurationWire {
+    pub metadata: Meta,
+    #[serde(deserialize_with = "nullable")]
+    pub webhooks: Vec<WebhookWire>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct WebhookWire {
+    #[serde(deserialize_with = "nullable")]
+    pub client_config: ClientConfig,
+    pub match_policy: Option<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub rules: Vec<WebhookRule>,
+}
+
+/// A webhook that is called by its URL has no Service: what serves it is not known to the cluster.
+#[derive(Default, Deserialize)]
+pub(super) struct ClientConfig {
+    pub service: Option<ServiceName>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ServiceName {
+    pub namespace: String,
+    pub name: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct WebhookRule {
+    #[serde(deserialize_with = "nullable")]
+    pub api_versions: Vec<String>,
+}

@@ -3,42 +3,21 @@
 use super::Cluster;
 use super::answer::ApiResponse;
 use super::request::{ApiRequest, path};
-use super::rows::{Meta, nullable, tidy};
-use super::shapes::{ConfigMapWire, ContainerWire, Items, PodObject, WorkloadObject};
+use super::rows::tidy;
+use super::shapes::{
+    ConfigMapWire, ConfigurationWire, ContainerWire, Items, PodObject, WebhookRule, WebhookWire,
+    WorkloadObject,
+};
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::node::NodeRow;
 use crate::domain::upgrade::{AskedApi, Component, Configuration, Versions};
-use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const HOME: &str = "kube-system";
 const METRICS: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Webhooks {
-    metadata: Meta,
-    #[serde(deserialize_with = "nullable")]
-    webhooks: Vec<WebhookRules>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct WebhookRule {
-    #[serde(deserialize_with = "nullable")]
-    api_versions: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct WebhookRules {
-    match_policy: Option<String>,
-    #[serde(deserialize_with = "nullable")]
-    rules: Vec<WebhookRule>,
-}
-
-impl WebhookRules {
+impl WebhookWire {
     fn is_exact(&self) -> bool {
         let names_all = |rule: &WebhookRule| rule.api_versions.iter().any(|version| version == "*");
         self.match_policy.as_deref() == Some("Exact") && !self.rules.iter().all(names_all)
@@ -137,8 +116,8 @@ impl Cluster {
                 "list webhooks",
                 path(&["apis", "admissionregistration.k8s.io", "v1", plural]),
             );
-            let found: Items<Webhooks> = self.inner.fetch(&ask).await?;
-            let is_exact = |one: &Webhooks| one.webhooks.iter().any(WebhookRules::is_exact);
+            let found: Items<ConfigurationWire> = self.inner.fetch(&ask).await?;
+            let is_exact = |one: &ConfigurationWire| one.webhooks.iter().any(WebhookWire::is_exact);
             names.extend(found.items.into_iter().filter(is_exact).map(|one| tidy(one.metadata.name)));
         }
         Ok(names)
