@@ -6,34 +6,8 @@ use super::watch::ListScope;
 use super::{Cluster, ClusterInner};
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::report::FailureKind;
-use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::Instant;
-
-/// How long a list answers for what is in it. What is not in it is asked for by name every time.
-const FRESH: Duration = Duration::from_mins(1);
-
-/// The last list: namespaces and names, and when it was asked for.
-#[derive(Debug, Default)]
-pub(super) struct KnownDaemonSets(Mutex<Option<(Instant, DaemonSetNames)>>);
-
-type DaemonSetNames = BTreeSet<(String, String)>;
-
-impl KnownDaemonSets {
-    /// Whether it is known to exist; `None` = there is no fresh list.
-    fn has(&self, namespace: &str, name: &str) -> Option<bool> {
-        let known = self.0.lock();
-        let (at, names) = known.as_ref()?;
-        let key = (namespace.to_owned(), name.to_owned());
-        (at.elapsed() < FRESH).then(|| names.contains(&key))
-    }
-
-    fn keep(&self, at: Instant, names: DaemonSetNames) {
-        *self.0.lock() = Some((at, names));
-    }
-}
 
 impl ClusterInner {
     async fn list_daemonsets(self: &Arc<Self>) -> Result<(), Error> {
@@ -41,7 +15,7 @@ impl ClusterInner {
         let all = "/apis/apps/v1/daemonsets".to_owned();
         let scope = ListScope::long("list daemonsets", "watch daemonsets", all);
         let (rows, _) = self.list::<DaemonSetWire>(&scope).await?;
-        self.daemonsets.keep(begun, rows.into_iter().map(|row| row.0).collect());
+        self.recent.keep_daemonsets(begun, rows.into_iter().map(|row| row.0).collect());
         Ok(())
     }
 }
@@ -49,7 +23,7 @@ impl ClusterInner {
 impl Cluster {
     /// Whether a DaemonSet of `apps/v1` exists: by a list that is no older than a minute, else by its name.
     pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool, Error> {
-        if self.inner.daemonsets.has(namespace, name).is_none() {
+        if self.inner.recent.has_daemonset(namespace, name).is_none() {
             match self.inner.list_daemonsets().await {
                 // kubectl's least role may get them and not list them
                 Ok(()) => {}
@@ -57,7 +31,7 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
-        if self.inner.daemonsets.has(namespace, name) == Some(true) {
+        if self.inner.recent.has_daemonset(namespace, name) == Some(true) {
             return Ok(true);
         }
         let to = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);

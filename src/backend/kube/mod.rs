@@ -137,7 +137,6 @@ struct ClusterInner {
     who: UserName,
     request_timeout: Option<Duration>,
     read_only: bool,
-    daemonsets: daemonsets::KnownDaemonSets,
     recent: recent::Recent,
     refusals: late::Refusals,
 }
@@ -211,7 +210,6 @@ impl Cluster {
                 who,
                 request_timeout: options.request_timeout,
                 read_only: options.read_only,
-                daemonsets: daemonsets::KnownDaemonSets::default(),
                 recent: recent::Recent::default(),
                 refusals: late::Refusals::default(),
             }),
@@ -227,7 +225,6 @@ impl Cluster {
             who: self.inner.who.clone(),
             request_timeout: self.inner.request_timeout,
             read_only: true,
-            daemonsets: daemonsets::KnownDaemonSets::default(),
             recent: recent::Recent::default(),
             refusals: late::Refusals::default(),
         };

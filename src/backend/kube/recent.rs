@@ -12,7 +12,7 @@ use crate::domain::pod::PodRow;
 use crate::domain::shared::Shared;
 use crate::domain::table::Table;
 use crate::domain::wave::Admission;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,6 +23,8 @@ const FRESH: Duration = Duration::from_secs(20);
 const AT_ONCE: Duration = Duration::from_millis(500);
 const LATELY: Duration = Duration::from_secs(2);
 const SELDOM: Duration = Duration::from_mins(10);
+/// How long a list answers for what is in it. What is not in it is asked for by name every time.
+const DAEMONSETS: Duration = Duration::from_mins(1);
 const MOST: usize = 5_000;
 
 type EarlyPods = AbortOnDropHandle<Result<Pods, Error>>;
@@ -52,18 +54,16 @@ struct RecentLists {
     node: Option<RecentRows<NodeRow>>,
     nodes: Option<(Instant, Vec<NodeRow>)>,
     admission: Option<(Instant, Admission)>,
+    /// The last list: namespaces and names, and when it was asked for.
+    daemonsets: Option<(Instant, BTreeSet<(String, String)>)>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Recent(Mutex<RecentLists>);
 
 impl Recent {
-    fn lists(&self) -> MutexGuard<'_, RecentLists> {
-        self.0.lock()
-    }
-
     pub(super) fn keep_pods(&self, at: Instant, rows: &Table<PodRow>, version: String) {
-        let mut lists = self.lists();
+        let mut lists = self.0.lock();
         lists.count = Some(rows.len());
         let is_after = lists.placed.is_none_or(|placed| at > placed);
         lists.pods = (is_after && rows.len() <= MOST).then(|| RecentRows {
@@ -74,76 +74,87 @@ impl Recent {
     }
 
     pub(super) fn keep_early(&self, pods: EarlyPods) {
-        self.lists().early = Some(pods);
+        self.0.lock().early = Some(pods);
     }
 
     pub(super) fn take_early(&self) -> Option<EarlyPods> {
-        self.lists().early.take()
+        self.0.lock().early.take()
     }
 
     pub(super) fn keep_budgets(&self, at: Instant, rows: &[BudgetRow], version: String) {
-        self.lists().budgets = (rows.len() <= MOST).then(|| RecentRows { at, rows: rows.to_vec(), version });
+        self.0.lock().budgets = (rows.len() <= MOST).then(|| RecentRows { at, rows: rows.to_vec(), version });
     }
 
     pub(super) fn count(&self) -> Option<usize> {
-        self.lists().count
+        self.0.lock().count
     }
 
     pub(super) fn keep_namespaces(&self, namespaces: BTreeSet<String>) {
-        self.lists().namespaces = Some((Instant::now(), namespaces));
+        self.0.lock().namespaces = Some((Instant::now(), namespaces));
     }
 
     /// The same, unless that is long ago.
     pub(super) fn namespaces(&self) -> Option<BTreeSet<String>> {
-        let lists = self.lists();
+        let lists = self.0.lock();
         lists.namespaces.as_ref().filter(|(at, _)| at.elapsed() < SELDOM).map(|(_, known)| known.clone())
     }
 
     pub(super) fn take_pods(&self) -> Option<(Vec<PodRow>, String)> {
-        let (rows, version) = self.lists().pods.take()?.fresh()?;
+        let (rows, version) = self.0.lock().pods.take()?.fresh()?;
         Some((rows.iter().map(|row| PodRow::clone(row)).collect(), version))
     }
 
     /// A node is about to be cordoned or uncordoned, or was just now: a list of pods from before misses those that were placed
     /// meanwhile.
     pub(super) fn outdate_pods(&self) {
-        let mut lists = self.lists();
+        let mut lists = self.0.lock();
         (lists.pods, lists.early) = (None, None);
         lists.placed = Some(Instant::now());
     }
 
     pub(super) fn keep_node(&self, row: &NodeRow, version: String) {
-        self.lists().node = Some(RecentRows { at: Instant::now(), rows: vec![row.clone()], version });
+        self.0.lock().node = Some(RecentRows { at: Instant::now(), rows: vec![row.clone()], version });
     }
 
     /// The node, when it was patched just now: nobody is told of a node that somebody changed again meanwhile.
     pub(super) fn take_node(&self, name: &NodeName) -> Option<(Vec<NodeRow>, String)> {
-        let mut lists = self.lists();
+        let mut lists = self.0.lock();
         let is_it = lists.node.as_ref().is_some_and(|kept| kept.rows.iter().all(|row| row.name == *name));
         let kept = lists.node.take_if(|_| is_it)?;
         (kept.at.elapsed() <= AT_ONCE).then_some((kept.rows, kept.version))
     }
 
     pub(super) fn keep_nodes(&self, at: Instant, rows: &[NodeRow]) {
-        self.lists().nodes = (rows.len() <= MOST).then(|| (at, rows.to_vec()));
+        self.0.lock().nodes = (rows.len() <= MOST).then(|| (at, rows.to_vec()));
     }
 
     /// All nodes, when they were asked for at most [`LATELY`] ago.
     pub(super) fn nodes(&self) -> Option<Vec<NodeRow>> {
-        self.lists().nodes.take().filter(|(at, _)| at.elapsed() <= LATELY).map(|(_, rows)| rows)
+        self.0.lock().nodes.take().filter(|(at, _)| at.elapsed() <= LATELY).map(|(_, rows)| rows)
     }
 
     pub(super) fn keep_admission(&self, at: Instant, admission: &Admission) {
-        self.lists().admission = Some((at, admission.clone()));
+        self.0.lock().admission = Some((at, admission.clone()));
     }
 
     pub(super) fn admission(&self) -> Option<Admission> {
-        let lists = self.lists();
+        let lists = self.0.lock();
         lists.admission.as_ref().filter(|(at, _)| at.elapsed() < FRESH).map(|(_, known)| known.clone())
     }
 
+    pub(super) fn keep_daemonsets(&self, at: Instant, names: BTreeSet<(String, String)>) {
+        self.0.lock().daemonsets = Some((at, names));
+    }
+
+    /// Whether it is known to exist; `None` = there is no fresh list.
+    pub(super) fn has_daemonset(&self, namespace: &str, name: &str) -> Option<bool> {
+        let lists = self.0.lock();
+        let (at, names) = lists.daemonsets.as_ref()?;
+        (at.elapsed() < DAEMONSETS).then(|| names.contains(&(namespace.to_owned(), name.to_owned())))
+    }
+
     pub(super) fn take_budgets(&self) -> Option<(Vec<BudgetRow>, String)> {
-        self.lists().budgets.take()?.fresh()
+        self.0.lock().budgets.take()?.fresh()
     }
 }
 
