@@ -54,6 +54,11 @@ impl Error {
         }
     }
 
+    /// Creates a timeout error with the message `WHAT within N s`.
+    pub fn timeout(op: &'static str, target: impl AsRef<str>, what: &str, limit: Duration) -> Self {
+        Self::new(FailureKind::Timeout, op, target, format!("{what} within {} s", limit.as_secs()))
+    }
+
     #[must_use]
     pub fn because(mut self, cause: impl AsRef<str>) -> Self {
         self.causes.push(clean(cause.as_ref()));

@@ -103,10 +103,7 @@ impl Etcd {
         let (error, is_transport) = match timeout(deadline, call).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(status)) => (fault::of_status(op, &slot.label, &status), fault::is_transport(&status)),
-            Err(_) => {
-                let message = format!("no answer within {} s", deadline.as_secs());
-                (Error::new(FailureKind::Timeout, op, &slot.label, message), false)
-            }
+            Err(_) => (Error::timeout(op, &slot.label, "no answer", deadline), false),
         };
         if is_transport || error.kind == FailureKind::Timeout {
             slot.link.lock().take();
@@ -274,8 +271,7 @@ impl Etcd {
 }
 
 pub(super) fn late(slot: &MemberSlot, deadline: Duration) -> Error {
-    let message = format!("no connection within {} s", deadline.as_secs());
-    Error::new(FailureKind::Timeout, "connect to", &slot.label, message)
+    Error::timeout("connect to", &slot.label, "no connection", deadline)
 }
 
 /// The failure of the only way; of several, that of the first, and what was wrong with each.

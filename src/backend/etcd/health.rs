@@ -64,10 +64,7 @@ impl Etcd {
             let address = with_port(&way.address, port);
             let begun = Instant::now();
             let asking = self.vitals_by(slot, way.route, &address);
-            let late = || {
-                let why = format!("no answer within {} s", DEADLINE.as_secs());
-                Err(Error::new(FailureKind::Timeout, OP, &slot.label, why))
-            };
+            let late = || Err(Error::timeout(OP, &slot.label, "no answer", DEADLINE));
             match timeout(DEADLINE, asking).await.unwrap_or_else(|_| late()) {
                 Ok(vitals) if vitals.id.is_some() => {
                     let latency = begun.elapsed();

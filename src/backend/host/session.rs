@@ -187,9 +187,7 @@ pub(super) async fn reach(
 }
 
 fn late(hop: &Hop, what: &str, limit: Duration) -> Error {
-    let words = format!("{what} within {} s", limit.as_secs());
-    Error::new(FailureKind::Timeout, "connect to", hop.target.label(), words)
-        .without_login(Some(NoLogin::Silent))
+    Error::timeout("connect to", hop.target.label(), what, limit).without_login(Some(NoLogin::Silent))
 }
 
 /// What a connection that was not made tells of its other end. An error of the resolver has no kind of its own.
@@ -211,12 +209,7 @@ fn opened_in_time<T>(
 ) -> Result<T, Error> {
     match opened {
         Ok(opened) => opened.map_err(|error| failed("open a channel to", target, &error)),
-        Err(_) => Err(Error::new(
-            FailureKind::Timeout,
-            "open a channel to",
-            target.label(),
-            format!("no answer within {} s", OPEN.as_secs()),
-        )),
+        Err(_) => Err(Error::timeout("open a channel to", target.label(), "no answer", OPEN)),
     }
 }
 
@@ -278,11 +271,7 @@ pub(super) fn failed(op: &'static str, target: &HostTarget, error: &russh::Error
         | russh::Error::Join(_) => (FailureKind::Unreachable, "the connection was lost".to_owned(), None),
         other => (FailureKind::Unexpected, other.to_string(), None),
     };
-    let error = Error::new(kind, op, target.label(), message);
-    match hint {
-        Some(hint) => error.hint(hint),
-        None => error,
-    }
+    Error { hint: hint.map(str::to_owned), ..Error::new(kind, op, target.label(), message) }
 }
 
 #[cfg(test)]
