@@ -4,8 +4,12 @@ pub use super::kube::refusal::RefusalClass;
 use crate::domain::host::NoLogin;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::text::clean;
+use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
+
+/// Bounds the walk over an error's sources, which could form a cycle.
+const MAX_CHAIN: usize = 17;
 
 /// A failed call to the outside.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +52,11 @@ impl Error {
             no_login: None,
             is_lost: false,
         }
+    }
+
+    /// Creates a timeout error with the message `WHAT within N s`.
+    pub fn timeout(op: &'static str, target: impl AsRef<str>, what: &str, limit: Duration) -> Self {
+        Self::new(FailureKind::Timeout, op, target, format!("{what} within {} s", limit.as_secs()))
     }
 
     #[must_use]
@@ -122,6 +131,26 @@ impl Error {
         report.no_login = self.no_login;
         report
     }
+}
+
+/// Turns a [`FailureKind::NotFound`] error into `Ok(None)`.
+pub(super) fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.kind == FailureKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Iterates over an error and its sources, outermost first.
+pub(super) fn error_chain<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source()).take(MAX_CHAIN)
+}
+
+/// Returns the innermost source of an error, or the error itself if it has none.
+pub(super) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn StdError + 'static) {
+    error_chain(error).last().unwrap_or(error)
 }
 
 impl fmt::Display for Error {

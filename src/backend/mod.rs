@@ -1,17 +1,21 @@
 //! Talks to the outside (Kubernetes, etcd, hosts, disks) and reports in domain types.
 
 pub mod account;
+pub mod backoff;
 pub mod clock;
 pub mod dial;
 pub mod error;
 pub mod etcd;
 pub mod host;
+mod http;
 pub mod kube;
 pub mod local;
 pub mod notifier;
 mod pipe;
 pub mod power;
 pub mod probe;
+mod process;
 mod proxy;
+pub mod state_file;
 pub mod store;
 pub mod webhook;

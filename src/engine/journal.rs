@@ -18,6 +18,7 @@ pub use copy::{JournalCopy, JournalPacker};
 pub use record::{Announced, Record, find, list, list_all, read};
 pub use turns::{turn, turns};
 
+use crate::backend::state_file::create_private_dir;
 use crate::domain::change::Change;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::plan::Kind;
@@ -26,12 +27,12 @@ use crate::domain::run::{RunChange, RunEvent};
 use crate::domain::time::Stamp;
 use crate::engine::checkpoint::Checkpoint;
 use crate::engine::spec::RunSpec;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// The version of the format that this program writes, and the newest that it reads; it reads all older ones.
 ///
@@ -211,7 +212,7 @@ impl Journal {
     pub fn create(state_dir: &Path, header: JournalHeader) -> Result<Self, Report> {
         let directory = directory(state_dir);
         let path = directory.join(format!("{}.jsonl", header.run));
-        private_directory(&directory).map_err(|error| trouble(&path, "created", &error))?;
+        create_private_dir(&directory).map_err(|error| trouble(&path, "created", &error))?;
         let mut options = OpenOptions::new();
         options.append(true).create_new(true);
         #[cfg(unix)]
@@ -255,7 +256,7 @@ impl Journal {
     /// A line is some hundred bytes, written where it is called: waiting for the disk is the point.
     pub fn write(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         let text = self.text(line)?;
-        let mut pages = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.lock();
         let written = pages.write(&text, is_durable || death::is_due(&text));
         written.map_err(|error| trouble(&self.path, "written", &error))?;
         death::strike(&text);
@@ -266,7 +267,7 @@ impl Journal {
     /// the next one.
     pub fn write_or_keep(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         let text = self.text(line)?;
-        let mut pages = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.lock();
         if let Err(error) = pages.write(&text, is_durable || death::is_due(&text)) {
             pages.keep(text);
             return Err(trouble(&self.path, "written", &error));
@@ -307,25 +308,4 @@ impl Journal {
         }
         self.write_or_keep(&JournalLine::Event { event }, is_durable)
     }
-}
-
-/// A new file, on the disk when this returns; half of one has another name.
-fn write_whole(path: &Path, text: &[u8]) -> std::io::Result<()> {
-    let half = path.with_extension("part");
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&half)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    std::fs::rename(half, path)
-}
-
-fn private_directory(path: &Path) -> std::io::Result<()> {
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path)
 }

@@ -2,7 +2,7 @@
 
 use super::options::EtcdRoute;
 use super::slots::MemberWay;
-use super::{Etcd, MemberSlot, fault, lock};
+use super::{Etcd, MemberSlot, fault};
 use crate::backend::dial::Stream;
 use crate::backend::error::Error;
 use crate::backend::host::split_address;
@@ -108,20 +108,17 @@ impl Etcd {
         let (error, is_transport) = match timeout(deadline, call).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(status)) => (fault::of_status(op, &slot.label, &status), fault::is_transport(&status)),
-            Err(_) => {
-                let message = format!("no answer within {} s", deadline.as_secs());
-                (Error::new(FailureKind::Timeout, op, &slot.label, message), false)
-            }
+            Err(_) => (Error::timeout(op, &slot.label, "no answer", deadline), false),
         };
         if is_transport || error.kind == FailureKind::Timeout {
-            lock(&slot.link).take();
+            slot.link.lock().take();
         }
         Err((error, is_transport))
     }
 
     /// The member's connection, opened when there is none; and whether it was opened now.
     pub(super) async fn link(&self, slot: &Arc<MemberSlot>) -> Result<(MemberLink, bool), Error> {
-        let kept = lock(&slot.link).clone();
+        let kept = slot.link.lock().clone();
         match kept {
             Some(link) => Ok((link, false)),
             None => self.opening(slot).await.map(|link| (link, true)),
@@ -131,7 +128,7 @@ impl Etcd {
     /// The attempt that is under way, else a new one. It goes on when nobody waits for it any more, so that a host that is slow
     /// to answer is there for the next question.
     fn opening(&self, slot: &Arc<MemberSlot>) -> OpeningLink {
-        let mut kept = lock(&slot.opening);
+        let mut kept = slot.opening.lock();
         if let Some(opening) = kept.as_ref().filter(|opening| opening.peek().is_none()) {
             return opening.clone();
         }
@@ -153,7 +150,7 @@ impl Etcd {
         let deadline = CONNECT_THROUGH + STAGGER * turns;
         let opened = timeout(deadline, self.open(slot, tls.as_ref())).await;
         let link = opened.unwrap_or_else(|_| Err(late(slot, deadline)))?;
-        *lock(&slot.link) = Some(link.clone());
+        *slot.link.lock() = Some(link.clone());
         Ok(link)
     }
 
@@ -186,7 +183,7 @@ impl Etcd {
         }
         failed.sort_by_key(|(route, _)| slot.ways.iter().position(|way| way.route == *route));
         let words = failed.iter().map(|(route, error)| format!("{}: {error}", route.word())).collect();
-        *lock(&slot.tried) = words;
+        *slot.tried.lock() = words;
         opened.ok_or_else(|| none_leads(slot, failed))
     }
 
@@ -290,8 +287,7 @@ impl Etcd {
 }
 
 pub(super) fn late(slot: &MemberSlot, deadline: Duration) -> Error {
-    let message = format!("no connection within {} s", deadline.as_secs());
-    Error::new(FailureKind::Timeout, "connect to", &slot.label, message)
+    Error::timeout("connect to", &slot.label, "no connection", deadline)
 }
 
 /// The failure of the only way; of several, that of the first, and what was wrong with each.

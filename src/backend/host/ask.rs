@@ -7,14 +7,16 @@ use super::Hosts;
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
 use crate::backend::error::Error;
+use crate::backend::state_file::create_private_dir;
 use crate::domain::host::{HostQuestion, UnknownHost};
 use crate::domain::report::FailureKind;
+use parking_lot::Mutex;
 use russh::keys::{PrivateKey, PublicKey};
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
@@ -53,7 +55,7 @@ impl PendingQuestions {
     }
 
     pub(super) fn key(&self, path: &Path) -> Option<Arc<PrivateKey>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).get(path).cloned()
+        self.keys.lock().get(path).cloned()
     }
 }
 
@@ -79,7 +81,7 @@ impl Hosts {
             Ok(Err(why)) => return Err(fail(&why)),
             Err(_) => return Err(fail("it could not be opened")),
         };
-        let mut kept = self.inner.desk.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.inner.desk.keys.lock();
         kept.insert(path.to_owned(), Arc::new(key));
         drop(kept);
         self.inner.desk.settle(|question| *question == HostQuestion::Passphrase(shown.clone()));
@@ -118,7 +120,7 @@ impl Hosts {
 /// Adds a line; on the disk when this returns. The file is made for its owner only.
 fn append(file: &Path, line: &str) -> std::io::Result<()> {
     if let Some(dir) = file.parent() {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        create_private_dir(dir)?;
     }
     let is_open_ended = std::fs::read(file).is_ok_and(|text| !text.is_empty() && !text.ends_with(b"\n"));
     let mut out = std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(file)?;

@@ -48,20 +48,21 @@ pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;
 pub use unit::{Unit, unit_name};
 
-use super::dial::{Dialer, Stream};
+use super::dial::{Dialer, Stream, joined, split_port};
 use super::error::Error;
 use crate::domain::host::HostQuestion;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use route::HostRoute;
 use session::HostSession;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -140,12 +141,12 @@ pub struct Hosts {
 struct HostsInner {
     options: SshOptions,
     dialer: Dialer,
-    slots: std::sync::Mutex<BTreeMap<String, SessionSlot>>,
+    slots: Mutex<BTreeMap<String, SessionSlot>>,
     /// Nodes whose hosts were only looked at, the last one at the end.
-    shown: std::sync::Mutex<VecDeque<NodeName>>,
+    shown: Mutex<VecDeque<NodeName>>,
     desk: ask::PendingQuestions,
     /// The address by which a login to each node's host went well last.
-    led: std::sync::Mutex<BTreeMap<NodeName, String>>,
+    led: Mutex<BTreeMap<NodeName, String>>,
 }
 
 type SessionSlot = Arc<tokio::sync::Mutex<Option<Arc<HostSession>>>>;
@@ -174,13 +175,7 @@ impl HostTarget {
 
     /// `host:port`, with brackets around an IPv6 host; without the port where it is still open (0).
     fn address(&self) -> String {
-        if self.port == 0 {
-            self.host.clone()
-        } else if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+        if self.port == 0 { self.host.clone() } else { joined(&self.host, self.port) }
     }
 
     fn label(&self) -> String {
@@ -194,10 +189,10 @@ impl Hosts {
             inner: Arc::new(HostsInner {
                 options,
                 dialer,
-                slots: std::sync::Mutex::default(),
-                shown: std::sync::Mutex::default(),
+                slots: Mutex::default(),
+                shown: Mutex::default(),
                 desk: ask::PendingQuestions::default(),
-                led: std::sync::Mutex::default(),
+                led: Mutex::default(),
             }),
         }
     }
@@ -274,7 +269,7 @@ impl Hosts {
                 () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => continue,
                 else => {
                     // while a host is away, what stands at another of its addresses is another machine
-                    let led = self.led().get(&target.node).cloned();
+                    let led = self.inner.led.lock().get(&target.node).cloned();
                     let is_it = |(way, _): &(&HostRoute, Error)| Some(way.host.target.address()) == led;
                     if let Some(at) = failed.iter().position(is_it) {
                         failed = vec![failed.swap_remove(at)];
@@ -289,7 +284,7 @@ impl Hosts {
             };
             match opened {
                 Ok(session) => {
-                    self.led().insert(target.node.clone(), way.host.target.address());
+                    self.inner.led.lock().insert(target.node.clone(), way.host.target.address());
                     return Ok(session);
                 }
                 Err(error) => failed.push((way, error)),
@@ -337,10 +332,6 @@ impl Hosts {
         Ok((via, stream))
     }
 
-    fn led(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeName, String>> {
-        self.inner.led.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn session_kept(&self, target: &HostTarget) -> Option<Arc<HostSession>> {
         self.slot(target.node.as_str()).lock().await.clone()
     }
@@ -355,7 +346,7 @@ impl Hosts {
     }
 
     fn slot(&self, name: &str) -> SessionSlot {
-        let mut slots = self.inner.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.inner.slots.lock();
         Arc::clone(slots.entry(name.to_owned()).or_default())
     }
 }
@@ -368,17 +359,8 @@ fn usable(slot: Option<&Arc<HostSession>>, asked: &str) -> Option<Arc<HostSessio
 
 /// Host and port of `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
 pub(super) fn split_address(address: &str, default_port: u16) -> (String, u16) {
-    if let Some((host, rest)) = address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        let port = rest.strip_prefix(':').and_then(|port| port.parse().ok());
-        return (host.to_owned(), port.unwrap_or(default_port));
-    }
-    match address.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') => match port.parse() {
-            Ok(port) => (host.to_owned(), port),
-            Err(_) => (address.to_owned(), default_port),
-        },
-        _ => (address.to_owned(), default_port),
-    }
+    let (host, port) = split_port(address);
+    (host.to_owned(), port.unwrap_or(default_port))
 }
 
 #[cfg(test)]

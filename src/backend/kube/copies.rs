@@ -2,17 +2,15 @@
 //! its own. Every write holds only for the version that was read.
 
 use super::Cluster;
-use super::answer::decode;
 use super::lease::NAME;
 use super::request::{ApiRequest, path};
-use super::rows::{MANAGER, nullable};
-use crate::backend::error::Error;
+use super::rows::MANAGER;
+use super::shapes::ConfigMapWire;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
-use crate::domain::report::FailureKind;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,20 +26,6 @@ pub struct Copies {
     pub entries: BTreeMap<String, Vec<u8>>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct CopiesWire {
-    metadata: CopiesMeta,
-    #[serde(deserialize_with = "nullable")]
-    binary_data: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct CopiesMeta {
-    resource_version: String,
-}
-
 fn place(namespace: &str) -> String {
     path(&["api", "v1", "namespaces", namespace, "configmaps"])
 }
@@ -50,18 +34,11 @@ impl Cluster {
     pub async fn copies(&self) -> Result<Copies, Error> {
         let to = format!("{}/{NAME}", place(self.maintenance_namespace()));
         let ask = ApiRequest::get("read the copies of runs", NAME, to).within(LIMIT);
-        match self.inner.fetch::<CopiesWire>(&ask).await {
-            Ok(wire) => Ok(Copies {
-                version: Some(wire.metadata.resource_version),
-                entries: wire
-                    .binary_data
-                    .into_iter()
-                    .map(|(name, text)| (name, STANDARD.decode(text).unwrap_or_default()))
-                    .collect(),
-            }),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(Copies::default()),
-            Err(error) => Err(error),
-        }
+        let found = ignore_not_found(self.inner.fetch::<ConfigMapWire>(&ask).await)?;
+        let Some(wire) = found else { return Ok(Copies::default()) };
+        let decoded = |(name, text): (String, String)| (name, STANDARD.decode(text).unwrap_or_default());
+        let entries = wire.binary_data.into_iter().map(decoded).collect();
+        Ok(Copies { version: Some(wire.metadata.resource_version.into()), entries })
     }
 
     /// Writes entries, and removes those without bytes; returns the new version. They belong to the maintenance lock, and need the
@@ -84,11 +61,9 @@ impl Cluster {
             ApiRequest::merge("keep a copy of the run", NAME, format!("{to}/{NAME}"), &body)
         } else {
             body["metadata"] = json!({"name": NAME, "labels": {"app.kubernetes.io/managed-by": NAME}});
-            ApiRequest::post("keep a copy of the run", NAME, to, &body)
+            ApiRequest::post("keep a copy of the run", NAME, to, &body).query("fieldManager", MANAGER)
         };
-        let ask = ask.query("fieldManager", MANAGER).within(LIMIT);
-        let answer = self.inner.ask(&ask).await?;
-        let wire: CopiesWire = decode(&ask, &answer.body)?;
-        Ok(Some(wire.metadata.resource_version))
+        let wire: ConfigMapWire = self.inner.fetch(&ask.within(LIMIT)).await?;
+        Ok(Some(wire.metadata.resource_version.into()))
     }
 }

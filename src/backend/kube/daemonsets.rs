@@ -4,35 +4,10 @@ use super::request::{ApiRequest, path};
 use super::rows::DaemonSetWire;
 use super::watch::ListScope;
 use super::{Cluster, ClusterInner};
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::report::FailureKind;
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 use tokio::time::Instant;
-
-/// How long a list answers for what is in it. What is not in it is asked for by name every time.
-const FRESH: Duration = Duration::from_mins(1);
-
-/// The last list: namespaces and names, and when it was asked for.
-#[derive(Debug, Default)]
-pub(super) struct KnownDaemonSets(Mutex<Option<(Instant, DaemonSetNames)>>);
-
-type DaemonSetNames = BTreeSet<(String, String)>;
-
-impl KnownDaemonSets {
-    /// Whether it is known to exist; `None` = there is no fresh list.
-    fn has(&self, namespace: &str, name: &str) -> Option<bool> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (at, names) = known.as_ref()?;
-        let key = (namespace.to_owned(), name.to_owned());
-        (at.elapsed() < FRESH).then(|| names.contains(&key))
-    }
-
-    fn keep(&self, at: Instant, names: DaemonSetNames) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((at, names));
-    }
-}
 
 impl ClusterInner {
     async fn list_daemonsets(self: &Arc<Self>) -> Result<(), Error> {
@@ -40,7 +15,7 @@ impl ClusterInner {
         let all = "/apis/apps/v1/daemonsets".to_owned();
         let scope = ListScope::long("list daemonsets", "watch daemonsets", all);
         let (rows, _) = self.list::<DaemonSetWire>(&scope).await?;
-        self.daemonsets.keep(begun, rows.into_iter().map(|row| row.0).collect());
+        self.recent.keep_daemonsets(begun, rows.into_iter().map(|row| row.0).collect());
         Ok(())
     }
 }
@@ -48,7 +23,7 @@ impl ClusterInner {
 impl Cluster {
     /// Whether a DaemonSet of `apps/v1` exists: by a list that is no older than a minute, else by its name.
     pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool, Error> {
-        if self.inner.daemonsets.has(namespace, name).is_none() {
+        if self.inner.recent.has_daemonset(namespace, name).is_none() {
             match self.inner.list_daemonsets().await {
                 // kubectl's least role may get them and not list them
                 Ok(()) => {}
@@ -56,14 +31,11 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
-        if self.inner.daemonsets.has(namespace, name) == Some(true) {
+        if self.inner.recent.has_daemonset(namespace, name) == Some(true) {
             return Ok(true);
         }
         let to = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);
-        match self.inner.ask(&ApiRequest::get("get daemonset", format!("{namespace}/{name}"), to)).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+        let ask = ApiRequest::get("get daemonset", format!("{namespace}/{name}"), to);
+        Ok(ignore_not_found(self.inner.ask(&ask).await)?.is_some())
     }
 }

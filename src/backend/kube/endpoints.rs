@@ -6,15 +6,17 @@
 use super::answer::timed;
 use super::late::AttemptVia;
 use super::request::{ApiRequest, path};
+use super::shapes::{Items, Slice};
 use super::{Cluster, connect};
+use crate::backend::dial::joined;
 use crate::backend::error::Error;
 use crate::backend::store::part::hex;
 use crate::domain::report::FailureKind;
 use ::kube::{Client, Config};
 use futures::future::join_all;
-use serde::Deserialize;
+use parking_lot::RwLock;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -147,7 +149,7 @@ impl Routes {
     }
 
     pub(super) fn over(known: &Self) -> Self {
-        let state = known.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = known.state.read();
         let (all, preferred) = (state.all.clone(), state.preferred);
         let state = RouteState { all, preferred, reachable: None, silence: None };
         Self { state: state.into(), calls: watch::Sender::default() }
@@ -186,29 +188,29 @@ impl Routes {
             silent.address()
         );
         tracing::warn!("{words}");
-        self.state.write().unwrap_or_else(PoisonError::into_inner).silence = Some(words);
+        self.state.write().silence = Some(words);
         self.call();
     }
 
     pub(super) fn silence(&self) -> Option<String> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).silence.clone()
+        self.state.read().silence.clone()
     }
 
     /// The preferred one first, then the others.
     pub(super) fn in_order(&self) -> Vec<Arc<Route>> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let first = state.all.get(state.preferred).cloned();
         let others = state.all.iter().enumerate().filter(|(i, _)| *i != state.preferred);
         first.into_iter().chain(others.map(|(_, route)| route.clone())).collect()
     }
 
     pub(super) fn current(&self) -> Arc<Route> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.all[state.preferred.min(state.all.len() - 1)].clone()
     }
 
     pub(super) fn identity(&self) -> String {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.all.first().map(|home| home.identity()).unwrap_or_default()
     }
 
@@ -217,7 +219,7 @@ impl Routes {
         if Arc::ptr_eq(&known, route) {
             return;
         }
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         if let Some(at) = state.all.iter().position(|other| Arc::ptr_eq(other, route)) {
             tracing::info!(from = known.address(), to = route.address(), "another API endpoint is used now");
             state.preferred = at;
@@ -229,7 +231,7 @@ impl Routes {
     /// so that a network in which they cannot be reached from here costs a second, not a deadline.
     pub(super) async fn reachable(&self) -> Vec<Arc<Route>> {
         let others = {
-            let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+            let state = self.state.read();
             if let Some((at, known)) = &state.reachable
                 && at.elapsed() < REMEMBERED
             {
@@ -249,20 +251,20 @@ impl Routes {
         .await;
         let reachable: Vec<_> =
             others.into_iter().zip(answers).filter(|(_, is_open)| *is_open).map(|(route, _)| route).collect();
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         state.reachable = Some((Instant::now(), reachable.clone()));
         reachable
     }
 
     /// Every way but the kubeconfig's.
     fn others(&self) -> Vec<Arc<Route>> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.all.iter().skip(1).cloned().collect()
     }
 
     /// Takes over the endpoints that the cluster names; ways that are known already keep their clients.
     fn learn(&self, addresses: &[String]) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         let home = state.all[0].clone();
         let Some(config) = home.config.as_ref().filter(|config| may_have_others(config)) else { return };
         let preferred = state.all[state.preferred.min(state.all.len() - 1)].clone();
@@ -307,37 +309,13 @@ pub(super) fn authority(url: &http::Uri) -> String {
     format!("{}:{port}", url.host().unwrap_or_default())
 }
 
-#[derive(Deserialize)]
-struct Slices {
-    #[serde(default)]
-    items: Vec<Slice>,
-}
-
-#[derive(Deserialize)]
-struct Slice {
-    #[serde(default)]
-    endpoints: Option<Vec<SliceEndpoint>>,
-    #[serde(default)]
-    ports: Option<Vec<SlicePort>>,
-}
-
-#[derive(Deserialize)]
-struct SliceEndpoint {
-    #[serde(default)]
-    addresses: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct SlicePort {
-    port: Option<u16>,
-}
-
 impl Slice {
     fn addresses(&self) -> impl Iterator<Item = String> {
-        let port = self.ports.iter().flatten().find_map(|port| port.port).unwrap_or(443);
-        self.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses).map(move |address| {
-            if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
-        })
+        let port = self.ports.iter().find_map(|port| port.port).unwrap_or(443);
+        self.endpoints
+            .iter()
+            .flat_map(|endpoint| &endpoint.addresses)
+            .map(move |address| joined(address, port))
     }
 }
 
@@ -354,7 +332,7 @@ impl Cluster {
             path(&["apis", "discovery.k8s.io", "v1", "namespaces", "default", "endpointslices"]),
         )
         .query("labelSelector", "kubernetes.io/service-name=kubernetes");
-        let slices: Slices = self.inner.fetch(&ask).await?;
+        let slices: Items<Slice> = self.inner.fetch(&ask).await?;
         let mut addresses: Vec<String> = slices.items.iter().flat_map(Slice::addresses).collect();
         addresses.sort();
         addresses.dedup();

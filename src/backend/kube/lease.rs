@@ -10,7 +10,7 @@ use super::request::{ApiRequest, LATE, path};
 use super::rows::{LeaseWire, MANAGER, lease_step};
 use super::{Cluster, LeaseClaim, LeaseHeld, LeaseRefused};
 use crate::backend::clock;
-use crate::backend::error::Error;
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
 use crate::domain::ids::RunId;
@@ -162,8 +162,7 @@ impl Cluster {
         }
         let body = given_back(&found.metadata.uid, &found.metadata.resource_version);
         let to = format!("{}/pitstop", leases(namespace));
-        let ask =
-            ApiRequest::merge("clear the maintenance lease", NAME, to, &body).query("fieldManager", MANAGER);
+        let ask = ApiRequest::merge("clear the maintenance lease", NAME, to, &body);
         self.inner.ask(&ask).await?;
         Ok(())
     }
@@ -184,7 +183,7 @@ impl Cluster {
                 "annotations": {lease_step::WANTED_BY: who},
             }});
             let to = format!("{}/pitstop", leases(namespace));
-            let ask = ApiRequest::merge("ask for the run", NAME, to, &body).query("fieldManager", MANAGER);
+            let ask = ApiRequest::merge("ask for the run", NAME, to, &body);
             match self.inner.ask(&ask).await {
                 // it was renewed meanwhile
                 Err(error) if error.kind == FailureKind::Conflict => {}
@@ -200,7 +199,7 @@ impl Cluster {
         let mut body = body.clone();
         let mut is_second = false;
         loop {
-            let ask = ApiRequest::merge(op, NAME, to.clone(), &body).query("fieldManager", MANAGER);
+            let ask = ApiRequest::merge(op, NAME, to.clone(), &body);
             let ask = ask.within(RENEWAL).patient(Some(LATE));
             let error = match self.inner.ask(&ask).await {
                 Ok(answer) => {
@@ -246,11 +245,7 @@ impl Cluster {
     async fn lease(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
         let ask =
             ApiRequest::get("read the maintenance lease", NAME, format!("{}/pitstop", leases(namespace)));
-        match self.inner.fetch(&ask).await {
-            Ok(wire) => Ok(Some(wire)),
-            Err(error) if error.kind == FailureKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        ignore_not_found(self.inner.fetch(&ask).await)
     }
 }
 

@@ -12,7 +12,6 @@
 mod access;
 mod admission;
 mod answer;
-mod backoff;
 mod backups;
 mod borrow;
 mod connect;
@@ -45,6 +44,7 @@ pub mod refusal;
 mod removal;
 mod request;
 mod service;
+mod shapes;
 mod sizes;
 mod survey;
 mod versions;
@@ -139,7 +139,6 @@ struct ClusterInner {
     who: UserName,
     request_timeout: Option<Duration>,
     read_only: bool,
-    daemonsets: daemonsets::KnownDaemonSets,
     recent: recent::Recent,
     refusals: late::Refusals,
 }
@@ -214,7 +213,6 @@ impl Cluster {
                 who,
                 request_timeout: options.request_timeout,
                 read_only: options.read_only,
-                daemonsets: daemonsets::KnownDaemonSets::default(),
                 recent: recent::Recent::default(),
                 refusals: late::Refusals::default(),
             }),
@@ -230,7 +228,6 @@ impl Cluster {
             who: self.inner.who.clone(),
             request_timeout: self.inner.request_timeout,
             read_only: true,
-            daemonsets: daemonsets::KnownDaemonSets::default(),
             recent: recent::Recent::default(),
             refusals: late::Refusals::default(),
         };
@@ -350,14 +347,10 @@ impl Cluster {
 
     /// One node, with its last sign of life as for [`nodes`](Self::nodes).
     pub async fn node(&self, name: &NodeName) -> Result<NodeRow, Error> {
-        let ask = ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
         let lease = format!("{}/{name}", lease::leases(lease::BEATS));
         let beat = ApiRequest::get("read the node's lease", name.as_str(), lease);
-        let (wire, beat) =
-            futures::join!(self.inner.fetch::<NodeWire>(&ask), self.inner.fetch::<BeatWire>(&beat));
-        let mut row = wire?.row().ok_or_else(|| {
-            Error::new(FailureKind::Unexpected, "read node", name.as_str(), "it is not a node")
-        })?;
+        let (row, beat) = futures::join!(self.node_object(name), self.inner.fetch::<BeatWire>(&beat));
+        let mut row = row?;
         row.heartbeat = row.heartbeat.max(beat.ok().and_then(BeatWire::row).map(|beat| beat.at));
         Ok(row)
     }

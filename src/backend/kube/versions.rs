@@ -3,108 +3,21 @@
 use super::Cluster;
 use super::answer::ApiResponse;
 use super::request::{ApiRequest, path};
-use super::rows::{WireCondition, nullable, tidy};
-use super::survey::Items;
-use crate::backend::error::Error;
+use super::rows::tidy;
+use super::shapes::{
+    ConfigMapWire, ConfigurationWire, ContainerWire, Items, PodObject, WebhookRule, WebhookWire,
+    WorkloadObject,
+};
+use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 use crate::domain::upgrade::{AskedApi, Component, Configuration, Versions};
-use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const HOME: &str = "kube-system";
 const METRICS: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct PodWithImages {
-    metadata: LabelledMeta,
-    #[serde(deserialize_with = "nullable")]
-    spec: ImagesSpec,
-    #[serde(deserialize_with = "nullable")]
-    status: ConditionsStatus,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct LabelledMeta {
-    name: String,
-    #[serde(deserialize_with = "nullable")]
-    labels: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ImagesSpec {
-    node_name: Option<String>,
-    #[serde(deserialize_with = "nullable")]
-    containers: Vec<ImageContainer>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ImageContainer {
-    image: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ConditionsStatus {
-    #[serde(deserialize_with = "nullable")]
-    conditions: Vec<WireCondition>,
-}
-
-/// A `DaemonSet` or Deployment, of which the first image matters.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ImageOwner {
-    spec: OwnerSpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct OwnerSpec {
-    template: Template,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Template {
-    spec: ImagesSpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ConfigMap {
-    #[serde(deserialize_with = "nullable")]
-    data: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Webhooks {
-    metadata: LabelledMeta,
-    #[serde(deserialize_with = "nullable")]
-    webhooks: Vec<WebhookRules>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct WebhookRule {
-    #[serde(deserialize_with = "nullable")]
-    api_versions: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct WebhookRules {
-    match_policy: Option<String>,
-    #[serde(deserialize_with = "nullable")]
-    rules: Vec<WebhookRule>,
-}
-
-impl WebhookRules {
+impl WebhookWire {
     fn is_exact(&self) -> bool {
         let names_all = |rule: &WebhookRule| rule.api_versions.iter().any(|version| version == "*");
         self.match_policy.as_deref() == Some("Exact") && !self.rules.iter().all(names_all)
@@ -112,7 +25,7 @@ impl WebhookRules {
 }
 
 /// The tag of an image, whatever the registry: `v1.36.3` of `registry.k8s.io/kube-apiserver:v1.36.3@sha256:…`.
-fn tag(containers: &[ImageContainer]) -> String {
+fn tag(containers: &[ContainerWire]) -> String {
     let image = containers.first().map(|container| container.image.as_str()).unwrap_or_default();
     let image = image.split('@').next().unwrap_or_default();
     let last = image.rsplit('/').next().unwrap_or_default();
@@ -163,18 +76,14 @@ impl Cluster {
         let pods = path(&["api", "v1", "namespaces", HOME, "pods"]);
         let ask = ApiRequest::list("list the control plane's pods", pods)
             .query("labelSelector", "tier=control-plane");
-        let found: Items<PodWithImages> = self.inner.fetch(&ask).await?;
-        let component = |pod: PodWithImages| {
+        let found: Items<PodObject> = self.inner.fetch(&ask).await?;
+        let component = |pod: PodObject| {
             let name = pod.metadata.labels.get("component")?.clone();
             Some(Component {
                 name: tidy(name),
                 node: pod.spec.node_name.map(tidy),
                 version: tag(&pod.spec.containers),
-                is_running: pod
-                    .status
-                    .conditions
-                    .iter()
-                    .any(|one| one.kind == "Ready" && one.status == "True"),
+                is_running: pod.status.true_condition("Ready").is_some(),
             })
         };
         Ok(found.items.into_iter().filter_map(component).collect())
@@ -182,23 +91,23 @@ impl Cluster {
 
     async fn addon(&self, plural: &str, name: &str) -> Result<Option<Component>, Error> {
         let to = path(&["apis", "apps", "v1", "namespaces", HOME, plural, name]);
-        let found = self.inner.fetch::<ImageOwner>(&ApiRequest::get("read an addon", name, to)).await;
-        let of = |owner: ImageOwner| Component {
+        let found = self.inner.fetch::<WorkloadObject>(&ApiRequest::get("read an addon", name, to)).await;
+        let of = |owner: WorkloadObject| Component {
             name: name.to_owned(),
             node: None,
             version: tag(&owner.spec.template.spec.containers),
             is_running: true,
         };
-        found.map(of).map(Some).or_else(none)
+        ignore_not_found(found.map(of))
     }
 
     /// What kubeadm keeps for the cluster; `None` = it does not manage it.
     pub async fn kubeadm(&self) -> Result<Option<Configuration>, Error> {
         let to = path(&["api", "v1", "namespaces", HOME, "configmaps", "kubeadm-config"]);
         let found =
-            self.inner.fetch::<ConfigMap>(&ApiRequest::get("read kubeadm's configuration", "", to)).await;
-        let read = |map: ConfigMap| Configuration::read(map.data.get("ClusterConfiguration")?);
-        found.map(read).or_else(none)
+            self.inner.fetch::<ConfigMapWire>(&ApiRequest::get("read kubeadm's configuration", "", to)).await;
+        let read = |map: ConfigMapWire| Configuration::read(map.data.get("ClusterConfiguration")?);
+        Ok(ignore_not_found(found)?.and_then(read))
     }
 
     async fn exact_webhooks(&self) -> Result<Vec<String>, Error> {
@@ -208,8 +117,8 @@ impl Cluster {
                 "list webhooks",
                 path(&["apis", "admissionregistration.k8s.io", "v1", plural]),
             );
-            let found: Items<Webhooks> = self.inner.fetch(&ask).await?;
-            let is_exact = |one: &Webhooks| one.webhooks.iter().any(WebhookRules::is_exact);
+            let found: Items<ConfigurationWire> = self.inner.fetch(&ask).await?;
+            let is_exact = |one: &ConfigurationWire| one.webhooks.iter().any(WebhookWire::is_exact);
             names.extend(found.items.into_iter().filter(is_exact).map(|one| tidy(one.metadata.name)));
         }
         Ok(names)
@@ -237,10 +146,6 @@ impl Cluster {
         let unasked = count.saturating_sub(found.len());
         Ok((found.into_values().flatten().collect::<BTreeSet<_>>().into_iter().collect(), unasked))
     }
-}
-
-fn none<T>(error: Error) -> Result<Option<T>, Error> {
-    if error.kind == FailureKind::NotFound { Ok(None) } else { Err(error) }
 }
 
 fn asked(metrics: &str) -> Vec<AskedApi> {
@@ -295,7 +200,7 @@ mod tests {
 
     #[test]
     fn the_tag_is_found_behind_ports_and_before_digests() {
-        let of = |image: &str| tag(&[ImageContainer { image: image.to_owned() }]);
+        let of = |image: &str| tag(&[ContainerWire { image: image.to_owned(), ..ContainerWire::default() }]);
         assert_eq!(of("registry.k8s.io/kube-apiserver:v1.36.3"), "v1.36.3");
         assert_eq!(of("mirror.lab:5000/k8s/etcd:3.6.8-0@sha256:abc"), "3.6.8-0");
         assert_eq!(of("mirror.lab:5000/k8s/etcd"), "");

@@ -2,12 +2,13 @@
 //! `age --decrypt`, this program never can.
 
 use super::keep;
-use super::part::{PartFile, hex, sidecar};
+use super::part::{PartFile, hex, read_sidecar};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
 use crate::domain::guard::Permit;
 use crate::domain::report::FailureKind;
 use age::stream::StreamWriter;
+use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -16,7 +17,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
 pub const ENDING: &str = "age";
@@ -113,9 +114,7 @@ pub fn plain_name(path: &Path) -> PathBuf {
 pub async fn seal(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf, Error> {
     permit.check(&Change::File(format!("seal {}", file.display())))?;
     let fail = |why: String| Error::new(FailureKind::Local, OP, file.display().to_string(), why);
-    let text = std::fs::read(sidecar(file)).map_err(|error| fail(format!("its sidecar: {error}")))?;
-    let mut meta: Value =
-        serde_json::from_slice(&text).map_err(|error| fail(format!("its sidecar: {error}")))?;
+    let mut meta: Value = read_sidecar(file).map_err(fail)?;
     let dir = file.parent().unwrap_or(Path::new("."));
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let mut part = PartFile::create(dir, &format!("{name}.{ENDING}")).await?;
@@ -169,13 +168,13 @@ struct Outlet(Arc<Mutex<Vec<u8>>>);
 
 impl Outlet {
     fn take(&self) -> Vec<u8> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
 impl Write for Outlet {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -187,6 +186,7 @@ impl Write for Outlet {
 #[cfg(test)]
 mod tests {
     use super::super::list::tests::store;
+    use super::super::part::sidecar;
     use super::super::{newest_verified, verify};
     use super::*;
     use crate::domain::config::Policy;
