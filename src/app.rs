@@ -93,7 +93,7 @@ pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Report> {
 async fn act(global: &Global, command: CliCommand) -> Result<Exit, Report> {
     set_command_target(global);
     match command {
-        CliCommand::Demo(choice) => demo(global, &choice).await,
+        CliCommand::Demo(choice) => Box::pin(demo(global, &choice)).await,
         CliCommand::Sim { dir, replace: Some(node), .. } => rehearsal::replace(&dir, &node).await,
         CliCommand::Sim { dir, rehearsal: choice, .. } => rehearsal::serve(&dir, &choice).await,
         CliCommand::Replay { file, speed, step } => {

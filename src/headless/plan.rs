@@ -133,10 +133,10 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
     for gate in &prepared.checks {
         match &gate.verdict {
             Verdict::Accepted(_) => {
-                lines.extend(wrapped("  accepted: ", &format!("{}: {}", gate.name, gate.evidence), WIDTH))
+                lines.extend(wrapped("  accepted: ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
             }
             Verdict::Passed if gate.name == HOST_ACCESS => {
-                lines.extend(wrapped("  later nodes: ", &gate.evidence, WIDTH))
+                lines.extend(wrapped("  later nodes: ", &gate.evidence, WIDTH));
             }
             _ => {}
         }

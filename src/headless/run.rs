@@ -69,7 +69,9 @@ fn announce(backends: &Backends, prepared: &Prepared) {
     let stops = prepared.stops.iter().map(|stop| &stop.message);
     stops.chain(&prepared.warnings).for_each(|text| super::notice(text));
     if let Some(DrainVerdict::Blocked { by }) = prepared.forecast.as_ref().map(DrainForecast::verdict) {
-        DrainBlock::lines(&by).iter().for_each(|line| super::notice(&format!("  {line}")));
+        for line in DrainBlock::lines(&by) {
+            super::notice(&format!("  {line}"));
+        }
     }
     super::roll::announce(backends, prepared);
     if let Some(node) = plan.nodes.iter().find(|node| plan.outage && is_outage(node, &facts.cluster)) {

@@ -113,6 +113,7 @@ fn check(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Unlock(_)
         | Effect::AskNeed(_)
         | Effect::Diagnose(_)
+        | Effect::Prepare(_)
         | Effect::CopyReport(_)
         | Effect::TakeOver { .. }
         | Effect::AskPower(_)

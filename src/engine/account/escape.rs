@@ -69,7 +69,7 @@ fn escape_word(word: &str, out: &mut String) {
             '<' => out.push_str("&lt;"),
             '&' if after.contains(';') => out.push_str("&amp;"),
             '_' if before.ends_with(char::is_alphanumeric) && after.starts_with(char::is_alphanumeric) => {
-                out.push(ch)
+                out.push(ch);
             }
             '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '|' | '$' => out.extend(['\\', ch]),
             _ => out.push(ch),

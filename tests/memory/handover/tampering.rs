@@ -171,7 +171,7 @@ async fn inconsistent_copies_are_refused_and_not_installed() {
                 add_event(
                     lines,
                     json!({"event": "step_ended", "step": 10, "outcome": {"done": ""}, "took_ms": 1}),
-                )
+                );
             },
             "progress of step 11",
         ),
