@@ -8,7 +8,7 @@ use crate::domain::guard::{ConfirmLevel, GuardInput, Request, demand};
 use crate::domain::ids::BudgetKey;
 use crate::domain::remedy::{Analysis, Met, Offer, PodToMove, Remedy};
 use crate::domain::report::{FailureKind, Report};
-use crate::engine::resolve::{look, look_ahead};
+use crate::engine::resolve::{look, look_ahead, restrict_skips};
 use crate::engine::{Backends, PlanInput};
 use serde::Serialize;
 
@@ -100,8 +100,9 @@ pub async fn plan(
     format: Format,
 ) -> Result<Exit, Report> {
     let budget = args.budget()?;
-    let analysis = look_ahead(&backends.cluster, &budget, &args.named(&budget)?).await?;
+    let mut analysis = look_ahead(&backends.cluster, &budget, &args.named(&budget)?).await?;
     let facts = PlanInput::read(backends).await?;
+    restrict_skips(&mut analysis, &facts.cluster, &backends.settings);
     let lock = super::plan::lock(backends, &Request::resolving(analysis.choose(Remedy::Wait))).await;
     let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
     let offers: Vec<OfferPage<'_>> =
@@ -145,7 +146,7 @@ fn page<'a>(policy: &Policy, world: GuardInput<'_>, analysis: &Analysis, offer: 
 fn write(policy: &Policy, analysis: &Analysis, offers: &[OfferPage<'_>]) -> Result<(), Report> {
     line(&format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary))?;
     for finding in &analysis.findings {
-        line(&format!("{}: {} ({})", finding.class.name(), finding.waiting, finding.class.code()))?;
+        line(&format!("{} ({})", finding.class.name(), finding.class.code()))?;
         for words in &finding.evidence {
             line(&format!("    {words}"))?;
         }
@@ -216,8 +217,14 @@ pub async fn run(
         return Err(wrong(format!("run resolve needs --remedy, one of {}", names.join(", ")))
             .hint("pitstop plan resolve NAMESPACE/NAME shows which of them apply"));
     };
-    let analysis = look(&backends.cluster, &budget, &args.named(&budget)?).await?;
+    let mut analysis = look(&backends.cluster, &budget, &args.named(&budget)?).await?;
+    if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
+        restrict_skips(&mut analysis, &PlanInput::read(&backends).await?.cluster, &backends.settings);
+    }
     check(&analysis, remedy)?;
+    if let Some(offer) = analysis.offer(remedy).filter(|offer| offer.downtime) {
+        super::notice(&format!("{remedy}: {}", offer.effect));
+    }
     let request = Request::resolving(analysis.choose(remedy));
     let request = if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request };
     super::run::run(backends, policy, request, options).await
@@ -231,12 +238,15 @@ fn check(analysis: &Analysis, remedy: Remedy) -> Result<(), Report> {
             denied(format!("{} does not block anything now: {remedy} is not needed", analysis.budget))
         }
         None => denied(format!("{remedy} does not apply to {}", analysis.budget)),
-        Some(_) if remedy == Remedy::SkipPod => {
-            Err(Report::new(FailureKind::Denied, "skip-pod works only in the console that drains the node")
-                .hint("in the console press B on the blocked step; or drain with --pod-selector"))
-        }
         Some(offer) => match offer.missing() {
-            Some(one) => denied(format!("{remedy} is not possible now: {}: {}", one.what, one.why)),
+            Some(one) => denied(format!("{remedy} is not possible now: {}", one.lack())).map_err(|report| {
+                report.hint(match remedy {
+                    Remedy::SkipPod => {
+                        "press B in the console that drains the node, or drain with --pod-selector"
+                    }
+                    _ => "pitstop plan resolve NAMESPACE/NAME lists the available remedies",
+                })
+            }),
             None => Ok(()),
         },
     }

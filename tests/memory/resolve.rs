@@ -4,6 +4,7 @@
 mod bench;
 mod lapsed;
 mod left;
+mod safety;
 
 use crate::stage::Stage;
 use bench::{Bench, assert_done, follow, outcome};
@@ -12,9 +13,9 @@ use pitstop::domain::guard::Request;
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{BlockClass, Remedy};
-use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState};
+use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::engine::{plan, start};
-use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, NODES, PODS};
+use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -146,22 +147,6 @@ async fn a_budget_is_relaxed_for_several_pods_one_after_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_nothing_makes_again_is_not_waited_for() {
-    let bench = Bench::new();
-    let pod = bench.object(&PODS, "data/orders-1");
-    let node = pod["spec"]["nodeName"].as_str().expect("placed");
-    let store = bench.stage.sim.store();
-    store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = json!(true)).expect("the node");
-    let began = tokio::time::Instant::now();
-    let run = bench.start("data/orders-primary", Remedy::Relax).await;
-    run.commands.send(RunCommand::Automatic).await.expect("it listens");
-    let view = follow(run, |_| {}).await;
-    let Outcome::Warned(words) = outcome(&view, StepKind::Aftermath) else { panic!("{:#?}", view.steps) };
-    assert!(words.contains("covers no pod any more"), "{words}");
-    assert!(began.elapsed() < Duration::from_mins(3), "{:?}", began.elapsed());
-}
-
-#[tokio::test(start_paused = true)]
 async fn pods_that_are_not_ready_go_under_another_policy() {
     let bench = Bench::new();
     bench.cordon("search", "ranker");
@@ -215,16 +200,6 @@ async fn the_rest_of_a_node_is_deleted_past_its_budgets() {
     assert_done(&view);
     assert!(bench.pods("a", "x").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
     assert!(bench.asked().iter().all(|line| line == "delete pods"), "{:?}", bench.asked());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_is_left_for_now_is_schedulable_again() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "ledger");
-    let view = bench.carry_out("billing/ledger", Remedy::SkipNode).await;
-    assert_done(&view);
-    let node = bench.stage.sim.store().get(&NODES, "", &node).expect("the node");
-    assert_ne!(node["spec"]["unschedulable"], true);
 }
 
 #[tokio::test(start_paused = true)]

@@ -76,7 +76,8 @@ fn of(model: &Model, way: &Request) -> Vec<Fact> {
     let tone = if chosen.remedy.weakens() { FactTone::Attention } else { FactTone::Plain };
     let mut facts = vec![Fact::toned(tone, "budget", head)];
     if let Some(offer) = model.analysis(&chosen.budget).and_then(|analysis| analysis.offer(chosen.remedy)) {
-        facts.push(Fact::plain("", format!("  {}", offer.effect)));
+        let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
+        facts.push(Fact::toned(tone, "", format!("  {}", offer.effect)));
     }
     facts
 }
@@ -95,5 +96,7 @@ pub fn safest(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
     };
     let may_take = |remedy: Remedy| keeps(remedy) && (remedy != Remedy::Relax || may_relax);
     let mut offers = analysis.offers.iter();
-    offers.find(|offer| may_take(offer.remedy) && offer.may_run()).map(|offer| offer.remedy)
+    offers
+        .find(|offer| may_take(offer.remedy) && offer.may_run() && !offer.downtime)
+        .map(|offer| offer.remedy)
 }

@@ -64,7 +64,8 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
 
 /// What it does, then what is not sure; what is in order is a number.
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
-    let mut facts = vec![Fact::plain("impact", &*offer.effect)];
+    let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
+    let mut facts = vec![Fact::toned(tone, "impact", &*offer.effect)];
     if offer.restores != "nothing" {
         facts.push(Fact::plain("undo", &*offer.restores));
     }

@@ -72,7 +72,7 @@ fn block(track: &Track, model: &Model) -> Vec<Fact> {
     let since = ago(model, block.since);
     let mut facts = vec![Fact::toned(FactTone::Bad, "block", format!("{}, since {since}", block.words()))];
     facts.extend(
-        block.never.iter().map(|why| Fact::toned(FactTone::Bad, "", format!("Waiting won't help: {why}"))),
+        block.never.iter().map(|why| Fact::toned(FactTone::Bad, "", format!("Waiting does not help: {why}"))),
     );
     facts.extend(list(FactTone::Attention, "holds", block.pods.iter().map(ToString::to_string)));
     facts.push(Fact::plain("ways out", "B"));

@@ -126,8 +126,14 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
 pub(super) fn diagnosed(
     model: &mut Model,
     budget: BudgetKey,
-    found: Result<Analysis, Report>,
+    mut found: Result<Analysis, Report>,
 ) -> Vec<Effect> {
+    if let Ok(analysis) = &mut found {
+        let name = analysis.targets.first().map(|target| &target.node);
+        let is_draining = name.is_some_and(|name| drain_on(model, name).is_some());
+        let node = name.and_then(|name| model.known.cluster.nodes.get(name));
+        analysis.restrict_skips(node, &model.setup.holder, is_draining);
+    }
     let offers = found.as_ref().map_or(0, |analysis| analysis.offers.len());
     let is_first = model.analyses.insert(budget.clone(), found).is_none_or(|before| before.is_err());
     let start = start(model, &budget);
@@ -242,7 +248,10 @@ fn node_of<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a NodeName> {
 }
 
 fn drain_of<'a>(model: &'a Model, budget: &BudgetKey) -> Option<&'a RunView> {
-    let node = node_of(model, budget)?;
+    drain_on(model, node_of(model, budget)?)
+}
+
+fn drain_on<'a>(model: &'a Model, node: &NodeName) -> Option<&'a RunView> {
     model.live_runs().find(|run| run.kind.rules().drains && run.nodes.contains(node))
 }
 

@@ -234,7 +234,12 @@ impl Ledger {
     /// What a pod waits for whose budget never lets one go: for the operator that keeps it, where there is one.
     fn never(&self, pod: &PodRow, budget: &BudgetKey) -> Option<Wait> {
         let why = self.cluster.budgets().get(budget)?.never_allows()?;
-        Some(match operators::awaited(pod) {
+        let pods = self.cluster.pods();
+        // In a large cluster the drain does not follow all pods, and cannot see whether there is a standby.
+        let keeper = operators::keeper(pod, pods.within(&pod.key.namespace).map(|pod| &**pod))
+            .filter(|_| pods.rows().contains_key(&pod.key));
+        let is_alone = keeper.is_some_and(|keeper| keeper.lets == operators::AllowsEviction::Never);
+        Some(match operators::awaited(pod).filter(|_| !is_alone) {
             Some(words) => Wait::at(budget, format!("refused by budget {budget}: {words}")).unsure(),
             None => Wait::at(budget, format!("blocked by budget {budget}: {why}")).blocked(),
         })

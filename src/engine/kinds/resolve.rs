@@ -29,7 +29,6 @@ pub(super) fn steps(chosen: &Resolution, options: &DrainOptions) -> Vec<Step> {
     let mut steps = vec![diagnose];
     match chosen.remedy {
         Remedy::SkipNode => steps.push(uncordon(node.as_ref())),
-        Remedy::DisableEviction => steps.push(drain(node.as_ref(), options)),
         Remedy::Wait | Remedy::SkipPod => steps.push(remedy),
         _ => {
             let mut after = step(
@@ -40,7 +39,8 @@ pub(super) fn steps(chosen: &Resolution, options: &DrainOptions) -> Vec<Step> {
                 WAIT,
             );
             after.may_skip = true;
-            steps.extend([remedy, after]);
+            let deletes = chosen.remedy == Remedy::DisableEviction;
+            steps.extend([if deletes { drain(node.as_ref(), options) } else { remedy }, after]);
         }
     }
     steps

@@ -8,16 +8,22 @@ mod borrow;
 mod dead;
 mod moves;
 mod read;
+mod recovery;
 mod relax;
+mod skip_node;
 mod surge;
 mod wait;
 
 pub use borrow::put_back;
 pub use read::read;
+pub(super) use recovery::aftermath;
+pub use skip_node::restrict_skips;
+pub(super) use skip_node::skip_node;
 
 use super::job::{Job, StepEnding};
 use crate::backend::kube::Cluster;
 use crate::domain::ids::BudgetKey;
+use crate::domain::remedy::impact::data_risk;
 use crate::domain::remedy::{Analysis, BudgetFacts, Remedy, Resolution, analyse, blocks};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, Progress};
@@ -160,6 +166,10 @@ async fn carry_out(job: &Job, remedy: Remedy) -> StepEnding {
     if let Some(outcome) = eased(job).boxed().await? {
         return Ok(outcome);
     }
+    // Checked here too, because a resumed run does not repeat the diagnosis.
+    if remedy.weakens() || remedy == Remedy::DeleteUnready {
+        deny_data_risk(&facts(job).boxed().await?, remedy)?;
+    }
     let way = match remedy {
         Remedy::Wait => wait::wait(job).boxed(),
         Remedy::Surge => surge::surge(job).boxed(),
@@ -239,13 +249,18 @@ pub(super) async fn before_deletions(job: &Job) -> Result<Option<Outcome>, Repor
             chosen.budget
         ))));
     }
+    deny_data_risk(&facts, chosen.remedy)?;
     moves::as_confirmed(chosen, facts.healthy())?;
     Ok(None)
 }
 
-/// Waits until the budget's pods are Ready again; says what it then asks for.
-pub(super) async fn aftermath(job: &Job) -> StepEnding {
-    wait::aftermath(job).await
+/// Fails if the remedy would bypass a PDB that may guard data.
+fn deny_data_risk(facts: &BudgetFacts, remedy: Remedy) -> Result<(), Report> {
+    match data_risk(facts, remedy).filter(|_| blocks(facts)) {
+        Some(why) => Err(Report::new(FailureKind::Denied, format!("refusing to run {remedy}: {why}"))
+            .hint("choose another remedy, or move the pod with the application's own tools")),
+        None => Ok(()),
+    }
 }
 
 fn pods(number: usize) -> String {

@@ -10,6 +10,7 @@ use crate::domain::feed::KeptTable;
 use crate::domain::ids::BudgetKey;
 use crate::domain::node::Readiness;
 use crate::domain::remedy::facts::{BudgetFacts, CoveredPod, Learned, Workload};
+use crate::domain::remedy::impact::NodeImpact;
 use crate::domain::remedy::keepers::Keepers;
 use crate::domain::remedy::room::{pins, room};
 use crate::domain::report::FailureKind;
@@ -47,10 +48,16 @@ pub async fn read(cluster: &Cluster, key: &BudgetKey, named: &[String]) -> Resul
     facts.workloads = workloads(cluster, key, &facts.pods).await.map_err(words);
     let knows_all = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
     let sample = facts.pods.iter().find(|pod| pod.is_target).or(facts.pods.first());
+    // The same choice of node as in the offer, which skips pods that are already terminating.
+    let target = facts.targets().find(|pod| pod.row.deleting.is_none());
+    let node = target.into_iter().chain(&facts.pods).find_map(|pod| pod.row.node.as_ref());
+    let impact =
+        knows_all.clone().map(|()| node.map(|node| NodeImpact::of(node, &state)).unwrap_or_default());
     facts.room = match sample {
         Some(sample) => knows_all.map(|()| room(&sample.row, &state)),
         None => Ok(Vec::new()),
     };
+    facts.node_impact = impact;
     seen_versions(cluster, &mut facts).await?;
     Ok(facts)
 }

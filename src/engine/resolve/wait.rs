@@ -2,11 +2,11 @@
 
 use super::super::job::{Job, StepEnding};
 use super::{PATIENCE, chosen, facts};
-use crate::domain::budget::BudgetRow;
+use crate::domain::budget::{Amount, BudgetRow, Demand};
 use crate::domain::feed::Delta;
 use crate::domain::ids::BudgetKey;
 use crate::domain::pod::PodRow;
-use crate::domain::remedy::{Remedy, Waiting, analyse};
+use crate::domain::remedy::{Remedy, Resolution, Waiting, analyse};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, Progress};
 use futures::StreamExt;
@@ -129,9 +129,6 @@ async fn still_helps(job: &Job) -> Result<(), Report> {
 pub(super) async fn aftermath(job: &Job) -> StepEnding {
     let chosen = chosen(job)?;
     let key = &chosen.budget;
-    if matches!(chosen.remedy, Remedy::AllowUnhealthy | Remedy::DeleteUnready) {
-        return Ok(unhealthy_as_before(job, key).await);
-    }
     if matches!(facts(job).await, Ok(facts) if facts.is_unprotected()) {
         return unprotected(job).await;
     }
@@ -147,7 +144,7 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
             return BudgetCheck::NotYet(format!("{key} covers no pod: nothing has made another one yet"));
         }
         *since = None;
-        if row.is_current() && row.disrupted.is_empty() && row.healthy >= row.expected.max(row.desired) {
+        if row.is_current() && row.disrupted.is_empty() && row.healthy >= needed(chosen, row) {
             return BudgetCheck::Enough;
         }
         BudgetCheck::NotYet(format!("{} of {} pods of {key} are Ready", row.healthy, row.expected))
@@ -172,7 +169,11 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
         };
         // the disruption controller may not have seen yet what was done
         let (ready, all) = ready(job, &row).await?;
-        let (wanted, expected) = if row.is_counted() { (row.healthy, row.expected) } else { (all, all) };
+        let (wanted, expected) = if row.is_counted() {
+            (needed(chosen, &row), row.expected)
+        } else {
+            (healthy_before(chosen).unwrap_or(all), all)
+        };
         let words = format!("{ready} of {expected} pods of {key} are Ready");
         if ready >= wanted {
             return Ok(Outcome::Done(format!("{words}; it asks for {}", row.demand)));
@@ -182,6 +183,21 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
         }
         job.say(words);
         tokio::time::sleep(job.backends().settings.timing.poll).await;
+    }
+}
+
+/// How many pods were healthy when the remedy was chosen. The pods of a dead node were not, but must become so.
+fn healthy_before(chosen: &Resolution) -> Option<i32> {
+    chosen.healthy.filter(|_| chosen.remedy != Remedy::OutOfService)
+}
+
+/// How many pods must be healthy for the application to count as recovered.
+fn needed(chosen: &Resolution, row: &BudgetRow) -> i32 {
+    match (healthy_before(chosen), row.demand) {
+        // With an integer minAvailable, `expected` counts existing pods, so it drops when a replacement is missing.
+        (Some(before), Demand::MinAvailable(Amount::Pods(_))) => before,
+        (Some(before), _) => before.min(row.expected),
+        (None, _) => row.expected.max(row.desired),
     }
 }
 
@@ -219,15 +235,4 @@ async fn ready(job: &Job, budget: &BudgetRow) -> Result<(i32, i32), Report> {
         i32::try_from(pods.iter().filter(|pod| test(pod)).count()).unwrap_or(i32::MAX)
     };
     Ok((count(&|pod| budget.counts(pod)), count(&|pod| budget.covers(pod) && !pod.is_finished())))
-}
-
-/// What was not Ready before is not expected to be Ready now.
-async fn unhealthy_as_before(job: &Job, key: &BudgetKey) -> Outcome {
-    match job.backends().cluster.budget(key).await {
-        Ok(found) => Outcome::Done(format!(
-            "{} of {} pods of {key} are Ready; it asks for {}",
-            found.row.healthy, found.row.expected, found.spec
-        )),
-        Err(error) => Outcome::Warned(error.to_string()),
-    }
 }

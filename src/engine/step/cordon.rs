@@ -194,7 +194,7 @@ fn stays(row: &NodeRow) -> Outcome {
 }
 
 /// Uncordons the node: as an action of its own whoever cordoned it, in a run only what the run cordoned.
-pub(super) async fn uncordon(job: &Job) -> StepEnding {
+pub(in crate::engine) async fn uncordon(job: &Job) -> StepEnding {
     let node = job.node()?;
     let is_own_action = job.shared.plan.kind.rules().lifts_any_cordon;
     let row = match job.patiently("reading the node", || job.backends().cluster.node_object(node)).await {

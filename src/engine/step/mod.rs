@@ -60,6 +60,7 @@ pub fn perform(job: &Job) -> BoxFuture<'_, StepEnding> {
         StepKind::Down => reboot::down(job).boxed(),
         StepKind::Back => back::back(job).boxed(),
         StepKind::Verify => verify::verify(job).boxed(),
+        StepKind::Uncordon if job.shared.plan.kind == Kind::Resolve => resolve::skip_node(job).boxed(),
         StepKind::Uncordon => cordon::uncordon(job).boxed(),
         StepKind::Settle => settle::settle(job).boxed(),
         StepKind::Unlock => lock::give_back(job).boxed(),

@@ -74,7 +74,7 @@ impl fmt::Display for Waiting {
         f.write_str(match self {
             Self::Helps => "waiting helps",
             Self::MayHelp => "waiting may not help",
-            Self::Never => "waiting won't help",
+            Self::Never => "waiting does not help",
         })
     }
 }
@@ -86,6 +86,7 @@ pub struct BlockFinding {
     pub brief: String,
     /// How it shows, one fact a line; the first says most.
     pub evidence: Vec<String>,
+    /// Whether waiting unblocks the PDB. The same in all findings of one PDB.
     pub waiting: Waiting,
 }
 

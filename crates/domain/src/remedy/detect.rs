@@ -5,7 +5,7 @@ use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE};
 use super::keepers::pinned_role;
 use crate::budget::{Amount, Demand, UnhealthyPolicy};
 use crate::node::NodeRow;
-use crate::operators::Operator;
+use crate::operators::{AllowsEviction, Operator, Release, keeper};
 use crate::text::count;
 use crate::time::brief;
 use std::collections::BTreeSet;
@@ -50,28 +50,46 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
     .flatten()
     .collect();
     weigh_operator(&mut findings);
+    let waiting = verdict(facts, &findings);
+    for finding in &mut findings {
+        finding.waiting = waiting;
+    }
     findings
 }
 
-/// The numbers of a budget say what its operator wants now, not what it wants once the node is cordoned and the pod is asked for.
-/// A known one that lets go by itself explains more than they do.
+/// A known operator that releases the pod explains the block better than the PDB's numbers do, so it is listed first.
 fn weigh_operator(findings: &mut [BlockFinding]) {
-    let operator = findings.iter().find(|finding| finding.class == BlockClass::OperatorOwned);
-    let (is_kept, is_released) =
-        (operator.is_some(), operator.is_some_and(|finding| finding.waiting == Waiting::Helps));
-    let is_number =
-        |finding: &BlockFinding| matches!(finding.class, BlockClass::StructuralZero | BlockClass::Uncomputed);
-    let is_zero = findings.iter().any(is_number);
-    for finding in findings.iter_mut().filter(|finding| finding.waiting == Waiting::Never) {
-        if is_kept && is_number(finding) || is_released && finding.class == BlockClass::PinnedPod {
-            finding.waiting = Waiting::MayHelp;
-        }
-    }
+    let is_released =
+        findings.iter().any(|one| one.class == BlockClass::OperatorOwned && one.waiting == Waiting::Helps);
+    let is_zero =
+        findings.iter().any(|one| matches!(one.class, BlockClass::StructuralZero | BlockClass::Uncomputed));
     findings.sort_by_key(|finding| match finding.class {
         BlockClass::OperatorOwned if is_released && is_zero => 0,
         BlockClass::OperatorOwned | BlockClass::PinnedPod => 2,
         _ => 1,
     });
+}
+
+/// Whether the operator of the pods to move releases them, by the rule that the drain forecast uses.
+pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
+    let peers = || facts.peers.iter().map(|pod| &**pod);
+    in_question(facts).find_map(|pod| keeper(&pod.row, peers())).map(|keeper| keeper.lets)
+}
+
+/// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
+fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
+    let release = release(facts);
+    let causes = findings.iter().filter_map(|finding| match (finding.class, finding.waiting, release) {
+        // These describe the PDB or its pods, but none of them refuses an eviction.
+        (BlockClass::OperatorOwned | BlockClass::WideSelector | BlockClass::PinnedPod, ..) => None,
+        (BlockClass::Overlap, waiting, _) => Some(waiting),
+        (_, Waiting::Never, Some(AllowsEviction::ByItself)) => Some(Waiting::Helps),
+        (_, Waiting::Never, Some(AllowsEviction::Perhaps)) => Some(Waiting::MayHelp),
+        (_, waiting, _) => Some(waiting),
+    });
+    let waits_for_data = known_operator(facts).is_some_and(|(one, _)| one.release == Release::WhenDataIsSafe);
+    let best = if waits_for_data { Waiting::MayHelp } else { Waiting::Helps };
+    causes.max().unwrap_or(Waiting::MayHelp).max(best)
 }
 
 fn finding(

@@ -1,6 +1,7 @@
 //! What a diagnosis is made from. What could not be read is there as the words why not: unknown is never taken for
 //! good.
 
+use super::impact::NodeImpact;
 use super::keepers::Keepers;
 use crate::budget::{Amount, BudgetRow};
 use crate::change::{BudgetSpec, ObjectKey};
@@ -8,6 +9,7 @@ use crate::cluster::ClusterState;
 use crate::feed::KeptTable;
 use crate::ids::{NodeName, PodKey, Text};
 use crate::node::{NodeRow, Readiness};
+use crate::operators::Operator;
 use crate::pod::PodRow;
 use crate::shared::Shared;
 use crate::table::Table;
@@ -174,6 +176,10 @@ pub struct BudgetFacts {
     pub ends: Learned<bool>,
     pub minor: Learned<u32>,
     pub room: Learned<Vec<NodeName>>,
+    /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under another PDB.
+    pub peers: Vec<Shared<PodRow>>,
+    /// The effect of deleting every pod on the node of the first target.
+    pub node_impact: Learned<NodeImpact>,
 }
 
 impl BudgetFacts {
@@ -190,6 +196,8 @@ impl BudgetFacts {
             cluster.pods().covered(&budget.key).iter().collect()
         };
         let (ended, pods): (Vec<_>, Vec<_>) = covered.into_iter().partition(|pod| pod.is_finished());
+        let is_operated = pods.iter().any(|pod| Operator::of(&pod.labels).is_some());
+        let peers = is_operated.then(|| cluster.pods().within(&budget.key.namespace)).into_iter().flatten();
         let others = cluster.budgets_in(&budget.key.namespace).filter(|other| other.key != budget.key);
         Self {
             now,
@@ -208,6 +216,8 @@ impl BudgetFacts {
             ends: Err(unread()),
             minor: Err(unread()),
             room: Err(unread()),
+            peers: peers.cloned().collect(),
+            node_impact: Err(unread()),
         }
     }
 

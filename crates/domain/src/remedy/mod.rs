@@ -8,8 +8,10 @@
 pub mod class;
 pub mod detect;
 pub mod facts;
+pub mod impact;
 pub mod keepers;
 mod offer;
+pub mod ownership;
 pub mod room;
 #[cfg(test)]
 mod scene;
@@ -287,8 +289,7 @@ pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
         [] if row.has_room() => format!("blocks nothing now: {} may go", row.allowed),
         [] => format!("allows nothing now: needs {} and has {} healthy", row.desired, facts.healthy()),
         [first, more @ ..] => {
-            let waiting = findings.iter().map(|finding| finding.waiting).find(|one| *one == Waiting::Never);
-            let waiting = waiting.unwrap_or(first.waiting);
+            let waiting = first.waiting;
             let also: Vec<&str> = more.iter().map(|finding| finding.class.name()).collect();
             let also = if also.is_empty() { String::new() } else { format!("; also {}", also.join(", ")) };
             format!("{}; {waiting}{also}", first.line())
@@ -326,6 +327,8 @@ pub fn analyse(facts: &BudgetFacts) -> Analysis {
     }
 }
 
+#[cfg(test)]
+mod safety_tests;
 #[cfg(test)]
 #[path = "tests.rs"]
 mod tests;

@@ -105,6 +105,8 @@ pub fn facts(demand: Demand, replicas: i32) -> BudgetFacts {
         ends: Ok(false),
         minor: Ok(34),
         room: Ok(vec!["worker-2".into(), "worker-3".into()]),
+        peers: Vec::new(),
+        node_impact: Ok(super::impact::NodeImpact::default()),
         budget,
     }
 }

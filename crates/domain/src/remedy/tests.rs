@@ -39,7 +39,7 @@ fn a_single_replica_has_its_ways_in_the_order_of_safety() {
     );
     let ranks: Vec<u8> = analyse(&single).offers.iter().map(|offer| offer.remedy.rank()).collect();
     assert!(ranks.is_sorted());
-    assert!(missing(&single, Remedy::Wait).contains("won't help"));
+    assert!(missing(&single, Remedy::Wait).contains("does not help"));
     let surge = offer(&single, Remedy::Surge);
     assert!(surge.may_run() && !surge.is_unsure(), "{:?}", surge.conditions);
     assert_eq!(surge.surge, Some(1));
@@ -202,7 +202,7 @@ fn the_block_in_one_line() {
     let line = |facts: &BudgetFacts| summary(facts, &detect(facts));
     assert_eq!(
         line(&facts(MinAvailable(Pods(1)), 1)),
-        "the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2); waiting won't help"
+        "the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2); waiting does not help"
     );
     assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "blocks nothing now: 1 may go");
     let mut used = facts(MaxUnavailable(Pods(1)), 3);
@@ -296,7 +296,7 @@ fn an_operator_is_asked_in_its_own_way_and_its_data_is_not_passed_by() {
     }
     let vm = kept(("kubevirt.io", "virt-launcher"));
     let delete = offer(&vm, Remedy::DeleteHealthy);
-    assert!(delete.is_unsure() && delete.traps[0].contains("switched off"), "{delete:?}");
+    assert!(!delete.may_run() && delete.traps[0].contains("switched off"), "{delete:?}");
 }
 
 /// A Deployment of three and a Job's pod under one budget, which is not computed for that.

@@ -7,6 +7,7 @@ use crate::budget::BudgetRow;
 use crate::cluster::ClusterState;
 use crate::eviction;
 use crate::ids::{BudgetKey, NodeName, PodKey};
+use crate::operators::{AllowsEviction, keeper};
 use crate::pod::PodRow;
 use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -91,7 +92,7 @@ impl DrainLoad {
             }
         }
         load.total = load.total.max(load.left);
-        load.block = block(&held, self.block.as_ref(), now);
+        load.block = block(&held, self.block.as_ref(), now, seen);
         load
     }
 }
@@ -110,10 +111,16 @@ fn block(
     held: &[(&PodRow, &BudgetRow, Option<&BudgetRow>)],
     before: Option<&BlockingBudget>,
     now: Stamp,
+    seen: &ClusterState,
 ) -> Option<BlockingBudget> {
+    let may_be_released = |budget: &BudgetRow| {
+        let (pod, ..) = held.iter().find(|(_, other, _)| other.key == budget.key)?;
+        let keeper = keeper(pod, seen.pods().within(&pod.key.namespace).map(|pod| &**pod))?;
+        Some(matches!(keeper.lets, AllowsEviction::ByItself | AllowsEviction::Perhaps))
+    };
     let never = |budget: &BudgetRow, second: Option<&BudgetRow>| match second {
         Some(_) => Some("two budgets cover the same pod: its eviction is always refused".to_owned()),
-        None => budget.never_allows(),
+        None => budget.never_allows().filter(|_| may_be_released(budget) != Some(true)),
     };
     let weight = |key: &BudgetKey| held.iter().filter(|(_, budget, _)| budget.key == *key).count();
     let (_, budget, second) = held.iter().max_by_key(|(_, budget, second)| {

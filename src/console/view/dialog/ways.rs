@@ -73,7 +73,7 @@ fn why<'a>(look: &FrameStyle, analysis: &Analysis, room: usize) -> Vec<Line<'a>>
         lines.extend(said(look, Tone::Good, &analysis.summary, room));
     }
     let mut left = EVIDENCE;
-    for finding in &analysis.findings {
+    for (index, finding) in analysis.findings.iter().enumerate() {
         let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
         let what = match finding.class {
             BlockClass::StructuralZero => format!(
@@ -89,9 +89,9 @@ fn why<'a>(look: &FrameStyle, analysis: &Analysis, room: usize) -> Vec<Line<'a>>
         let waiting = match finding.waiting {
             Waiting::Helps => "Waiting helps",
             Waiting::MayHelp => "Waiting may not help",
-            Waiting::Never => "Waiting won't help",
+            Waiting::Never => "Waiting does not help",
         };
-        let head = format!("{what}. {waiting}");
+        let head = if index == 0 { format!("{what}. {waiting}") } else { what };
         lines.push(look.line(tone, cut(&head, room, look.glyphs.ellipsis).into_owned()));
         for words in finding.evidence.iter().take(left.min(2)) {
             let words = format!("   {words}");
@@ -119,6 +119,7 @@ fn way<'a>(look: &FrameStyle, offer: &Offer, is_chosen: bool, room: usize) -> Li
     let (tone, words) = match (offer.remedy.is_carried_out(), offer.missing()) {
         (false, _) => (Tone::Muted, format!("by hand: {}", offer.title)),
         (true, Some(missing)) => (Tone::Muted, format!("not now: {}", missing.lack())),
+        (true, None) if offer.downtime => (Tone::Bad, offer.effect.clone()),
         (true, None) => (Tone::Text, offer.effect.clone()),
     };
     let head = format!("{cursor} {key} {name:<17}");
@@ -134,7 +135,10 @@ fn way<'a>(look: &FrameStyle, offer: &Offer, is_chosen: bool, room: usize) -> Li
 fn chosen<'a>(look: &FrameStyle, offer: Option<&Offer>, room: usize) -> Vec<Line<'a>> {
     let Some(offer) = offer else { return Vec::new() };
     let mut lines = vec![Line::default()];
-    lines.extend(said(look, Tone::Text, &offer.effect, room));
+    lines.extend(said(look, if offer.downtime { Tone::Bad } else { Tone::Text }, &offer.effect, room));
+    if let Some(missing) = offer.missing() {
+        lines.extend(said(look, Tone::Warn, &format!("Unavailable: {}", missing.lack()), room));
+    }
     if offer.restores != "nothing" {
         lines.extend(said(look, Tone::Muted, &format!("Afterwards {}", offer.restores), room));
     }

@@ -1,11 +1,11 @@
 //! What pitstop explains and leaves to people: it needs a decision, or a key that it does not have.
 
 use super::{Case, Condition, Offer};
-use crate::operators::Release;
+use crate::operators::{AllowsEviction, Release};
 use crate::pod::{Owner, PodRow};
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
-use crate::remedy::detect::known_operator;
+use crate::remedy::detect::{known_operator, release};
 use crate::remedy::facts::BudgetFacts;
 use crate::shell;
 use crate::table::Table;
@@ -52,10 +52,13 @@ fn hand_over(case: &Case<'_>) -> Offer {
     };
     let effect = match operator.release {
         Release::AfterCordon | Release::ToReplica => "Short; another pod takes the role",
-        release if release.is_by_itself() => "No downtime; the operator waits until it is safe",
+        other if other.is_by_itself() => "No downtime; the operator waits until it is safe",
         _ => "one member is missing until it is back",
     };
-    let offer = Offer::new(Remedy::HandOver, effect).beware(operator.words());
+    let is_alone = release(case.facts) == Some(AllowsEviction::Never);
+    let offer = Offer::new(Remedy::HandOver, effect)
+        .downtime_if(is_alone, "until the only instance is back")
+        .beware(operator.words());
     let offer = operator.commands(&pod.row).into_iter().fold(offer, Offer::types);
     offer.beware("if several nodes are cordoned first, it may have nowhere to go").restores("nothing")
 }

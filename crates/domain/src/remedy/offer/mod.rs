@@ -7,13 +7,14 @@ mod skip;
 mod surge;
 mod wait;
 
-use super::class::{BlockClass, BlockFinding, Waiting};
+use super::class::{BlockClass, BlockFinding};
 use super::detect::known_operator;
 use super::facts::{BudgetFacts, CoveredPod, Learned, Workload};
+use super::impact::{causes_downtime, data_risk};
 use super::keepers::{Keeper, Keepers};
 use super::{Remedy, size};
 use crate::budget::Demand;
-use crate::operators::Release;
+use crate::pod::PodRow;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -77,6 +78,9 @@ pub struct Offer {
     pub title: String,
     pub conditions: Vec<Condition>,
     pub effect: String,
+    /// Whether it leaves a workload without a healthy pod. `effect` then starts with `DOWNTIME`.
+    #[serde(default)]
+    pub downtime: bool,
     /// What a person would type, in order.
     pub commands: Vec<String>,
     pub traps: Vec<String>,
@@ -94,6 +98,7 @@ impl Offer {
             title: remedy.title().to_owned(),
             conditions: Vec::new(),
             effect: effect.to_owned(),
+            downtime: false,
             commands: Vec::new(),
             traps: Vec::new(),
             restores: "nothing".to_owned(),
@@ -114,6 +119,14 @@ impl Offer {
 
     fn beware(mut self, trap: impl Into<String>) -> Self {
         self.traps.push(trap.into());
+        self
+    }
+
+    /// Replaces the effect with a downtime warning if `is_down`.
+    fn downtime_if(mut self, is_down: bool, effect: &str) -> Self {
+        if is_down {
+            (self.downtime, self.effect) = (true, format!("DOWNTIME {effect}"));
+        }
         self
     }
 
@@ -165,6 +178,11 @@ pub(super) fn offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Off
             )
         });
     }
+    for offer in &mut offers {
+        if let Some(why) = data_risk(facts, offer.remedy) {
+            offer.conditions.insert(0, Condition::new("the PDB does not guard data", Met::No, why));
+        }
+    }
     offers.sort_by_key(|offer| offer.remedy);
     for unread in [
         facts.workloads.as_ref().err().map(|why| format!("the owners of its pods: {why}")),
@@ -190,16 +208,10 @@ impl<'a> Case<'a> {
         classes.iter().any(|class| self.has(*class))
     }
 
-    /// The verdict on waiting over all classes: the worst.
-    fn waiting(&self) -> Waiting {
-        let of = |wanted| self.findings.iter().any(|finding| finding.waiting == wanted);
-        if of(Waiting::Never) {
-            Waiting::Never
-        } else if of(Waiting::MayHelp) {
-            Waiting::MayHelp
-        } else {
-            Waiting::Helps
-        }
+    /// Whether removing the `removed` pods leaves a workload of this PDB without a healthy pod.
+    fn is_down_without(&self, removed: impl Fn(&PodRow) -> bool) -> bool {
+        let pods: Vec<&PodRow> = self.facts.pods.iter().map(|pod| &*pod.row).collect();
+        causes_downtime(&pods, removed)
     }
 
     /// The pods that are to move and were not let go yet.
@@ -243,12 +255,11 @@ impl<'a> Case<'a> {
     }
 }
 
-/// A way past a budget that an operator keeps: what is lost by it comes first, and what guards data is not passed by.
+/// Lists first what bypassing the PDB of a known operator would cost.
 fn past_operator(case: &Case<'_>, mut offer: Offer) -> Offer {
     let Some((operator, _)) = known_operator(case.facts) else { return offer };
     offer.traps.insert(0, operator.loss.to_owned());
-    let met = if operator.release == Release::WhenDataIsSafe { Met::No } else { Met::Unknown };
-    offer.needs(Condition::new("the pod is not needed to keep data safe", met, operator.words()))
+    offer
 }
 
 fn kept_by(keepers: &Keepers, fields: &[&str], namespace: &str) -> (Condition, Option<String>) {

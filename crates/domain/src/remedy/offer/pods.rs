@@ -8,6 +8,7 @@ use crate::remedy::facts::CoveredPod;
 use crate::remedy::{Remedy, words};
 use crate::text::count;
 use crate::time::brief;
+use std::collections::BTreeSet;
 
 fn comes_back(pod: &CoveredPod) -> Condition {
     let why = pod
@@ -77,9 +78,8 @@ pub(super) fn delete_healthy(case: &Case<'_>) -> Option<Offer> {
         return None;
     }
     let pod = case.first(true)?;
-    let healthy = case.facts.healthy();
-    let gap = if healthy <= 1 { "DOWNTIME" } else { "One pod fewer" };
-    let offer = Offer::new(Remedy::DeleteHealthy, &format!("{gap} until the next one is Ready"))
+    let offer = Offer::new(Remedy::DeleteHealthy, "One pod fewer until the next one is Ready")
+        .downtime_if(case.is_down_without(|other| other.key == pod.row.key), "until the next one is Ready")
         .needs(case.needs_target())
         .needs(comes_back(pod))
         .needs(may_move(case))
@@ -106,7 +106,12 @@ pub(super) fn out_of_service(case: &Case<'_>) -> Option<Offer> {
 
 pub(super) fn disable_eviction(case: &Case<'_>) -> Option<Offer> {
     let node = case.targets().next()?.row.node.as_ref()?;
+    let own = case.is_down_without(|pod| pod.node.as_ref() == Some(node)).then_some(&case.facts.budget.key);
+    let others = case.facts.node_impact.iter().flat_map(|impact| &impact.down);
+    let down: BTreeSet<String> = own.into_iter().chain(others).map(ToString::to_string).collect();
+    let down = Vec::from_iter(down).join(", ");
     let offer = Offer::new(Remedy::DisableEviction, "Deletes the node's pods and ignores all budgets")
+        .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods and ignores all PDBs"))
         .needs(case.needs_target())
         .types(format!("kubectl drain {node} --ignore-daemonsets --disable-eviction"))
         .beware("it bypasses all budgets of the node, not only this one")

@@ -73,10 +73,14 @@ pub(super) fn relax(case: &Case<'_>) -> Option<Offer> {
     let (kept, trap) = kept_by(&facts.keepers, &[field], &facts.budget.key.namespace);
     let target = case.first(true).or_else(|| case.targets().next());
     let is_computed = facts.controller.as_ref().is_ok_and(|age| age.as_secs() <= 30);
+    let is_down =
+        target.map_or(facts.healthy() == 1, |pod| case.is_down_without(|other| other.key == pod.row.key));
+    let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));
     let mut offer = Offer::new(
         Remedy::Relax,
-        &format!("One pod fewer for a moment: {} of {} healthy", facts.healthy() - 1, facts.healthy()),
+        &format!("One pod fewer for a moment: {left} of {} healthy", facts.healthy()),
     )
+    .downtime_if(is_down, "until the next one is Ready")
     .needs(case.needs_target())
     .needs(Condition::known("the controller of budgets is at work", &facts.controller, |age| {
         (is_computed, format!("its lease was renewed {} ago", crate::time::brief(*age)))
@@ -92,7 +96,7 @@ pub(super) fn relax(case: &Case<'_>) -> Option<Offer> {
     offer.conditions.extend(operator_condition(case));
     offer.traps.extend(trap);
     offer.relaxed = Some(relaxed);
-    if facts.healthy() <= 1 {
+    if is_down {
         offer = offer.beware("no pod serves until the new one is Ready");
     }
     let offer = offer

@@ -9,7 +9,9 @@ pub(super) fn skips(case: &Case<'_>) -> Vec<Offer> {
     let is_of_rollout = |label: &String| label.ends_with("-hash");
     let label = pod.row.labels.iter().find(|(label, _)| !is_of_rollout(label));
     let but = label.map_or_else(|| "LABEL!=VALUE".to_owned(), |(label, value)| format!("{label}!={value}"));
+    let is_down = case.is_down_without(|other| other.node.as_ref() == Some(node));
     let pod_offer = Offer::new(Remedy::SkipPod, "Leaves the pod; it stops when the node goes down")
+        .downtime_if(is_down, "when the node goes down; leaves the pod until then")
         .needs(case.needs_target())
         .types(format!("kubectl drain {node} --ignore-daemonsets --pod-selector '{but}'"))
         .types(format!(
@@ -17,7 +19,7 @@ pub(super) fn skips(case: &Case<'_>) -> Vec<Offer> {
         ))
         .beware("the node is not empty afterwards: a reboot ends the pod without asking its budget")
         .restores("nothing");
-    let node_offer = Offer::new(Remedy::SkipNode, "Leaves the node as it is and aborts its run")
+    let node_offer = Offer::new(Remedy::SkipNode, "Ends the drain and uncordons the node")
         .needs(case.needs_target())
         .types(format!("kubectl uncordon {node}"))
         .beware("the node keeps its old version and kernel, and has to be serviced later")

@@ -5,14 +5,12 @@ use crate::remedy::class::Waiting;
 use crate::remedy::{Remedy, words};
 
 pub(super) fn wait(case: &Case<'_>) -> Offer {
-    let first = |wanted| {
-        let found = case.findings.iter().find(|finding| finding.waiting == wanted);
-        found.map(super::BlockFinding::line).unwrap_or_default()
-    };
-    let (met, why) = match case.waiting() {
-        Waiting::Helps => (Met::Yes, first(Waiting::Helps)),
-        Waiting::MayHelp => (Met::Unknown, first(Waiting::MayHelp)),
-        Waiting::Never => (Met::No, "Waiting won't help".to_owned()),
+    let first = case.findings.first();
+    let cause = first.map(super::BlockFinding::line).unwrap_or_default();
+    let (met, why) = match first.map(|finding| finding.waiting).unwrap_or_default() {
+        Waiting::Helps => (Met::Yes, cause),
+        Waiting::MayHelp => (Met::Unknown, cause),
+        Waiting::Never => (Met::No, Waiting::Never.to_string()),
     };
     Offer::new(Remedy::Wait, "Waits until the budget has room; changes nothing")
         .needs(Condition::new("waiting can help", met, why))
