@@ -28,8 +28,8 @@ use crate::domain::pod::PodRow;
 use crate::domain::probe::longer;
 use crate::domain::report::Report;
 use crate::domain::rolling_update::{
-    Event, RollEnd, RollPace, RollStage, RollingReport, RollingStatus, RollingUpdate, TimelineEntry,
-    TurnPhase, WatchArgs, hour,
+    Event, RollPace, RollStage, RollingReport, RollingStatus, RollingUpdate, TimelineEntry, TurnPhase,
+    WatchArgs, hour,
 };
 use crate::domain::rollout::Rollouts;
 use crate::domain::time::{Stamp, brief};
@@ -229,7 +229,7 @@ impl Watcher {
         }
         self.keep(false);
         match self.rolling_update.stage {
-            RollStage::Ended { how, at: ended, .. } if self.rolling_update.is_roll() => {
+            RollStage::Ended { at: ended, .. } if self.rolling_update.is_roll() => {
                 let short = self.short_of();
                 if !short.is_empty() && at.since(ended) < LAST_PODS {
                     return Ok(None);
@@ -240,7 +240,7 @@ impl Watcher {
                 if let Some(account) = self.rolling_update.account() {
                     self.tell_account(at, &account, &short)?;
                 }
-                let is_complete = how == RollEnd::Complete && short.is_empty();
+                let is_complete = self.rolling_update.has_succeeded() && short.is_empty();
                 Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
             }
             _ => Ok(None),
@@ -318,6 +318,7 @@ impl Watcher {
             _ => String::new(),
         };
         let end = match self.rolling_update.estimate(at) {
+            Ok(_) if self.rolling_update.is_guess() => "no other node is known to follow".to_owned(),
             Ok(estimate) => {
                 let (ends, late) = (hour(estimate.ends), hour(estimate.late));
                 let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };

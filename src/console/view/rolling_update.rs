@@ -117,7 +117,7 @@ fn summary<'a>(look: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'a
     }
     match rolling_update.pace(now) {
         RollPace::Stuck(stall) => say("stuck", Tone::Bad, stuck(model, &stall)),
-        RollPace::Quiet(words) => say("stuck", Tone::Muted, format!("no: {words}")),
+        RollPace::Quiet(words) => say("stuck", Tone::Unknown, format!("unknown: {words}")),
         RollPace::Moving => say("stuck", Tone::Muted, "no".to_owned()),
         RollPace::Blind(since) => {
             say("stuck", Tone::Unknown, format!("unknown: {}", blind(model, since)));

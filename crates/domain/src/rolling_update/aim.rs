@@ -1,8 +1,8 @@
 //! What a roll makes of the nodes: named by hand, or read off what it has changed so far.
 
-use super::RollingUpdate;
 use super::identity::{Identity, IdentityChange};
 use super::track::Track;
+use super::{RollEnd, RollStage, RollingUpdate, TurnPhase};
 use crate::text::natural;
 use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -139,6 +139,19 @@ impl Aim {
 }
 
 impl RollingUpdate {
+    /// Whether the update has ended with no failed node, and with no node left that a target, a list or a mark names.
+    pub fn has_succeeded(&self) -> bool {
+        match self.stage {
+            RollStage::Ended { how: RollEnd::Complete, .. } => true,
+            RollStage::Ended { how: RollEnd::Stopped, .. } => {
+                self.in_phase(TurnPhase::Failed).is_empty() && !self.names_the_rest()
+            }
+            RollStage::Ended { how: RollEnd::Failed, .. } | RollStage::Idle | RollStage::Rolling { .. } => {
+                false
+            }
+        }
+    }
+
     /// Whether it is known which nodes are still to come: the target says so, or its driver has marked them.
     pub fn names_the_rest(&self) -> bool {
         self.aim.names_the_rest()

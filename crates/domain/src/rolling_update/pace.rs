@@ -99,7 +99,7 @@ impl RollingUpdate {
         RollPace::Quiet(if is_held {
             format!("nothing has moved for {quiet}: {what}")
         } else {
-            format!("quiet for {quiet}, but progressing: {what}")
+            format!("no progress seen for {quiet}: {what}")
         })
     }
 

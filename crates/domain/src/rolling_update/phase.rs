@@ -56,20 +56,6 @@ impl TurnPhase {
     pub fn is_in_turn(self) -> bool {
         self.is_at_work() || self == Self::Failed
     }
-
-    /// Whether the next phase of a node may be this one. A node that was away is never seen to be cordoned or drained in the
-    /// same turn, except when its kubelet was silent in the middle of a drain; one that failed only ever comes back.
-    pub fn may_become(self, next: Self) -> bool {
-        use TurnPhase as P;
-        match next {
-            P::Cordoned => matches!(self, P::Waiting | P::Done | P::Cordoned),
-            P::Draining => {
-                matches!(self, P::Waiting | P::Done | P::Cordoned | P::Draining | P::Away | P::Ready)
-            }
-            P::Failed => self.is_in_turn(),
-            P::Waiting | P::Away | P::Back | P::Ready | P::Done => true,
-        }
-    }
 }
 
 impl fmt::Display for TurnPhase {

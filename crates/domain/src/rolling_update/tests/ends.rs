@@ -83,7 +83,7 @@ fn quiet_is_told_from_stuck_by_what_was_measured() {
     let RollPace::Quiet(words) = story.rolling_update.pace(story.now) else {
         panic!("{:?}", story.rolling_update.pace(story.now))
     };
-    assert_eq!(words, "quiet for 45s, but progressing: worker-3 is away for 45s (usually 30s)");
+    assert_eq!(words, "no progress seen for 45s: worker-3 is away for 45s (usually 30s)");
     story.wait(60);
     assert!(stuck(&story).is_some(), "three times the slow tenth is late");
     assert_eq!(story.phase("worker-3"), TurnPhase::Away);
@@ -251,4 +251,27 @@ fn a_restart_of_the_watcher_keeps_the_story() {
     let missed: Vec<Event> = story.rolling_update.timeline.since(lines).map(|line| line.event).collect();
     assert_eq!(missed, [E::Unwatched, E::Done]);
     assert_eq!(story.rolling_update.samples().len(), 3);
+}
+
+#[test]
+fn stopped_update_succeeds_unless_remaining_nodes_are_named() {
+    let succeeds = |prepare: &dyn Fn(&mut RollStory)| {
+        let mut story = RollStory::new(0, 4);
+        story.reboot("worker-1", "ann");
+        story.reboot("worker-2", "ann");
+        prepare(&mut story);
+        assert!(!story.rolling_update.has_succeeded(), "still running");
+        story.wait(1500);
+        assert_eq!(story.how(), Some(RollEnd::Stopped));
+        story.rolling_update.has_succeeded()
+    };
+    assert!(succeeds(&|_| {}), "nothing names the other nodes");
+    assert!(!succeeds(&|story| story.rolling_update.args.to_version = Some(NEW.into())));
+    assert!(!succeeds(&|story| {
+        story.change("worker-3", |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
+    }));
+    assert!(!succeeds(&|story| {
+        story.cordon("worker-3", "ann");
+        story.away("worker-3");
+    }));
 }

@@ -41,6 +41,17 @@ pub(super) fn node(name: &str) -> NodeRow {
     }
 }
 
+/// Whether one observation may move a node from `phase` to `next`. Every story checks this on every observation.
+fn may_become(phase: TurnPhase, next: TurnPhase) -> bool {
+    use TurnPhase as P;
+    match next {
+        P::Cordoned => matches!(phase, P::Waiting | P::Done | P::Cordoned),
+        P::Draining => matches!(phase, P::Waiting | P::Done | P::Cordoned | P::Draining | P::Away),
+        P::Failed => phase.is_in_turn(),
+        P::Waiting | P::Away | P::Back | P::Ready | P::Done => true,
+    }
+}
+
 impl RollStory {
     /// So many control planes and workers, each worker with three pods of `shop/web` in one budget that has room.
     pub(super) fn new(control_planes: usize, workers: usize) -> Self {
@@ -72,7 +83,15 @@ impl RollStory {
     }
 
     pub(super) fn look(&mut self) {
+        let phases = |update: &RollingUpdate| -> BTreeMap<String, TurnPhase> {
+            update.counted_nodes().map(|track| (track.now.uid.clone(), track.phase)).collect()
+        };
+        let before = phases(&self.rolling_update);
         self.rolling_update.observe(self.now, &self.world);
+        for (uid, next) in phases(&self.rolling_update) {
+            let Some(phase) = before.get(&uid) else { continue };
+            assert!(may_become(*phase, next), "{uid}: {phase} -> {next}");
+        }
     }
 
     pub(super) fn wait(&mut self, secs: u64) {

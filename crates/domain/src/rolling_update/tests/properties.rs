@@ -34,22 +34,10 @@ proptest! {
         let names = ["cp-1", "cp-2", "worker-1", "worker-2", "worker-3", "worker-8", "worker-9"];
         let mut story = RollStory::new(2, 3);
         for (what, on) in steps {
-            let before: Vec<(NodeName, TurnPhase, bool)> = story
-                .rolling_update
-                .members()
-                .iter()
-                .map(|track| (track.name.clone(), track.phase, track.is_gone))
-                .collect();
             let lines = story.rolling_update.timeline.end();
             let began = story.rolling_update.began();
             step(&mut story, what, names[on]);
             story.wait(1);
-            for (name, phase, _) in before {
-                let Some(track) = story.rolling_update.track(&name) else { continue };
-                // several looks may lie between: only one step may be illegal if none of its parts is
-                let through = TurnPhase::ALL.iter().any(|mid| phase.may_become(*mid) && mid.may_become(track.phase));
-                prop_assert!(through, "{name}: {phase} -> {}", track.phase);
-            }
             let members = story.rolling_update.members();
             let of = |phase: TurnPhase| members.iter().filter(|track| track.phase == phase).count();
             let sum = TurnPhase::ALL.into_iter().map(of).sum::<usize>();

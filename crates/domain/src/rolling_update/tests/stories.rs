@@ -280,7 +280,7 @@ fn a_pod_that_the_cluster_stands_on_is_what_the_next_node_may_wait_for() {
         panic!("{:?}", story.rolling_update.pace(story.now))
     };
     assert!(words.contains("may wait for kube-system/dns-controller-1 (CrashLoopBackOff)"), "{words}");
-    assert!(!words.contains("progressing"), "{words}");
+    assert!(words.starts_with("nothing has moved"), "{words}");
     story.wait(20);
     let pace = story.rolling_update.pace(story.now);
     assert!(matches!(&pace, RollPace::Stuck(stall) if stall.why.contains("dns-controller-1")), "{pace:?}");
