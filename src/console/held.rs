@@ -59,7 +59,8 @@ fn of_run(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)> {
     for pod in drained(run).into_iter().flat_map(|node| left(model, run, node)) {
         pods += 1;
         if let Some(end) = pod.deleting {
-            if model.now.since(end) < OVERDUE {
+            // Without a connection the pod may be long gone.
+            if model.now.since(end) < OVERDUE || !model.known.cluster.is_live() {
                 return None;
             }
             needs_person = true;

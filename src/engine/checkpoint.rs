@@ -102,6 +102,9 @@ pub struct Checkpoint {
     /// Since when the node is Ready, as it was found on its return: another time tells that it went once more.
     #[serde(default)]
     pub returned: Option<Stamp>,
+    /// When the containers on the node started, as read before the reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub containers_before: Option<crate::domain::boot::ContainerStarts>,
     pub baseline: Baseline,
     #[serde(default)]
     pub manifests: BTreeMap<String, String>,

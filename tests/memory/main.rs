@@ -11,6 +11,7 @@ mod console;
 mod contract;
 mod defrag;
 mod desk;
+mod evidence;
 mod faults;
 mod first_screen;
 mod handover;

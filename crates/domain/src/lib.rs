@@ -8,6 +8,7 @@ pub mod actor;
 pub mod alike;
 pub mod apps;
 pub mod baseline;
+pub mod boot;
 pub mod budget;
 pub mod change;
 pub mod checklist;

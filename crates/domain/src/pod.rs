@@ -62,6 +62,9 @@ pub struct PodRow {
     /// `spec.priorityClassName`.
     pub priority_class: Text,
     pub restarts: u32,
+    /// The earliest `startedAt` of its running containers, by the node's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started: Option<Stamp>,
     /// The first waiting reason of a container (`CrashLoopBackOff`, …) or the reason it is unschedulable.
     pub waiting: Option<String>,
     /// Finalizers: the pod does not go before they are removed.
@@ -192,6 +195,7 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
         priority: 0,
         priority_class: Text::new(),
         restarts: 0,
+        started: None,
         waiting: None,
         finalizers: Vec::new(),
         node_selector: Shared::default(),

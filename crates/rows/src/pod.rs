@@ -8,6 +8,7 @@ use crate::domain::ids::{PodKey, Text};
 use crate::domain::placement::{Amounts, Rules};
 use crate::domain::pod::{Owner, PodPhase, PodRow};
 use crate::domain::shared::Shared;
+use crate::domain::time::Stamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -170,6 +171,14 @@ struct ContainerStatusWire {
 #[serde(default)]
 struct ContainerState {
     waiting: Option<WaitingState>,
+    running: Option<RunningState>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct RunningState {
+    #[serde(deserialize_with = "super::time")]
+    started_at: Option<Stamp>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -218,6 +227,7 @@ impl Wire for PodWire {
             priority: spec.priority.unwrap_or(0),
             priority_class: tidy(spec.priority_class_name),
             restarts: status.containers().map(|container| container.restart_count).sum(),
+            started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
             waiting: status.waiting(),
             empty_dirs: tidy_all(
                 spec.volumes

@@ -45,7 +45,7 @@ impl TimeLeft {
 pub(super) fn rest(drain: &NodeDrain, ledger: &Ledger, now: Instant) -> TimeLeft {
     let at = wall();
     let (mut never, mut longest) = (0, Duration::ZERO);
-    let mut is_known = true;
+    let mut is_known = drain.host.unknown_since.is_none();
     let stop = typical(&drain.stops.all);
     let mut queues: BTreeMap<&BudgetKey, u32> = BTreeMap::new();
     for (_, entry) in drain.targets() {

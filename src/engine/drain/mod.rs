@@ -12,6 +12,7 @@
 mod answer;
 mod estimate;
 mod feeds;
+mod freshness;
 mod ledger;
 mod manifest;
 mod node_drain;

@@ -127,6 +127,7 @@ impl NodeDrain {
                     self.seen(row, daemonsets, now);
                 }
                 self.is_listed = true;
+                self.host.listed_at = wall();
             }
             Delta::Upsert(row) if row.node.as_ref() == Some(&self.node) => self.seen(row, daemonsets, now),
             Delta::Upsert(_) => {}

@@ -3,6 +3,7 @@
 mod seen;
 
 use super::feeds::Feeds;
+use super::freshness::PodFreshness;
 use super::ledger::Ledger;
 use super::manifest;
 use super::node_drain::{AfterEviction, Daemonsets, NodeDrain};
@@ -99,6 +100,7 @@ impl<'a> Drain<'a> {
         let mut holds = self.job.backends().reserved.changes();
         let mut feeds = Feeds::open(&cluster, &self.nodes);
         let mut flights: FuturesUnordered<PendingEviction> = FuturesUnordered::new();
+        let mut freshness = PodFreshness::default();
         self.read_admission().await?;
         loop {
             let wake = self.wake(Instant::now());
@@ -116,7 +118,13 @@ impl<'a> Drain<'a> {
                         self.job.copy_beside();
                     }
                 }
-                Some(words) = feeds.pods.next() => self.pods_changed(words).await?,
+                Some(words) = feeds.pods.next() => {
+                    if words.iter().any(|(_, delta)| delta.is_ok()) {
+                        freshness.note_data();
+                    }
+                    self.pods_changed(words).await?;
+                }
+                list = freshness.response() => freshness.apply(&mut self.drains, list),
                 Some(words) = feeds.budgets.next() => for word in words {
                     if let Some(delta) = self.heard("budgets", word).await? {
                         self.ledger.apply(delta);
@@ -126,6 +134,7 @@ impl<'a> Drain<'a> {
                 Ok(()) = holds.changed() => {}
                 () = tokio::time::sleep_until(wake) => {}
             }
+            freshness.update(&cluster, &mut self.drains, self.trouble.contains_key("pods"));
             self.leave_excused()?;
             self.tell().await;
             if !self.is_known() {

@@ -18,6 +18,10 @@ pub(super) struct PodHost {
     /// Since when its kubelet does not report; `None` = it does.
     pub(super) away: Option<Stamp>,
     pub(super) is_away: bool,
+    /// When a complete list last showed the node's terminating pods. A silent watch is no evidence that they still exist.
+    pub(super) listed_at: Stamp,
+    /// The time of the last data from the API server, set while it is unreachable.
+    pub(super) unknown_since: Option<Stamp>,
 }
 
 #[derive(Debug)]
@@ -76,7 +80,14 @@ impl PodDrain {
         }
     }
 
+    /// Why the pod is stuck. Returns `None` unless a list made after it became overdue still contained it.
     pub(super) fn stuck(&self, host: &PodHost, now: Stamp) -> Option<String> {
+        let is_confirmed = host.unknown_since.is_none() && self.overdue(host, host.listed_at).is_some();
+        self.overdue(host, now).filter(|_| is_confirmed)
+    }
+
+    /// Why the pod would be stuck if it still existed at `now`.
+    pub(super) fn overdue(&self, host: &PodHost, now: Stamp) -> Option<String> {
         if !self.is_going() {
             return None;
         }
@@ -113,6 +124,9 @@ impl PodDrain {
     pub(super) fn words(&self, host: &PodHost, now: Instant, wall: Stamp) -> String {
         if let Some(why) = self.stuck(host, wall) {
             return format!("stuck: {why}");
+        }
+        if let Some(since) = host.unknown_since.filter(|_| self.is_going()) {
+            return format!("unknown since {}Z; it was terminating", since.time_of_day());
         }
         match &self.state {
             EvictionState::Waiting(wait) if wait.why.is_empty() => "waiting".to_owned(),

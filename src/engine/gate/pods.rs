@@ -138,7 +138,17 @@ fn unsettled(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
         let what = format!("runs another manifest than before (its hash was {before}, now it is {now})");
         return Some(offender(pod, what).hint("compare /etc/kubernetes/manifests with the backup"));
     }
-    restarted(scene, pod)
+    stale(scene, pod).or_else(|| restarted(scene, pod))
+}
+
+/// Reports a pod whose Ready status dates from before the reboot of its node.
+fn stale(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
+    let (before, node) = (scene.checkpoint()?.containers_before.as_ref()?, scene.target()?);
+    let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
+    is_stale.then(|| {
+        offender(pod, "has not been reported as started since the reboot".to_owned())
+            .hint(format!("check the kubelet on {}", node.name))
+    })
 }
 
 fn remade<'a>(scene: &'a GateInput, pod: &'a PodRow) -> Option<(&'a str, &'a str)> {
@@ -184,6 +194,8 @@ pub(super) fn critical(scene: &GateInput) -> Judged {
     offenders.extend(
         critical.iter().filter(|pod| !pod.mirror && pod.ready).filter_map(|pod| restarted(scene, pod)),
     );
+    let on_node = scene.node.iter().flat_map(|node| pods.on(node)).filter(|pod| !pod.mirror);
+    offenders.extend(on_node.filter_map(|pod| stale(scene, pod)));
     let mut evidence = count(critical.len(), "critical pod");
     if !with_unplaced && unplaced > 0 {
         evidence.push_str(&format!(", {unplaced} not placed on any node"));

@@ -2,6 +2,7 @@
 
 use super::gates::{PATIENCE_AFTER, beside, open_gates, pass};
 use crate::backend::clock::now;
+use crate::domain::boot::ContainerStarts;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Step, StepKind};
@@ -45,7 +46,8 @@ pub(super) async fn recheck(job: &Job) -> StepEnding {
     super::backup::still_recent(job)?;
     let view = scene.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
     let leads = super::leader::still_elsewhere(job, view).await?;
-    job.save(|checkpoint| checkpoint.rechecked = Some(began))?;
+    let containers = scene.target().and_then(|row| ContainerStarts::record(row, scene.cluster.pods().all()));
+    job.save(|checkpoint| (checkpoint.rechecked, checkpoint.containers_before) = (Some(began), containers))?;
     let passed = open_gates(&gates, " again");
     Ok(Outcome::Done(leads.into_iter().fold(passed, |words, more| words + "; " + &more)))
 }

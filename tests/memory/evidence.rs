@@ -1,0 +1,123 @@
+//! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an earlier boot.
+
+use crate::stage::Stage;
+use pitstop::domain::config::Policy;
+use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::ids::OpId;
+use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::run::{RunChange, RunState, RunView};
+use pitstop::engine::{PlanInput, plan, start};
+use pitstop::sim::api::faults::Connection;
+use pitstop::sim::store::resources::{NODES, PODS};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const CLUSTER: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n";
+const SLOW_TO_STOP: &str = "[[workload]]\nkind = \"Deployment\"\nnamespace = \"a\"\nname = \"x\"\nreplicas = 4\ngrace = 5\nstop = \"4s\"\n";
+
+/// Runs `kind` on worker-1 until it ends or needs a decision, and passes each event to `on_event`.
+async fn run(stage: &Stage, kind: Kind, mut on_event: impl FnMut(&RunChange, &RunView)) -> RunView {
+    let request = Request::new(kind, vec!["worker-1".into()]);
+    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+    let given = Confirmation::Flag { context: None };
+    let permit =
+        grant(&Policy::default(), &request, GuardInput::of(&facts.cluster), given).expect("a permit");
+    let mut events = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true).events;
+    let mut view = RunView::begin(&events.recv().await.expect("a plan")).expect("a plan");
+    while let Some(event) =
+        tokio::time::timeout(Duration::from_hours(1), events.recv()).await.expect("no hang")
+    {
+        view.apply(&event);
+        on_event(&event.change, &view);
+    }
+    view
+}
+
+fn starts(kind: StepKind, change: &RunChange, view: &RunView) -> bool {
+    matches!(change, RunChange::StepStarted { step, .. } if view.steps[*step].step.kind == kind)
+}
+
+fn messages(change: &RunChange) -> Vec<String> {
+    match change {
+        RunChange::Noted { text, .. } => vec![text.clone()],
+        RunChange::Progressed { progress, .. } => {
+            progress.items.iter().chain([&progress.text]).cloned().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
+    for outage in [Connection::Hanging, Connection::Down] {
+        let stage = Stage::new(&format!("{CLUSTER}{SLOW_TO_STOP}"));
+        let (mut log, mut is_cut) = (Vec::new(), false);
+        let view = run(&stage, Kind::Drain, |change, _| {
+            log.extend(messages(change));
+            if !is_cut && log.iter().any(|line| line.contains("of grace left")) {
+                is_cut = true;
+                stage.sim.faults().set_connection_for(outage, Duration::from_secs(90));
+            }
+        })
+        .await;
+        assert_eq!(view.state, RunState::Done, "{outage:?}");
+        assert_eq!(log.iter().find(|line| line.contains("stuck")), None, "{outage:?}");
+        assert!(log.iter().any(|line| line.contains("unknown since")), "{outage:?}: {log:#?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_that_the_server_still_lists_is_reported_as_stuck() {
+    let stage = Stage::new(&format!("{CLUSTER}{SLOW_TO_STOP}finalizer = \"example.net/flush\"\n"));
+    let mut log = Vec::new();
+    run(&stage, Kind::Drain, |change, _| log.extend(messages(change))).await;
+    assert!(log.iter().any(|line| line.contains("is stuck: finalizer example.net/flush")));
+    assert_eq!(log.iter().find(|line| line.contains("unknown since")), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_stays_cordoned_for_30s_after_it_reports_the_new_boot() {
+    let stage = Stage::new(&format!("{CLUSTER}[timings]\nnode_grace = \"10m\"\n"));
+    let transition = || {
+        stage.sim.store().get(&NODES, "", "worker-1").map(|node| {
+            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+            conditions.find(|one| one["type"] == "Ready").map(|one| one["lastTransitionTime"].clone())
+        })
+    };
+    let before = transition();
+    let (mut back, mut waited) = (Instant::now(), Duration::ZERO);
+    let view = run(&stage, Kind::Reboot, |change, view| {
+        if starts(StepKind::Verify, change, view) {
+            back = Instant::now();
+        } else if starts(StepKind::Uncordon, change, view) {
+            waited = back.elapsed();
+        }
+    })
+    .await;
+    assert_eq!((view.state, transition()), (RunState::Done, before), "the node was never NotReady");
+    assert!((30..45).contains(&waited.as_secs()), "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_status_from_before_the_reboot_does_not_count_as_ready() {
+    let stage = Stage::new(CLUSTER);
+    let store = stage.sim.store();
+    let pods = store.list(&PODS, Some("kube-system"));
+    let is_proxy =
+        |pod: &Value| pod["metadata"]["name"].as_str().is_some_and(|name| name.starts_with("kube-proxy"));
+    let old = pods.iter().find(|pod| is_proxy(pod) && pod["spec"]["nodeName"] == "worker-1").expect("a pod");
+    let name = old["metadata"]["name"].as_str().expect("a name");
+    let view = run(&stage, Kind::Reboot, |change, view| {
+        if matches!(change, RunChange::GateRead { step, .. } if view.steps[*step].step.kind == StepKind::Verify) {
+            let restore = |pod: &mut Value| pod["status"] = json!(old["status"]);
+            store.modify(&PODS, "kube-system", name, restore).expect("the pod");
+        }
+    })
+    .await;
+    assert_eq!(view.state, RunState::Failed);
+    let gates = view.steps.iter().flat_map(|step| &step.gates);
+    let failed: Vec<&str> =
+        gates.filter(|gate| !gate.verdict.is_open()).map(|gate| gate.evidence.as_str()).collect();
+    assert_eq!(failed, [format!("kube-system/{name} has not been reported as started since the reboot")]);
+}
