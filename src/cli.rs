@@ -336,7 +336,7 @@ impl CliCommand {
                     | Runs::Report { output, .. }
                     | Runs::Unlock { output, .. }
                     | Runs::Handover { output, .. }
-                    | Runs::Resume(EarlierRunArgs { output, .. })
+                    | Runs::Resume { run: EarlierRunArgs { output, .. }, .. }
                     | Runs::Abort(EarlierRunArgs { output, .. }),
             } => *output,
             _ => Output::Text,

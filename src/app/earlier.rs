@@ -20,8 +20,8 @@ pub(super) async fn runs(global: &Global, command: Runs) -> Result<Exit, Report>
     let look =
         |record: &Record| -> BoxFuture<'_, Vec<OpenChange>> { Box::pin(look_at(global, record.clone())) };
     match command {
-        Runs::Resume(earlier) => Box::pin(take_over(global, &earlier, false)).await,
-        Runs::Abort(earlier) => Box::pin(take_over(global, &earlier, true)).await,
+        Runs::Resume { run, accept } => Box::pin(take_over(global, &run, false, accept)).await,
+        Runs::Abort(earlier) => Box::pin(take_over(global, &earlier, true, Vec::new())).await,
         Runs::Handover { id, output } => {
             let record = find(global, Some(&id)).await?;
             let context = Some(record.header.context.clone());
@@ -101,7 +101,12 @@ async fn look_at(global: &Global, record: Record) -> Vec<OpenChange> {
     }
 }
 
-async fn take_over(global: &Global, earlier: &EarlierRunArgs, aborts: bool) -> Result<Exit, Report> {
+async fn take_over(
+    global: &Global,
+    earlier: &EarlierRunArgs,
+    aborts: bool,
+    accept: Vec<(String, String)>,
+) -> Result<Exit, Report> {
     let record = journal::find(&config::state_dir(), Some(&earlier.id));
     let mut here = global.clone();
     if let (Ok(record), None) = (&record, &here.context) {
@@ -121,6 +126,6 @@ async fn take_over(global: &Global, earlier: &EarlierRunArgs, aborts: bool) -> R
     if aborts {
         takeover::abort(backends, &policy, &record, &options).await
     } else {
-        takeover::resume(backends, &policy, &record, &options).await
+        takeover::resume(backends, &policy, &record, &options, accept).await
     }
 }

@@ -15,7 +15,7 @@ pub struct AcceptFlags {
     pub accept: Vec<(String, String)>,
 }
 
-fn named(text: &str) -> Result<(String, String), String> {
+pub(super) fn named(text: &str) -> Result<(String, String), String> {
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));
     let (name, reason) = (name.trim(), reason.trim());
     let is_finding = acceptable().any(|known| known == name);

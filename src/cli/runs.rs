@@ -41,7 +41,13 @@ pub enum Runs {
         output: Output,
     },
     /// Resume an interrupted run; no reboot and no eviction is repeated
-    Resume(EarlierRunArgs),
+    Resume {
+        #[command(flatten)]
+        run: EarlierRunArgs,
+        /// Continue despite this finding for the rest of the run, with the reason for the journal; may be repeated
+        #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::named)]
+        accept: Vec<(String, String)>,
+    },
     /// Hand a run over: it ends after the step under way, and a colleague can resume it from any machine
     Handover {
         /// Its id, or the beginning of it

@@ -22,13 +22,18 @@ pub struct Accepted {
 impl Accepted {
     pub fn beforehand(names: &BTreeMap<String, String>) -> Self {
         let accepted = Self::default();
+        accepted.add_all(names);
+        accepted
+    }
+
+    /// Accepts each named finding or gate on both sides of the reboot, as far as it can be accepted.
+    pub fn add_all(&self, names: &BTreeMap<String, String>) {
         for (gate, reason) in names {
             for kind in [StepKind::Preflight, StepKind::Verify] {
                 // what has to be open on one side of the reboot may be accepted on the other
-                let _ = accepted.add(gate, kind, reason);
+                let _ = self.add(gate, kind, reason);
             }
         }
-        accepted
     }
 
     pub fn add(&self, gate: &str, kind: StepKind, reason: &str) -> Result<(), Unacceptable> {

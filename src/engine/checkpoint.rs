@@ -105,6 +105,9 @@ pub struct Checkpoint {
     /// When the containers on the node started, as read before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers_before: Option<crate::domain::boot::ContainerStarts>,
+    /// Findings accepted with `runs resume --accept`, as name and reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted_on_resume: BTreeMap<String, String>,
     pub baseline: Baseline,
     #[serde(default)]
     pub manifests: BTreeMap<String, String>,

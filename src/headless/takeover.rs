@@ -32,10 +32,12 @@ pub async fn resume(
     policy: &Policy,
     record: &Record,
     options: &RunOptions,
+    accept: Vec<(String, String)>,
 ) -> Result<Exit, Report> {
     alive(record)?;
     may_take_over(record, &backends.settings, false)?;
-    let request = record.request();
+    let mut request = record.request();
+    request.accept.extend(accept);
     let facts = match PlanInput::read(&backends).await {
         Err(report) if report.kind.is_passing() => {
             notice(&format!("{}. Retrying, a node of this run may be rebooting", report.line()));

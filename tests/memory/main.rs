@@ -34,6 +34,7 @@ mod service;
 mod stage;
 #[path = "../support/steps.rs"]
 mod steps;
+mod stop_reason;
 #[path = "../support/story.rs"]
 mod story;
 mod window;

@@ -3,14 +3,14 @@
 use crate::stage::Stage;
 use pitstop::backend::probe::Asker;
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::guard::{Confirmation, GuardInput, PermitFor, Request, grant, grant_for};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::probe::{Moment, ProbeSpec, ProbeTarget, ProbeVerdict};
 use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::engine::account::{RunReport, markdown};
 use pitstop::engine::probe::ProbeRunner;
-use pitstop::engine::{PlanInput, Run, journal, plan, start};
+use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -108,6 +108,27 @@ fn is_state(wanted: RunState) -> impl Fn(&RunChange, &RunView) -> bool {
 
 fn typed() -> Confirmation {
     Confirmation::Typed("worker-1".into())
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_run_samples_its_probes_before_the_next_step() {
+    let (stage, app) = (Stage::new("default"), App::default());
+    let mut first = Driven::start(&stage, &app, "worker-1", typed(), true).await;
+    first.until(begins(StepKind::Reboot)).await;
+    app.ail(true);
+    first.until(is_state(RunState::Waiting)).await;
+    first.run.cancel.cancel();
+    while first.next().await.is_some() {}
+
+    let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
+    let (purpose, world) = (PermitFor::GoOn { has_asked: true }, GuardInput::default());
+    let permit = grant_for(purpose, &Policy::default(), &record.request(), world, typed()).expect("a permit");
+    let backends = Backends { probes: app.probes(), ..stage.backends.clone() };
+    let run = resume(backends, &record, permit, OpId(2), true).expect("resumable");
+    let mut second = Driven { run, view: None, events: Vec::new() };
+    second.until(is_state(RunState::Waiting)).await;
+    let step = &second.view().steps[second.view().current().expect("a step")];
+    assert_eq!((step.step.kind, step.attempts), (StepKind::Verify, 0));
 }
 
 #[tokio::test(start_paused = true)]

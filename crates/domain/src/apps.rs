@@ -5,7 +5,7 @@ use super::ids::Text;
 use super::pod::{PodPhase, PodRow};
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -74,6 +74,14 @@ pub struct AppBefore {
     pub ready: usize,
     #[serde(rename = "starts_in_seconds", with = "super::time::seconds")]
     pub starts_in: Duration,
+}
+
+/// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an application from
+/// the journal once they had reported it as under-replicated.
+pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
+    let known: BTreeSet<&Application> = baseline.iter().map(|one| &one.app).collect();
+    let missing: Vec<AppBefore> = earlier.iter().filter(|one| !known.contains(&one.app)).cloned().collect();
+    baseline.extend(missing);
 }
 
 pub fn by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {

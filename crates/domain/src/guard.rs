@@ -99,9 +99,16 @@ pub struct Permit {
     nodes: Vec<NodeName>,
     resolve: Option<Resolution>,
     by: Confirmation,
+    #[serde(skip)]
+    accept: std::collections::BTreeMap<String, String>,
 }
 
 impl Permit {
+    /// The findings that the user accepted with this confirmation (`--accept`), as name and reason.
+    pub fn accepted(&self) -> &std::collections::BTreeMap<String, String> {
+        &self.accept
+    }
+
     pub fn covers(&self, change: &Change) -> bool {
         let is_permitted = match (change, &self.resolve) {
             (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => {
@@ -328,8 +335,8 @@ pub fn grant_for(
         (_, Confirmation::Key) => false,
     };
     if enough {
-        let resolve = request.resolve.clone();
-        return Ok(Permit { kind: request.kind, nodes: request.nodes.clone(), resolve, by: given });
+        let (resolve, accept) = (request.resolve.clone(), request.accept.clone());
+        return Ok(Permit { kind: request.kind, nodes: request.nodes.clone(), resolve, by: given, accept });
     }
     let report = Report::new(FailureKind::Denied, format!("{} was not confirmed", request.kind));
     Err(match level {

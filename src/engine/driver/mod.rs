@@ -8,6 +8,7 @@ mod beside;
 mod ending;
 mod orders;
 mod probes;
+mod stop_reason;
 mod takeover;
 mod window;
 
@@ -240,6 +241,7 @@ impl Driver {
 
     /// All steps of the plan, in order.
     async fn steps(&mut self) -> RunState {
+        self.restore_stop_reason().await;
         self.look_at_window().await;
         let mut index = 0;
         let mut is_decided = false;

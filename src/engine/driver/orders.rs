@@ -169,7 +169,7 @@ impl Driver {
     }
 
     /// Takes a gate for open that was read and is not, when it is one that can be accepted and there is a reason.
-    async fn accept(&mut self, index: usize, gate: String, reason: String) {
+    pub(in crate::engine) async fn accept(&mut self, index: usize, gate: String, reason: String) {
         let Some(view) = self.shared.events.view() else { return };
         let found = view.findings().filter(|(_, gates)| gates.iter().any(|read| read.name == gate));
         let Some((step, _)) = found else {

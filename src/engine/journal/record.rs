@@ -314,7 +314,8 @@ fn add(record: &mut Record, line: JournalLine) {
             }
             record.unanswered.retain(|open| open.words() != change);
         }
-        JournalLine::Checkpoint { checkpoint, .. } => {
+        JournalLine::Checkpoint { mut checkpoint, .. } => {
+            crate::domain::apps::merge_baseline(&mut checkpoint.apps, &record.checkpoint.apps);
             let moved = std::mem::take(&mut record.checkpoint.moved);
             record.checkpoint = Checkpoint { moved, ..*checkpoint };
         }

@@ -150,6 +150,17 @@ impl ProbeRunner {
         let _ = settled.wait_for(|count| *count >= all).await;
     }
 
+    /// Waits until every probe has enough recent samples for a verdict, for at most the longest probe window.
+    pub async fn wait_for_samples(&self) {
+        let limit = self.room.probes.iter().map(|(spec, _)| spec.window()).max().unwrap_or_default();
+        let sampled = async {
+            while self.readings().iter().any(|reading| reading.verdict == ProbeVerdict::Early) {
+                tokio::time::sleep(compare::LEAST_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(limit, sampled).await;
+    }
+
     /// How the probes are doing now, in the order in which they are configured.
     pub fn readings(&self) -> Vec<ProbeReading> {
         let now = now();

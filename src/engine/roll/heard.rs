@@ -13,10 +13,14 @@ impl Driver {
         word: TurnResult,
         is_listening: bool,
     ) {
+        self.save_baseline(turns, step).await;
         match word {
             TurnResult::Facts(facts) => self.turn_prepared(turns, step, *facts).await,
             TurnResult::Told(event) => self.heard_of_turn(turns, step, event, is_listening).await,
-            TurnResult::Over => self.turn_ended(turns, step).await,
+            TurnResult::Over => {
+                self.copy_findings(turns, step).await;
+                self.turn_ended(turns, step).await;
+            }
         }
     }
 

@@ -12,6 +12,7 @@ mod heard;
 mod open;
 mod orders;
 mod put_off;
+mod recheck;
 mod remaining;
 mod turns;
 mod undo;
@@ -95,6 +96,7 @@ impl Driver {
         // the canary was released in the earlier process when another worker had begun
         turns.is_released =
             roll.turns.iter().any(|turn| turn.group == RollGroup::Workers && turn.began.is_some());
+        turns.siblings.restore(self.shared.checkpoint());
         let mut asked: Vec<&TurnView> = Vec::new();
         for turn in roll.turns.iter().filter(|turn| turn.run.is_some() && roll.queue.contains(&turn.step)) {
             match self.how_left(turn) {
@@ -109,6 +111,7 @@ impl Driver {
         for turn in asked.iter().filter(|turn| Some(turn.group) == group).take(most) {
             self.begin_turn(&mut turns, turn.step).await;
         }
+        self.schedule_recheck(&mut turns).await;
         turns
     }
 

@@ -1,6 +1,7 @@
 //! Which node's turn begins next, and why none does: looked at anew each time, with the nodes as they are now.
 
 use super::estimate::{expected, takes};
+use super::recheck::ResumeCheck;
 use super::turns::{Canary, Turns, canary, rests};
 use crate::backend::clock::now;
 use crate::domain::cluster::ClusterState;
@@ -14,6 +15,7 @@ use crate::domain::time::{Stamp, brief};
 use crate::domain::window::Windows;
 use crate::engine::driver::Driver;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,6 +41,9 @@ impl Driver {
                 self.pace(turns, text, None, None).await;
                 return None;
             }
+            if let ControlFlow::Break(wake) = Box::pin(self.recheck_warnings(turns)).await {
+                return wake;
+            }
             match self.next_turn(turns).await {
                 NextTurn::None => {
                     turns.idle = None;
@@ -57,13 +62,8 @@ impl Driver {
                     turns.idle = None;
                     if turns.confirmed.take_if(|confirmed| *confirmed == step).is_none() {
                         if let Some(why) = self.slowness(step) {
-                            self.pace(
-                                turns,
-                                format!("{why}. No other node starts until that is over"),
-                                None,
-                                None,
-                            )
-                            .await;
+                            let text = format!("{why}. No other node starts until that is over");
+                            self.pace(turns, text, None, None).await;
                             return Some(now().plus(Duration::from_secs(1)));
                         }
                         // a window that closes and probes that fail end the automatic mode, as everywhere
@@ -223,6 +223,7 @@ impl Driver {
             turns.is_released = true;
             return None;
         };
+        let is_green = is_green || turns.recheck == ResumeCheck::Passed;
         let is_flawed = !is_green && !self.keeps_going();
         if is_flawed || !matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. }) {
             let but = if is_green { "" } else { ", but had a warning at its last check" };

@@ -47,10 +47,8 @@ impl Driver {
             RunCommand::Postpone(step) => self.postpone(turns, step).await,
             RunCommand::HandOver => self.shared.hand_over.cancel(),
             RunCommand::Turn { step, order } => self.tell_turn(turns, step, *order).await,
-            RunCommand::Accept { .. }
-            | RunCommand::Settle(_)
-            | RunCommand::Extend { .. }
-            | RunCommand::Named { .. } => {}
+            RunCommand::Accept { step, gate, reason } => self.accept(step, gate, reason).await,
+            RunCommand::Settle(_) | RunCommand::Extend { .. } | RunCommand::Named { .. } => {}
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::estimate::ExpectedPaces;
 use super::put_off::PutOff;
+use super::recheck::ResumeCheck;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::StepKind;
 use crate::domain::report::{FailureKind, Report};
@@ -148,6 +149,7 @@ pub(super) struct Turns {
     pub is_due: bool,
     pub idle: Option<Instant>,
     pub put_off: PutOff,
+    pub recheck: ResumeCheck,
     pub glance: Option<Stamp>,
     pub expected: Option<ExpectedPaces>,
     pub paced: Option<(String, Option<Stamp>, Option<usize>)>,
@@ -169,6 +171,7 @@ impl Turns {
             is_due: true,
             idle: None,
             put_off: PutOff::default(),
+            recheck: ResumeCheck::NotNeeded,
             glance: None,
             expected: None,
             paced: None,

@@ -3,13 +3,14 @@
 
 use crate::backend::clock::now;
 use crate::domain::apps::{AppBefore, AppPods, AppSize, Application, LONGEST_START, by_app, short};
-use crate::domain::gate::{Gate, Offender};
+use crate::domain::gate::{Gate, Offender, Verdict};
 use crate::domain::ids::{NodeName, Text};
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::pod::PodRow;
 use crate::domain::report::Report;
 use crate::domain::run::{Outcome, Progress, RunView, Skip, StepState, StepView};
 use crate::domain::text::count;
+use crate::engine::checkpoint::Checkpoint;
 use crate::engine::gate::Details;
 use crate::engine::job::{Job, StepEnding};
 use std::collections::BTreeSet;
@@ -50,12 +51,8 @@ pub(in crate::engine) async fn remember<'a>(
     let namespaces: BTreeSet<&Text> = here.keys().map(|app| &app.namespace).collect();
     let all = by_app(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
     let mut known = job.checkpoint().apps;
-    let mut already = Vec::new();
-    for (app, pods) in all.iter().filter(|(app, _)| here.contains_key(app)) {
-        if !pods.others.is_empty() {
-            let all = pods.ready.len() + pods.others.len();
-            already.push(format!("{app} ({} of {all} Ready)", pods.ready.len()));
-        }
+    let affected = || all.iter().filter(|(app, _)| here.contains_key(app));
+    for (app, pods) in affected() {
         let is_new = !known.iter().any(|before| before.app == *app);
         let starts_in = pods.starts_in();
         known.extend(is_new.then(|| AppBefore { app: app.clone(), ready: pods.ready.len(), starts_in }));
@@ -63,10 +60,37 @@ pub(in crate::engine) async fn remember<'a>(
     if let Some(siblings) = &job.shared.siblings {
         siblings.carries(node, here.iter().map(|(app, pods)| (app.clone(), pods.ready.len())), &mut known);
     }
+    // An application that lost Ready pods during this run is not excused.
+    let is_excused = |app: &Application, pods: &AppPods<'_>| {
+        !pods.others.is_empty() && known.iter().any(|one| one.app == *app && one.ready <= pods.ready.len())
+    };
+    let already: Vec<String> = affected()
+        .filter(|(app, pods)| is_excused(app, pods))
+        .map(|(app, pods)| {
+            format!("{app} ({} of {} Ready)", pods.ready.len(), pods.ready.len() + pods.others.len())
+        })
+        .collect();
     if !already.is_empty() {
         job.note(format!("short of pods already, which does not count later: {}", already.join(", "))).await;
     }
     job.save(|checkpoint| checkpoint.apps = known)
+}
+
+/// Compares the applications with the run's baseline once, and returns the result as the finding `applications`.
+pub(in crate::engine) async fn check(job: &Job) -> Result<Gate, Report> {
+    let (offenders, _) = missing(job, &job.checkpoint().apps).await?;
+    Ok(finding(job, offenders, &mut Details::default()).await)
+}
+
+async fn finding(job: &Job, offenders: Vec<Offender>, details: &mut Details) -> Gate {
+    let asks = "the applications have as many Ready pods as before";
+    if offenders.is_empty() {
+        return Gate::new("applications", asks, Verdict::Passed, "no application is under-replicated", now());
+    }
+    let mut gates = [Gate::failed("applications", asks, offenders, now())];
+    details.add(&job.backends().cluster, &mut gates).await;
+    let [gate] = gates;
+    gate
 }
 
 pub(super) async fn wait(job: &Job) -> StepEnding {
@@ -75,9 +99,14 @@ pub(super) async fn wait(job: &Job) -> StepEnding {
         return Ok(Outcome::needless("no application had pods there"));
     }
     let (begun, mut details) = (Instant::now(), Details::default());
-    let is_accepted = job.shared.accepted.has("applications", job.step.kind);
+    let has_failed = |view: &RunView| view.steps.get(job.index).is_some_and(|step| !step.gates.is_empty());
     loop {
+        let is_accepted = job.shared.accepted.has("applications", job.step.kind);
         let (offenders, homeless) = missing(job, &before).await?;
+        if offenders.is_empty() && job.shared.events.look(has_failed).unwrap_or_default() {
+            // Replace the finding of the earlier attempt.
+            job.show(finding(job, Vec::new(), &mut details).await).await;
+        }
         if offenders.is_empty() && homeless.is_empty() {
             let words = format!("{} have as many Ready pods as before", count(before.len(), "application"));
             return Ok(Outcome::Done(words));
@@ -94,10 +123,7 @@ pub(super) async fn wait(job: &Job) -> StepEnding {
         let usual = short.map(|one| one.starts_in).max().unwrap_or_default();
         let limit = if is_accepted { Duration::ZERO } else { AT_LEAST + usual * TIMES };
         let end = limit + job.extra();
-        let asks = "the applications have as many Ready pods as before";
-        let mut gates = [Gate::failed("applications", asks, offenders, now())];
-        details.add(&job.backends().cluster, &mut gates).await;
-        let [gate] = gates;
+        let gate = finding(job, offenders, &mut details).await;
         if begun.elapsed() >= end {
             return give_up(job, gate).await;
         }
@@ -118,12 +144,8 @@ fn is_among(one: &AppBefore, offenders: &[Offender]) -> bool {
     offenders.iter().any(is_it)
 }
 
-/// The time is over: what is short now is told, and from here on it is how things are.
+/// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for later nodes.
 async fn give_up(job: &Job, gate: Gate) -> StepEnding {
-    job.save(|checkpoint| checkpoint.apps.retain(|one| !is_among(one, &gate.offenders)))?;
-    if let Some(siblings) = &job.shared.siblings {
-        siblings.forget_apps();
-    }
     let lines: Vec<String> = gate.offenders.iter().map(|one| one.line(gate.at)).collect();
     let is_open = job.weighs(gate).await;
     Ok(if is_open { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
@@ -149,9 +171,14 @@ async fn missing(job: &Job, before: &[AppBefore]) -> Result<(Vec<Offender>, Vec<
     let cluster = &job.backends().cluster;
     let (is_last, mut homeless) = (is_last_and_stays(job), Vec::new());
     let namespaces: BTreeSet<&Text> = before.iter().map(|one| &one.app.namespace).collect();
+    let Checkpoint { containers_before, boot_before, .. } = job.checkpoint();
+    let rebooted = containers_before.filter(|before| boot_before.as_ref() == Some(&before.boot_id));
     let mut offenders = Vec::new();
     for namespace in namespaces {
-        let rows = job.patiently("reading the pods", || cluster.pods_in(namespace)).await?;
+        let mut rows = job.patiently("reading the pods", || cluster.pods_in(namespace)).await?;
+        for pod in &mut rows {
+            pod.ready &= !rebooted.as_ref().is_some_and(|before| before.is_unchanged(pod));
+        }
         let (apps, none) = (by_app(&rows), AppPods::default());
         let needs = |one: &AppBefore| {
             let away = job
@@ -165,16 +192,15 @@ async fn missing(job: &Job, before: &[AppBefore]) -> Result<(Vec<Offender>, Vec<
         let off = here.map(|one| (one, apps.get(&one.app).unwrap_or(&none)));
         let off: Vec<_> = off.filter(|(one, pods)| pods.ready.len() < needs(one)).collect();
         // one that was scaled down meanwhile has what it wants; who may not read that goes by how it was
-        let sizes = if off.is_empty() {
-            Vec::new()
-        } else {
-            cluster.app_sizes(Some(namespace)).await.unwrap_or_default()
-        };
-        let size = |app: &Application| sizes.iter().find(|size: &&AppSize| size.app == *app);
+        let sizes = if off.is_empty() { None } else { cluster.app_sizes(Some(namespace)).await.ok() };
+        let size = |app: &Application| sizes.iter().flatten().find(|size: &&AppSize| size.app == *app);
         let mut is_smaller = false;
         for (one, pods) in off {
             let size = size(&one.app);
-            let needed = size.map_or(usize::MAX, |size| size.wants).min(needs(one));
+            let is_listed = sizes.is_some() && matches!(one.app.kind.as_str(), "Deployment" | "StatefulSet");
+            let is_deleted = is_listed && size.is_none() && !apps.contains_key(&one.app);
+            let needed =
+                if is_deleted { 0 } else { size.map_or(usize::MAX, |size| size.wants).min(needs(one)) };
             is_smaller |= needed < needs(one);
             let ready = pods.ready.len();
             let unplaced = pods.others.iter().filter(|pod| pod.unplaced().is_some()).count();
@@ -204,6 +230,9 @@ async fn services(job: &Job, namespace: &Text) -> Vec<Offender> {
     let now = |name: &String| ready.get(name).map_or(0, Vec::len);
     let lost = before.into_iter().filter(|(name, had)| now(name) < *had);
     lost.map(|(name, had)| {
+        if let Some(siblings) = &job.shared.siblings {
+            siblings.expect_endpoints(format!("{namespace}/{name}"), had);
+        }
         let what = format!("has {} of {had} ready endpoints", now(&name));
         let hint =
             format!("let its selector match Ready pods: kubectl -n {namespace} describe service {name}");

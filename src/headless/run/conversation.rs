@@ -7,13 +7,14 @@ use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::report::Report;
 use crate::domain::run::text::name;
-use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
+use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
 use crate::domain::undo::{left_unsaid, words};
 use crate::headless::notices::RunNotices;
 use crate::headless::prompt::{self, LinePrompt};
 use crate::headless::story::Story;
 use crate::headless::takeover::advise;
 use crate::headless::{Exit, Format, is_unread, json, line, notice, unwritten};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use tokio::sync::mpsc::Sender;
 
@@ -141,11 +142,25 @@ impl Conversation {
     }
 
     fn explain_findings(&self) {
-        let Some(run) = self.view.as_ref().map(|view| view.at_stake().0) else { return };
-        let found = run.findings().into_iter().flat_map(|(_, gates)| gates);
-        for gate in found.filter(|gate| weight(&gate.name) == Weight::StopsYes) {
-            notice(&format!("to continue anyway: --accept {}=\"the reason\"", gate.name));
+        let Some(view) = &self.view else { return };
+        let run = view.at_stake().0;
+        let warned =
+            run.steps.iter().filter(|step| matches!(step.state, StepState::Ended(Outcome::Warned(_), _)));
+        let current = run.findings().into_iter().flat_map(|(_, gates)| gates);
+        let failed =
+            warned.flat_map(|step| &step.gates).chain(current).filter(|gate| !gate.verdict.is_open());
+        let names: BTreeSet<&str> = failed.map(|gate| gate.name.as_str()).collect();
+        let acceptable = names.into_iter().filter(|name| weight(name) == Weight::StopsYes);
+        let flags: Vec<String> = acceptable.map(|name| format!("--accept {name}=\"the reason\"")).collect();
+        if flags.is_empty() {
+            return;
         }
+        let resume = if view.state == RunState::Done {
+            String::new()
+        } else {
+            format!("pitstop runs resume {} --yes ", view.id)
+        };
+        notice(&format!("to continue anyway: {resume}{}", flags.join(" ")));
     }
 
     /// Which of several nodes were not drained.
@@ -335,12 +350,12 @@ impl Conversation {
         let steps = self.view.iter().flat_map(|view| &view.steps);
         steps
             .filter(|view| view.is_undo)
-            .any(|view| matches!(view.state, crate::domain::run::StepState::Ended(Outcome::Failed(_), _)))
+            .any(|view| matches!(view.state, StepState::Ended(Outcome::Failed(_), _)))
     }
 
     fn failure(&self) -> Exit {
         let failed = self.view.iter().flat_map(|view| &view.steps).find_map(|view| match &view.state {
-            crate::domain::run::StepState::Ended(Outcome::Failed(report), _) => Some(report.kind),
+            StepState::Ended(Outcome::Failed(report), _) => Some(report.kind),
             _ => None,
         });
         failed.map_or(Exit::Error, Exit::of)

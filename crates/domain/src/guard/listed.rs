@@ -53,6 +53,7 @@ pub fn grant_listed(
         nodes: request.nodes.clone(),
         resolve: request.resolve.clone(),
         by: Confirmation::Typed(typed.to_owned()),
+        accept: request.accept.clone(),
     };
     Ok(requests.iter().map(permit).collect())
 }

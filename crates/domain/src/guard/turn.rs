@@ -13,7 +13,13 @@ impl Permit {
             let words = format!("no permit for {kind} of {node}: it was given for {}", self.kind);
             return Err(Report::new(FailureKind::Denied, words));
         }
-        Ok(Self { kind, nodes: vec![node.clone()], resolve: None, by: self.by.clone() })
+        Ok(Self {
+            kind,
+            nodes: vec![node.clone()],
+            resolve: None,
+            by: self.by.clone(),
+            accept: self.accept.clone(),
+        })
     }
 }
 
