@@ -169,8 +169,8 @@ async fn last_check(job: &Job) -> Gate {
     let purpose = ReadingPurpose::Between { is_turn: true, baseline, steady: None, beside: BTreeSet::new() };
     let scene = GateInput::read(job.backends(), None, purpose).await;
     // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
-    let mut turns = job.shared.plan.roll.iter().flat_map(|roll| &roll.turns);
-    let names = read_at(GatePhase::Settle, turns.any(|turn| turn.group == RollGroup::ControlPlane));
+    let turns = job.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.turns);
+    let names = read_at(GatePhase::Settle, turns.iter().any(|turn| turn.group == RollGroup::ControlPlane));
     let weigh = |gate| job.shared.accepted.weigh(gate, StepKind::Settle);
     let mut failed: Vec<Gate> = judge(&scene).into_iter().map(weigh).collect();
     failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.is_open());
