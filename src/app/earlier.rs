@@ -20,11 +20,13 @@ pub(super) async fn runs(global: &Global, command: Runs) -> Result<Exit, Report>
     let look =
         |record: &Record| -> BoxFuture<'_, Vec<OpenChange>> { Box::pin(look_at(global, record.clone())) };
     match command {
-        Runs::Resume { run, patch_command } => {
+        Runs::Resume { run, patch_command, accept } => {
             let patch = PatchFlags { patch_command, patch_timeout: None };
-            Box::pin(take_over(global, &run, patch, false)).await
+            Box::pin(take_over(global, &run, patch, false, accept)).await
         }
-        Runs::Abort(earlier) => Box::pin(take_over(global, &earlier, PatchFlags::default(), true)).await,
+        Runs::Abort(earlier) => {
+            Box::pin(take_over(global, &earlier, PatchFlags::default(), true, Vec::new())).await
+        }
         Runs::Handover { id, output } => {
             let record = find(global, Some(&id)).await?;
             let context = Some(record.header.context.clone());
@@ -133,6 +135,7 @@ async fn take_over(
     earlier: &EarlierRunArgs,
     patch: PatchFlags,
     aborts: bool,
+    accept: Vec<(String, String)>,
 ) -> Result<Exit, Report> {
     let record = journal::find(&config::state_dir(), Some(&earlier.id));
     let mut here = global.clone();
@@ -161,6 +164,6 @@ async fn take_over(
     if aborts {
         takeover::abort(backends, &policy, &mut record, &options).await
     } else {
-        takeover::resume(backends, &policy, &mut record, &options).await
+        takeover::resume(backends, &policy, &mut record, &options, accept).await
     }
 }

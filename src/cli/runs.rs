@@ -48,6 +48,9 @@ pub enum Runs {
         /// The patch command that the run was started with, if its journal omits a secret or comes from another machine
         #[arg(long, value_name = "COMMAND", value_parser = Words::parse)]
         patch_command: Option<Words>,
+        /// Continue despite this finding for the rest of the run, with the reason for the journal; may be repeated
+        #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::named)]
+        accept: Vec<(String, String)>,
     },
     /// Hand a run over: it ends after the step under way, and a colleague can resume it from any machine
     Handover {

@@ -84,7 +84,7 @@ impl DrainTally {
         let is = if blocked == 1 { "is" } else { "are" };
         let words = match &self.verdict {
             DrainVerdict::Blocked { .. } => {
-                let hopeless = if self.is_hopeless { ". Waiting won't help" } else { "" };
+                let hopeless = if self.is_hopeless { ". Waiting does not help" } else { "" };
                 format!("This drain will get stuck: {} {is} blocked{hopeless}", count(blocked, "pod"))
             }
             DrainVerdict::Unclear { .. } => "This drain may get stuck".to_owned(),

@@ -4,13 +4,13 @@
 use super::prompt::{self, LinePrompt};
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
 use super::{Exit, Format, line, notice};
+use crate::domain::command::CommandTarget;
 use crate::domain::config::Policy;
 use crate::domain::guard::{GuardInput, PermitFor};
 use crate::domain::ids::OpId;
 use crate::domain::plan::Kind;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunState, RunView};
-use crate::domain::shell;
 use crate::domain::undo::{Undo, undo};
 use crate::engine::journal::{self, Record};
 use crate::engine::prepare::lock_holder;
@@ -45,11 +45,11 @@ async fn approve(
     let is_approved = record.approval.as_ref() == Some(&review.digest);
     if !is_approved && !prompt::is_possible() {
         let verb = if aborts { "abort" } else { "resume" };
-        let mut args =
-            vec!["pitstop", "runs", verb, record.header.run.as_str(), "--approve", &review.digest, "--yes"];
-        args.extend(options.context.iter().flat_map(|context| ["--context", context]));
-        let hint =
-            format!("review them, then approve them (with the same other flags): {}", shell::line(args));
+        // a protected context requires an explicit --context, even if it is the current one
+        let _target = options.context.is_some().then(|| CommandTarget::current().pinned().enter());
+        let command =
+            crate::cmd!("pitstop runs {} {} --approve {} --yes", verb, record.header.run, review.digest);
+        let hint = format!("review them, then approve them (with the same other flags): {command}");
         return Err(spec::approval_required(record, &review).hint(hint));
     }
     notice("from the in-cluster copy, and not in the local configuration:");
@@ -67,10 +67,12 @@ pub async fn resume(
     policy: &Policy,
     record: &mut Record,
     options: &RunOptions,
+    accept: Vec<(String, String)>,
 ) -> Result<Exit, Report> {
     alive(record)?;
     may_take_over(record, &backends.settings, false)?;
-    let request = record.request();
+    let mut request = record.request();
+    request.accept.extend(accept);
     let facts = match PlanInput::read(&backends).await {
         Err(report) if report.kind.is_passing() => {
             notice(&format!("{}. Retrying, a node of this run may be rebooting", report.line()));

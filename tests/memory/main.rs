@@ -11,6 +11,7 @@ mod console;
 mod contract;
 mod defrag;
 mod desk;
+mod evidence;
 mod faults;
 mod first_screen;
 mod handover;
@@ -35,6 +36,7 @@ mod service;
 mod stage;
 #[path = "../support/steps.rs"]
 mod steps;
+mod stop_reason;
 #[path = "../support/story.rs"]
 mod story;
 mod window;

@@ -89,5 +89,7 @@ fn progress(record: &Record) -> Vec<String> {
     });
     let steps =
         [labeled("completed", names(&|view| view.state.is_done())), labeled("skipped", names(&is_skipped))];
-    steps.into_iter().flatten().chain(decisions).collect()
+    let accepted = record.checkpoint.accepted_on_resume.iter();
+    let accepted = accepted.map(|(gate, reason)| format!("accepted check: {gate} ({reason})"));
+    steps.into_iter().flatten().chain(decisions).chain(accepted).collect()
 }
