@@ -161,10 +161,8 @@ async fn find_stopped(
     }
     let namespace = &backends.settings.lease_namespace;
     let lock = backends.cluster.lease_read(namespace).await?.filter(|lock| is_held(lock, &record));
-    let Some(lock) = lock else {
-        record.is_alive = false;
-        return Ok(record);
-    };
+    record.is_alive = false;
+    let Some(lock) = lock else { return Ok(record) };
     let span = brief(watch_duration(&lock));
     tell(format!("{} has this run: watching for {span} that nobody renews its lock", lock.holder));
     let poll = backends.settings.timing.poll;

@@ -6,7 +6,7 @@ use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
 use crate::domain::lock::LeaseRow;
 use crate::domain::node::NodeRow;
-use crate::domain::plan::{Kind, Plan};
+use crate::domain::plan::{Kind, Plan, StepKind};
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::resume::{OnResume, course, is_upgrading};
 use crate::domain::run::{Progress, RunChange, RunEvent, RunState, RunView};
@@ -99,10 +99,11 @@ impl Record {
 
     /// Returns what a resume does with each step of the plan.
     pub fn course(&self) -> Vec<OnResume> {
-        self.view
-            .as_ref()
-            .map(|view| course(view, self.has_asked() || is_upgrading(view)))
-            .unwrap_or_default()
+        let Some(view) = &self.view else { return Vec::new() };
+        // Repeating the cordon and the drain after the uncordon step would leave the node cordoned.
+        let is_back =
+            view.steps.iter().any(|step| step.step.kind == StepKind::Uncordon && step.state.has_passed());
+        course(view, self.has_asked() || is_upgrading(view) || is_back)
     }
 
     pub fn is_unfinished(&self) -> bool {
