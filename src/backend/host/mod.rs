@@ -41,7 +41,7 @@ mod trust;
 mod unit;
 
 pub use archive::Contents;
-pub use output::OutputLines;
+pub use output::PolledOutput;
 pub use patch::{PatchLaunch, PatchProcess, PatchStatus, patch_directory};
 pub use reboot::RebootAnswer;
 pub use ssh_config::OpenSsh;

@@ -12,14 +12,14 @@ pub(super) fn display_line(raw: &str) -> String {
 
 /// Splits periodically polled output into lines, without holding back a prompt that has no line break.
 #[derive(Debug, Default)]
-pub struct OutputLines {
+pub struct PolledOutput {
     /// The unfinished last line. It is kept after being shown, so that secrets are always matched against the whole line.
     pending: String,
     /// How `pending` was last shown.
     shown: Option<String>,
 }
 
-impl OutputLines {
+impl PolledOutput {
     /// Adds the output of one poll and returns the lines to log.
     ///
     /// An unfinished line is returned once it has survived a poll, again whenever it stalls, and if `is_final` is set.
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_prompt_without_a_line_break_is_shown_once_at_the_next_poll() {
-        let mut lines = OutputLines::default();
+        let mut lines = PolledOutput::default();
         assert_eq!(lines.push("Reading\x1b[1m lists\r\n\nContinue? [Y/n] ", false), ["Reading lists"]);
         assert_eq!(lines.push("", false), ["Continue? [Y/n]"]);
         assert!(lines.push("", false).is_empty());
@@ -65,12 +65,12 @@ mod tests {
     #[test]
     fn progress_that_overwrites_itself_is_one_line() {
         let output = "(Reading database ... \r(Reading database ... 5%\r(Reading database ... 9 files)\r\n";
-        assert_eq!(OutputLines::default().push(output, false), ["(Reading database ... 9 files)"]);
+        assert_eq!(PolledOutput::default().push(output, false), ["(Reading database ... 9 files)"]);
     }
 
     #[test]
     fn a_secret_split_across_polls_is_removed() {
-        let mut lines = OutputLines::default();
+        let mut lines = PolledOutput::default();
         let shown = ["password=", "", "hunter2\n"].map(|text| lines.push(text, false)).concat();
         assert!(!shown.is_empty() && !shown.concat().contains("hunter2"), "{shown:?}");
     }

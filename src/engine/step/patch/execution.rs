@@ -4,7 +4,7 @@ use super::super::reboot::hosts;
 use super::super::{node_check, recheck};
 use crate::backend::error::Error;
 use crate::backend::host::{
-    Hosts, OutputLines, PatchLaunch, PatchProcess, PatchStatus, patch_directory, unit_name,
+    Hosts, PatchLaunch, PatchProcess, PatchStatus, PolledOutput, patch_directory, unit_name,
 };
 use crate::domain::change::{Change, PatchHistory, PatchState};
 use crate::domain::node::NodeRow;
@@ -120,7 +120,7 @@ impl<'a> PatchExecution<'a> {
     /// Logs the command's output until it ends, then journals the outcome. After an error it may still be running.
     pub(super) async fn follow(&self) -> Result<PatchEnd, Report> {
         let (job, began) = (self.job, Instant::now());
-        let (mut splitter, mut tail, mut lines) = (OutputLines::default(), Vec::new(), 0);
+        let (mut splitter, mut tail, mut lines) = (PolledOutput::default(), Vec::new(), 0);
         let (mut offset, mut was_missing) = (0, false);
         let process = loop {
             let status = self.poll(offset).await?;
