@@ -195,6 +195,6 @@ mod tests {
         let full = Offender::new(ALARM_KIND, "etcd", "is full and rejects writes");
         model.known.findings = vec![finding("etcd-healthy", full)];
         let refusal = refusal(&model, &"worker-1".into());
-        assert_eq!(refusal.as_deref(), Some("Not safe now: etcd is full and rejects writes"));
+        assert_eq!(refusal.as_deref(), Some("etcd is full and rejects writes"));
     }
 }

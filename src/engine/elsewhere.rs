@@ -145,7 +145,7 @@ async fn find_stopped(
         Err(report) if report.kind == FailureKind::NotFound => (None, Some(report)),
         Err(report) => return Err(report),
     };
-    let mut record = match (newest(here, there), missing) {
+    let record = match (newest(here, there), missing) {
         (Some(record), _) => record,
         (None, Some(report)) => return Err(report),
         (None, None) => return Err(Report::new(FailureKind::NotFound, format!("there is no run {id:?}"))),
@@ -159,6 +159,15 @@ async fn find_stopped(
         }
         return Ok(record);
     }
+    wait_until_idle(backends, record, tell).await
+}
+
+/// Watches the lock of a run from the in-cluster copy, and fails if its holder renews it. Returns the latest copy.
+async fn wait_until_idle(
+    backends: &Backends,
+    mut record: Record,
+    tell: impl FnOnce(String),
+) -> Result<Record, Report> {
     let namespace = &backends.settings.lease_namespace;
     let lock = backends.cluster.lease_read(namespace).await?.filter(|lock| is_held(lock, &record));
     record.is_alive = false;

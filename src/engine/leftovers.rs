@@ -22,7 +22,10 @@ pub async fn verify(backends: &Backends, record: &Record) -> Vec<OpenChange> {
     {
         let found = |what: &str, now| OpenChange { what: what.to_owned(), now: Some(now) };
         *entry = match tokio::time::timeout(TIMEOUT, has_alarm(backends).boxed()).await {
-            Ok(Ok(true)) => found("etcd is full and rejects writes; run pitstop defrag", OpenState::Still),
+            Ok(Ok(true)) => found(
+                &format!("etcd is full and rejects writes; run {}", crate::cmd!("pitstop defrag")),
+                OpenState::Still,
+            ),
             Ok(Ok(false)) => found("etcd has no NOSPACE alarm any more", OpenState::PutBack),
             Ok(Err(report)) => found(&entry.what, OpenState::Unknown(report.line())),
             Err(_) => found(&entry.what, OpenState::Unknown("etcd did not respond in time".to_owned())),

@@ -252,9 +252,12 @@ fn check(analysis: &Analysis, remedy: Remedy) -> Result<(), Report> {
             Some(one) => denied(format!("{remedy} is not possible now: {}", one.lack())).map_err(|report| {
                 report.hint(match remedy {
                     Remedy::SkipPod => {
-                        "press B in the console that drains the node, or drain with --pod-selector"
+                        "press B in the console that drains the node, or drain with --pod-selector".to_owned()
                     }
-                    _ => "pitstop plan resolve NAMESPACE/NAME lists the available remedies",
+                    _ => format!(
+                        "{} lists the available remedies",
+                        crate::cmd!("pitstop plan resolve {}", analysis.budget)
+                    ),
                 })
             }),
             None => Ok(()),

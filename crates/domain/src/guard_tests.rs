@@ -149,7 +149,7 @@ fn under_an_alarm_no_control_plane_is_rebooted() {
     let words =
         "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3: a database has reached its quota";
     assert!(denied.message.starts_with(words), "{denied}");
-    assert!(demand(&policy(), &request(Kind::Reboot, &["worker-1"]), world).is_ok());
+    assert!(demand(&policy(), &request(Kind::Reboot, &["worker-1"]), world).is_err(), "a cordon is a write");
     assert!(demand(&policy(), &request(Kind::Snapshot, &[]), world).is_ok());
 }
 

@@ -96,18 +96,7 @@ fn check(effect: &Effect, key: Key, before: &BeforeKey) {
                 assert!(!before.step_changes, "a changing step started unasked");
             }
         }
-        Effect::Trust(host) => {
-            let Some(Dialog::Trust(asked)) = &before.dialog else { panic!("recorded without a question") };
-            assert!(before.is_armed && !key.repeat, "confirmed unarmed or by a repeat");
-            assert_eq!(&asked.host, host, "another host than the question's");
-            match &asked.level {
-                ConfirmLevel::Key => assert!(is_yes(key), "{key:?}"),
-                ConfirmLevel::TypeName(want) | ConfirmLevel::TypeContext(want) => {
-                    assert!(key.is(Key::of(Code::Enter)));
-                    assert_eq!(want, &asked.prompt.typed);
-                }
-            }
-        }
+        Effect::Trust(host) => check_trust(host, key, before),
         Effect::Command { .. }
         | Effect::Copy(_)
         | Effect::Unlock(_)
@@ -134,8 +123,21 @@ fn check(effect: &Effect, key: Key, before: &BeforeKey) {
     }
 }
 
+fn check_trust(host: &crate::domain::host::UnknownHost, key: Key, before: &BeforeKey) {
+    let Some(Dialog::Trust(dialog)) = &before.dialog else { panic!("recorded without a dialog") };
+    assert!(before.is_armed && !key.repeat, "confirmed unarmed or by a repeat");
+    assert_eq!(&dialog.host, host, "not the host in the dialog");
+    match &dialog.level {
+        ConfirmLevel::Key => assert!(is_yes(key), "{key:?}"),
+        ConfirmLevel::TypeName(want) | ConfirmLevel::TypeContext(want) => {
+            assert!(key.is(Key::of(Code::Enter)));
+            assert_eq!(want, &dialog.prompt.typed);
+        }
+    }
+}
+
 fn only_reads(effect: &Effect) -> bool {
-    matches!(effect, Effect::Diagnose(_) | Effect::Probe(_) | Effect::Inspect(_))
+    matches!(effect, Effect::Diagnose(_) | Effect::Probe(_) | Effect::Inspect(_) | Effect::Prepare(_))
 }
 
 fn is_of_roll(effect: &Effect) -> bool {

@@ -135,7 +135,8 @@ fn an_alarm_of_a_member_that_is_gone_still_closes_the_gate() {
     for row in &mut scene.etcd.as_mut().unwrap().second.as_mut().unwrap().members {
         row.status.as_mut().unwrap().errors = vec!["memberID:99 alarm:NOSPACE ".into()];
     }
-    fails(&scene, "etcd-healthy", "alarm NOSPACE of a member that is not listed");
+    let gate = healthy(&scene);
+    assert!(!gate.verdict.is_open() && gate.evidence.contains("alarm NOSPACE on 63"), "{gate:?}");
 }
 
 #[test]

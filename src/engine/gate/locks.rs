@@ -118,9 +118,10 @@ fn held(scene: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option
             crate::cmd!("pitstop runs unlock")
         ))
     } else {
-        offender.hint(
-            "wait for that run to end; if its process has stopped, use --adopt-lock or pitstop runs unlock",
-        )
+        offender.hint(format!(
+            "wait for that run to end; if its process has stopped, use --adopt-lock or {}",
+            crate::cmd!("pitstop runs unlock")
+        ))
     })
 }
 

@@ -177,7 +177,9 @@ fn a_copy_is_the_journal_without_its_secrets_and_nothing_of_a_run_is_lost_with_t
     }
     let (here, there) = (read(journal.path()).unwrap(), JournalCopy::unpack(&bytes, "sim", "x").unwrap());
     let there = there.record().unwrap();
-    assert_eq!((&there.header, there.events.len()), (&here.header, here.events.len()));
+    assert!(there.is_imported() && !here.is_imported());
+    let header = JournalHeader { imported: here.header.imported, ..there.header.clone() };
+    assert_eq!((&header, there.events.len()), (&here.header, here.events.len()));
     assert_eq!(there.view.unwrap().steps, here.view.unwrap().steps);
 }
 

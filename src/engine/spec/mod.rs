@@ -182,8 +182,8 @@ fn invalid_copy(record: &Record, reason: &str) -> Report {
     let run = record.header.parent.as_ref().unwrap_or(&record.header.run);
     let message = format!("the in-cluster copy of run {run} is inconsistent: {reason}");
     Report::new(FailureKind::Denied, escape(&message)).hint(
-        "check who edited the pitstop ConfigMap, and resume or abort the run on the machine that started it; to clean up \
-         without it, use pitstop uncordon and pitstop runs unlock",
+format!("check who edited the pitstop ConfigMap, and resume or abort the run on the machine that started it; to clean up \
+         without it, use {} and {}", crate::cmd!("pitstop uncordon NODE"), crate::cmd!("pitstop runs unlock"))
     )
 }
 

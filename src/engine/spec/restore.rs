@@ -248,7 +248,7 @@ impl SpecMerge<'_> {
         }
         if let Some(context) = spec.request.to.as_ref().filter(|_| self.pending.contains(&StepKind::Inspect))
         {
-            self.require(format!("pitstop check and pitstop compare, against context {context}"), false);
+            self.require(format!("a health check and a comparison against context {context}"), false);
         }
         if let Some(chosen) = self.plan.resolve.as_ref().filter(|_| !self.aborts) {
             let pods: Vec<String> = chosen.targets.iter().map(|target| target.pod.to_string()).collect();

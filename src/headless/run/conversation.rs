@@ -162,7 +162,7 @@ impl Conversation {
         let resume = if view.state == RunState::Done {
             String::new()
         } else {
-            format!("pitstop runs resume {} --yes ", view.id)
+            crate::cmd!("pitstop runs resume {} --yes", view.id) + " "
         };
         notice(&format!("to continue anyway: {resume}{}", flags.join(" ")));
     }

@@ -86,7 +86,7 @@ impl EtcdView {
         members.sort();
         let on = if members.is_empty() { String::new() } else { format!(" on {}", members.join(", ")) };
         let what = format!("is full and rejects writes (alarm NOSPACE{on})");
-        let hint = "reclaim space and disarm the alarm: pitstop defrag";
+        let hint = format!("reclaim space and disarm the alarm: {}", crate::cmd!("pitstop defrag"));
         self.has_nospace().then(|| Offender::new(kind, self.label(), what).hint(hint))
     }
 }

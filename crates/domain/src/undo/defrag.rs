@@ -18,8 +18,10 @@ pub(super) fn left(view: &RunView) -> Vec<LeftChange> {
     let was_full = of(StepKind::Compact).chain(of(StepKind::Disarm)).any(may_have_acted);
     let is_open = |step: &StepView| step.step.not_applicable.is_none() && !has_ended_well(step);
     let alarm = (was_full && of(StepKind::Disarm).any(is_open)).then(|| LeftChange {
-        words: "this run did not confirm that etcd accepts writes; if pitstop check reports a full etcd, run pitstop defrag"
-            .to_owned(),
+        words: format!(
+            "this run did not confirm that etcd accepts writes; if it is still full, run {}",
+            crate::cmd!("pitstop defrag")
+        ),
         change: Some(disarm()),
     });
     let failed = of(StepKind::Defragment)

@@ -26,7 +26,7 @@ pub(super) fn wait_step(view: &RunView) -> Option<Step> {
             StepKind::Patch,
             node,
             format!("wait for the patch command on {node} to finish"),
-            format!("ssh {node} systemctl list-units 'pitstop-*'"),
+            crate::cmd!("ssh {} systemctl list-units {}", node, "pitstop-*"),
         )
     })
 }

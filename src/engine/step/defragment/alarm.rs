@@ -1,7 +1,7 @@
 //! Clears a NOSPACE alarm: compacts the history, disarms the alarm and verifies that etcd accepts writes.
 
 use super::checks::{
-    DOES_NOT_FIT, DefragTarget, QUOTA, QUOTA_CONDITION, checks, member_name, not_selected_hint,
+    DefragTarget, QUOTA, QUOTA_CONDITION, checks, does_not_fit_hint, member_name, not_selected_hint,
 };
 use super::member::defragment_node;
 use super::{refresh, require};
@@ -100,8 +100,7 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
             Some(status) if member.is_over_quota() => {
                 let what =
                     format!("is still over its quota ({}), so the alarm was not disarmed", status.sizes());
-                let hint =
-                    if is_included(member) { DOES_NOT_FIT.to_owned() } else { not_selected_hint(member) };
+                let hint = if is_included(member) { does_not_fit_hint() } else { not_selected_hint(member) };
                 offenders.push(Offender::new("EtcdMember", name, what).hint(hint));
             }
             Some(status) => {
@@ -125,7 +124,7 @@ async fn verify(job: &Job, clusters: &[EtcdCluster]) -> Result<String, Report> {
     for cluster in clusters {
         let write = || job.change(&change, cluster.client.test_write(job.permit()).boxed());
         job.patiently("testing a write", write).await.map_err(|report| {
-            if report.kind == FailureKind::Denied { report.hint(DOES_NOT_FIT) } else { report }
+            if report.kind == FailureKind::Denied { report.hint(does_not_fit_hint()) } else { report }
         })?;
     }
     let interval = job.backends().settings.timing.verify_interval;
@@ -136,14 +135,15 @@ async fn verify(job: &Job, clusters: &[EtcdCluster]) -> Result<String, Report> {
         if view.is_full() {
             let message =
                 format!("{} is full again {} after the alarm was disarmed", view.label(), brief(interval));
-            return Err(Report::new(FailureKind::Denied, message).hint(DOES_NOT_FIT));
+            return Err(Report::new(FailureKind::Denied, message).hint(does_not_fit_hint()));
         }
         if !view.leader().is_some_and(MemberRow::serves) {
             let message = format!(
                 "could not verify that the alarm stays off: {} has no reachable leader",
                 view.label()
             );
-            return Err(Report::new(FailureKind::Denied, message).hint("run pitstop check, then retry"));
+            return Err(Report::new(FailureKind::Denied, message)
+                .hint(format!("run {}, then retry", crate::cmd!("pitstop check"))));
         }
     }
     for target in members(&clusters) {

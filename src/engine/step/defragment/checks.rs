@@ -20,8 +20,6 @@ pub(super) const NAMES: [&str; 4] = [QUORUM, QUOTA, DISK, PAUSE];
 
 const QUORUM_CONDITION: &str = "etcd keeps its quorum while each member is blocked";
 pub(super) const QUOTA_CONDITION: &str = "every etcd member ends up below its quota";
-pub(super) const DOES_NOT_FIT: &str = "delete objects (with etcdctl del if the API server rejects the deletion) or raise \
-     --quota-backend-bytes on every member, then run pitstop defrag again";
 /// Half the time after which kubeadm's liveness probe kills an unresponsive etcd.
 const LONG_PAUSE: Duration = Duration::from_mins(1);
 
@@ -75,6 +73,15 @@ pub(super) fn member_name(view: &EtcdView, member: &MemberRow) -> String {
     if view.name.is_empty() { member.label() } else { format!("{} ({})", member.label(), view.name) }
 }
 
+/// Returns the remedy for a member whose live data exceeds its quota.
+pub(super) fn does_not_fit_hint() -> String {
+    format!(
+        "delete objects (with etcdctl del if the API server rejects the deletion) or raise \
+         --quota-backend-bytes on every member, then run {} again",
+        crate::cmd!("pitstop defrag")
+    )
+}
+
 fn failed(name: String, what: impl Into<String>, hint: impl Into<String>) -> CheckResult {
     CheckResult::Failed(Box::new(Offender::new("EtcdMember", name, what).hint(hint)))
 }
@@ -114,7 +121,7 @@ pub(in crate::engine) async fn checks(backends: &Backends, nodes: &[NodeName]) -
             let hint = report
                 .hint
                 .take()
-                .unwrap_or_else(|| "run pitstop info to see how etcd is reached".to_owned());
+                .unwrap_or_else(|| format!("run {} to see how etcd is reached", crate::cmd!("pitstop info")));
             let offender = Offender::new("EtcdCluster", "etcd", format!("cannot be read: {}", report.line()));
             return vec![Gate::failed(QUORUM, QUORUM_CONDITION, vec![offender.hint(hint)], now())];
         }
@@ -167,7 +174,7 @@ fn quorum(target: DefragTarget<'_>) -> CheckResult {
         Err(why) => failed(
             target.name(),
             format!("cannot be defragmented: {why}"),
-            "run pitstop check, fix etcd, then retry",
+            format!("run {}, fix etcd, then retry", crate::cmd!("pitstop check")),
         ),
     }
 }
@@ -207,7 +214,7 @@ pub(super) fn not_selected_hint(member: &MemberRow) -> String {
             member.id
         )
     } else {
-        "run pitstop defrag without node names to defragment every member".to_owned()
+        format!("run {} without node names to defragment every member", crate::cmd!("pitstop defrag"))
     }
 }
 
@@ -224,13 +231,13 @@ async fn live_data_fits(cluster: &EtcdCluster) -> Option<CheckResult> {
         failed(
             name,
             format!("holds more live data than its quota of {}, so defragmenting cannot help", bytes(quota)),
-            DOES_NOT_FIT,
+            does_not_fit_hint(),
         )
     } else if live.is_complete {
         CheckResult::Passed(format!("live data: {}", bytes(live.bytes)))
     } else {
         CheckResult::Unchecked(format!(
-            "the data in use on {name} exceeds its quota of {}; if compaction does not free enough, {DOES_NOT_FIT}",
+            "the data in use on {name} exceeds its quota of {}; if compaction does not free enough, {}", does_not_fit_hint(),
             bytes(quota)
         ))
     })

@@ -102,7 +102,10 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
             }
             ControlPlanePart::Leader(name) => (&mut leases, Offender::new("Lease", name, "is not renewed")),
         };
-        list.push(offender.hint("it was healthy before this run; run pitstop check, fix it, then resume"));
+        list.push(offender.hint(format!(
+            "it was healthy before this run; run {}, fix it, then resume",
+            crate::cmd!("pitstop check")
+        )));
     }
     let gate = |name, asks, offenders: Vec<Offender>| {
         if offenders.is_empty() {
