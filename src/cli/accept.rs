@@ -1,7 +1,7 @@
 //! What the operator takes although it is not in order: by its name, with a reason.
 
-use crate::domain::finding::{Weight, acceptable, weight};
-use crate::domain::gate::unacceptable;
+use crate::domain::finding::{Weight, acceptable};
+use crate::domain::gate::GateId;
 use clap::Args;
 
 /// What is accepted beforehand.
@@ -19,11 +19,11 @@ fn named(text: &str) -> Result<(String, String), String> {
     let text = &crate::domain::text::clean(text);
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));
     let (name, reason) = (name.trim(), reason.trim());
-    let is_finding = acceptable().any(|known| known == name);
-    if !is_finding && let (Some(why), Some(_)) = (unacceptable(name, false), unacceptable(name, true)) {
-        let known: Vec<&str> = acceptable().collect();
-        let why = if weight(name) == Weight::Word { "no run stops at it" } else { why.words() };
-        return Err(format!("{name} cannot be accepted: {why}; findings: {}", known.join(", ")));
+    let id = GateId::from(name);
+    if let (Some(why), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
+        let known: Vec<GateId> = acceptable().collect();
+        let why = if id.weight() == Weight::Word { "no run stops at it" } else { why.words() };
+        return Err(format!("{name} cannot be accepted: {why}; findings: {}", GateId::join(&known)));
     }
     if reason.is_empty() {
         return Err(format!("say why: --accept {name}=\"the reason\""));
@@ -34,12 +34,12 @@ fn named(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::upgrade::GATES;
+    use crate::domain::gate::GateGroup;
 
     #[test]
     fn upgrade_rules_are_never_described_as_advisory() {
-        for rule in GATES {
-            assert_ne!(weight(rule), Weight::Word, "{rule}");
+        for rule in GateId::all_in(GateGroup::Upgrade) {
+            assert_ne!(rule.weight(), Weight::Word, "{rule}");
         }
         let error = named("V7-one-minor=x").unwrap_err();
         assert!(error.contains("does not support an upgrade that breaks this rule"), "{error}");

@@ -8,12 +8,14 @@ use crate::domain::etcd::EtcdView;
 use crate::domain::etcd::space::ALARM_KIND;
 use crate::domain::feed::Source;
 use crate::domain::finding::Finding;
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::time::spoken;
 use std::time::Duration;
 
 const NEW: Duration = Duration::from_mins(3);
-const CALM: [&str; 5] = ["cordons", "budgets", "locks", "etcd-backup", "permissions"];
+const CALM: [GateId; 5] =
+    [GateId::Cordons, GateId::Budgets, GateId::Locks, GateId::EtcdBackup, GateId::Permissions];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopProblem {
@@ -60,14 +62,15 @@ fn words(model: &Model, finding: &Finding) -> String {
 }
 
 /// Gates before a node is touched of which the whole cluster tells already that they will not pass.
-const BEFORE: [&str; 6] =
-    ["control-planes", "static-pods", "leaders", "api-endpoints", "etcd-healthy", "etcd-quorum"];
+const BEFORE: [GateId; 4] =
+    [GateId::ControlPlanes, GateId::StaticPods, GateId::Leaders, GateId::ApiEndpoints];
 
 /// What the first step of a run on this node would refuse it for.
 pub fn refusal(model: &Model, node: &NodeName) -> Option<String> {
     let hosts_etcd = model.known.cluster.hosts_control_plane_or_etcd(node);
-    let is_read =
-        |gate: &String| BEFORE.contains(&gate.as_str()) && (hosts_etcd || !gate.starts_with("etcd"));
+    let is_read = |gate: &GateId| {
+        BEFORE.contains(gate) || hosts_etcd && matches!(gate, GateId::EtcdHealthy | GateId::EtcdQuorum)
+    };
     let is_other = |finding: &&Finding| finding.offender.name != node.as_str();
     let blocks =
         |finding: &&Finding| finding.offender.kind == ALARM_KIND || finding.gates.iter().any(is_read);
@@ -99,7 +102,7 @@ fn counts(model: &Model, finding: &Finding) -> bool {
     // one that has just joined is not Ready yet
     let created = model.known.cluster.nodes.get(&node).and_then(|row| row.created);
     let is_new = created.is_some_and(|created| model.now.since(created) < NEW);
-    !is_in_work && !is_replaced && !is_new && finding.gates.iter().any(|gate| !CALM.contains(&gate.as_str()))
+    !is_in_work && !is_replaced && !is_new && finding.gates.iter().any(|gate| !CALM.contains(gate))
 }
 
 fn margin(model: &Model) -> &'static str {
@@ -153,7 +156,7 @@ mod tests {
     use crate::domain::report::{FailureKind, Report};
 
     fn finding(gate: &str, offender: Offender) -> Finding {
-        let gates = vec![gate.to_owned()];
+        let gates = vec![gate.into()];
         Finding { gates, weight: Weight::Stops, offender, age_ms: None, consequences: Vec::new() }
     }
 

@@ -2,14 +2,14 @@
 //!
 //! An acceptance is for one gate on one side of the reboot: what was accepted before it says nothing about the return.
 
-use crate::domain::gate::{Gate, Unacceptable, Verdict, unacceptable};
+use crate::domain::gate::{Gate, GateId, Unacceptable, Verdict};
 use crate::domain::plan::StepKind;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AcceptedGate {
-    gate: String,
+    gate: GateId,
     is_after_reboot: bool,
     reason: String,
 }
@@ -25,27 +25,27 @@ impl Accepted {
         for (gate, reason) in names {
             for kind in [StepKind::Preflight, StepKind::Verify] {
                 // what has to be open on one side of the reboot may be accepted on the other
-                let _ = accepted.add(gate, kind, reason);
+                let _ = accepted.add(&gate.into(), kind, reason);
             }
         }
         accepted
     }
 
-    pub fn add(&self, gate: &str, kind: StepKind, reason: &str) -> Result<(), Unacceptable> {
+    pub fn add(&self, gate: &GateId, kind: StepKind, reason: &str) -> Result<(), Unacceptable> {
         let is_after_reboot = kind.is_after_reboot();
-        if let Some(why) = unacceptable(gate, is_after_reboot) {
+        if let Some(why) = gate.unacceptable(is_after_reboot) {
             return Err(why);
         }
-        let one = AcceptedGate { gate: gate.to_owned(), is_after_reboot, reason: reason.to_owned() };
+        let one = AcceptedGate { gate: gate.clone(), is_after_reboot, reason: reason.to_owned() };
         let mut list = self.list.lock();
         list.retain(|known| known.gate != one.gate || known.is_after_reboot != is_after_reboot);
         list.push(one);
         Ok(())
     }
 
-    pub fn has(&self, gate: &str, kind: StepKind) -> bool {
+    pub fn has(&self, gate: &GateId, kind: StepKind) -> bool {
         let list = self.list.lock();
-        list.iter().any(|one| one.gate == gate && one.is_after_reboot == kind.is_after_reboot())
+        list.iter().any(|one| one.gate == *gate && one.is_after_reboot == kind.is_after_reboot())
     }
 
     #[must_use]
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn an_accepted_gate_is_open_on_its_side_of_the_reboot_only() {
         let accepted = Accepted::default();
-        accepted.add("api", StepKind::Preflight, "known firewall").expect("acceptable");
+        accepted.add(&"api".into(), StepKind::Preflight, "known firewall").expect("acceptable");
         let weighed = accepted.weigh(read("api", Verdict::Failed), StepKind::Recheck);
         assert_eq!(weighed.verdict, Verdict::Accepted("known firewall".into()));
         let passed = accepted.weigh(read("api", Verdict::Passed), StepKind::Recheck);
@@ -100,14 +100,14 @@ mod tests {
         ];
         for name in never {
             for kind in [StepKind::Preflight, StepKind::Recheck, StepKind::Reboot, StepKind::Verify] {
-                assert!(accepted.add(name, kind, "because").is_err(), "{name} at {kind:?}");
+                assert!(accepted.add(&name.into(), kind, "because").is_err(), "{name} at {kind:?}");
             }
         }
         for name in ["control-planes", "static-pods"] {
-            assert_eq!(accepted.add(name, StepKind::Recheck, "x"), Err(Unacceptable::ControlPlane));
+            assert_eq!(accepted.add(&name.into(), StepKind::Recheck, "x"), Err(Unacceptable::ControlPlane));
         }
-        assert_eq!(accepted.add("node", StepKind::Verify, "x"), Err(Unacceptable::Node));
-        assert_eq!(accepted.add("a-new-one", StepKind::Preflight, "x"), Err(Unacceptable::Unlisted));
+        assert_eq!(accepted.add(&"node".into(), StepKind::Verify, "x"), Err(Unacceptable::Node));
+        assert_eq!(accepted.add(&"a-new-one".into(), StepKind::Preflight, "x"), Err(Unacceptable::Unlisted));
     }
 
     #[test]
@@ -116,10 +116,7 @@ mod tests {
         let all = looks.into_iter().flat_map(|look| read_at(look, true));
         for name in all {
             let unlisted = Some(Unacceptable::Unlisted);
-            assert!(
-                unacceptable(&name, false) != unlisted || unacceptable(&name, true) != unlisted,
-                "{name}"
-            );
+            assert!(name.unacceptable(false) != unlisted || name.unacceptable(true) != unlisted, "{name}");
         }
     }
 }

@@ -12,8 +12,8 @@ use crate::backend::backoff::Backoff;
 use crate::backend::clock::now;
 use crate::backend::error::Error;
 use crate::domain::change::{Change, RecordedChanges, TemporaryChange};
-use crate::domain::finding::{Weight, asks, weight};
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::finding::Weight;
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::guard::Permit;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::lock::LeaseRow;
@@ -221,12 +221,11 @@ impl Job {
         self.shared.events.emit(RunChange::GateRead { step: self.index, gate }).await;
     }
 
-    pub async fn accepts(&self, finding: &str, evidence: &str) -> bool {
-        if weight(finding) == Weight::Word {
+    pub async fn accepts(&self, finding: &GateId, evidence: &str) -> bool {
+        if finding.weight() == Weight::Word {
             return true;
         }
-        let asks = asks(finding).unwrap_or_default();
-        self.weighs(Gate::new(finding, asks, Verdict::Failed, evidence, now())).await
+        self.weighs(finding.gate(Verdict::Failed, evidence, now())).await
     }
 
     pub async fn weighs(&self, gate: Gate) -> bool {
@@ -236,7 +235,7 @@ impl Job {
         is_open
     }
 
-    pub async fn found(&self, finding: &str, words: String) -> Outcome {
+    pub async fn found(&self, finding: &GateId, words: String) -> Outcome {
         if self.accepts(finding, &words).await { Outcome::Done(words) } else { Outcome::Warned(words) }
     }
 

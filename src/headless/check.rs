@@ -10,11 +10,11 @@
 
 use super::{Exit, Format, json, line, notice};
 use crate::domain::finding::{Finding, findings};
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::report::Report;
 use crate::domain::text::count;
 use crate::domain::time::Stamp;
-use crate::engine::gate::{Details, GateInput, HOST_ACCESS, ReadingPurpose, host_access, judge};
+use crate::engine::gate::{Details, GateInput, ReadingPurpose, host_access, judge};
 use crate::engine::known::explain;
 use crate::engine::{Backends, version_skew};
 use serde::Serialize;
@@ -33,12 +33,12 @@ struct CheckJson<'a> {
     unknown: Vec<Unknown<'a>>,
     gates: &'a [Gate],
     /// Checks that were left out because they were not requested.
-    not_checked: &'a [&'a str],
+    not_checked: &'a [GateId],
 }
 
 #[derive(Debug, Serialize)]
 struct Unknown<'a> {
-    gate: &'a str,
+    gate: &'a GateId,
     asks: &'a str,
     why: &'a str,
 }
@@ -59,10 +59,10 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
         let rows = scene.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
         gates.push(host_access(backends, &scene, rows.cloned().collect(), Duration::MAX).await);
     }
-    let (not_checked, omitted): (&[&str], _) = if with_hosts {
+    let (not_checked, omitted): (&[GateId], _) = if with_hosts {
         (&[], "")
     } else {
-        (&[HOST_ACCESS], "; not checked: SSH and sudo on the nodes (add --hosts)")
+        (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
     };
     Details::default().add(&backends.cluster, &mut gates).await;
     let found = findings(&gates, scene.clock);
@@ -114,8 +114,8 @@ fn untold(gates: &[Gate]) -> Vec<String> {
     for gate in unknown(gates) {
         let why = no_right(&gate.evidence).unwrap_or_else(|| gate.evidence.clone());
         match causes.iter_mut().find(|(known, _)| *known == why) {
-            Some((_, names)) => names.push(&gate.name),
-            None => causes.push((why, vec![&gate.name])),
+            Some((_, names)) => names.push(gate.name.as_str()),
+            None => causes.push((why, vec![gate.name.as_str()])),
         }
     }
     causes.into_iter().map(|(why, names)| format!("? {why} (not told: {})", names.join(", "))).collect()

@@ -5,7 +5,7 @@ use super::text::wrapped;
 use super::{Exit, Format, json, line, stopping, text};
 use crate::domain::checklist::{ExpectedComponent, summary};
 use crate::domain::config::Policy;
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::guard::{ConfirmLevel, Request};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Plan};
@@ -14,7 +14,6 @@ use crate::domain::text::count;
 use crate::domain::upgrade::Offers;
 use crate::engine::checklist;
 use crate::engine::forecast::DrainForecast;
-use crate::engine::gate::HOST_ACCESS;
 use crate::engine::prepare::Readiness;
 use crate::engine::rehearsals::recall;
 use crate::engine::roll::RollEstimate;
@@ -135,7 +134,7 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
             Verdict::Accepted(_) => {
                 lines.extend(wrapped("  accepted: ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
             }
-            Verdict::Passed if gate.name == HOST_ACCESS => {
+            Verdict::Passed if gate.name == GateId::HostAccess => {
                 lines.extend(wrapped("  later nodes: ", &gate.evidence, WIDTH));
             }
             _ => {}

@@ -2,7 +2,7 @@
 
 use super::text::time;
 use super::watched::ProbeStory;
-use crate::domain::gate::Verdict;
+use crate::domain::gate::{GateId, Verdict};
 use crate::domain::ids::RunId;
 use crate::domain::log::Level;
 use crate::domain::run::text::{self, LogEntry};
@@ -26,7 +26,7 @@ pub struct Story {
     shown: Option<(Stamp, Progress)>,
     /// The last progress of the step under way, told or not.
     last: Option<RunEvent>,
-    gates: BTreeMap<(usize, String), (Verdict, String)>,
+    gates: BTreeMap<(usize, GateId), (Verdict, String)>,
     probes: ProbeStory,
     paced: String,
     /// What was noted last: progress that says the same adds nothing.

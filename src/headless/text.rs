@@ -1,6 +1,6 @@
 //! Lines for people: errors, plans, gates.
 
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::plan::Step;
 use crate::domain::report::Report;
 use crate::domain::time::{Stamp, brief};
@@ -86,7 +86,7 @@ pub fn step(number: usize, step: &Step) -> String {
     }
     add("command", &step.command);
     if !step.gates.is_empty() {
-        add("gates", &step.gates.join(", "));
+        add("gates", &GateId::join(&step.gates));
     }
     if !step.timeout.is_zero() {
         add("deadline", &brief(step.timeout));

@@ -3,7 +3,8 @@
 use crate::stage::Stage;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::{DrainOptions, Policy};
-use pitstop::domain::finding::{Weight, weight};
+use pitstop::domain::finding::Weight;
+use pitstop::domain::gate::GateId;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
@@ -176,7 +177,7 @@ budget = { max_unavailable = 0 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_that_will_not_finish_stops_every_kind_of_run_alike() {
-    assert_eq!(weight("drain-blocked"), Weight::StopsYes);
+    assert_eq!(GateId::DrainBlocked.weight(), Weight::StopsYes);
     for kind in [Kind::Drain, Kind::Reboot, Kind::Roll] {
         let stage = Stage::new(NEVER);
         let view = play(&stage, &asked(kind, &["worker-1"])).await;

@@ -412,7 +412,7 @@ async fn a_gate_is_accepted_only_with_a_reason_and_never_what_makes_a_reboot_uns
     driven.until_state(RunState::Failed).await;
     let accept = |gate: &str, reason: &str| RunCommand::Accept {
         step: 0,
-        gate: gate.to_owned(),
+        gate: gate.into(),
         reason: reason.to_owned(),
     };
     for (gate, reason) in

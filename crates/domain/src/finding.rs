@@ -1,7 +1,7 @@
 //! What is not in order: one table says what each finding does to a run, and `check` tells them object by object.
 
 use super::etcd::space::{ALARM_KIND, nospace_alarm};
-use super::gate::{Gate, Offender, Verdict, unacceptable};
+use super::gate::{Gate, GateGroup, GateId, Offender, Verdict};
 use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,58 +17,15 @@ pub enum Weight {
     Stops,
 }
 
-use Weight::{Stops, StopsYes, Word};
-
-/// What a run may find besides its gates: the name, what it does, and what would be in order.
-const FINDINGS: [(&str, Weight, &str); 14] = [
-    ("pods-refused", Stops, "every pod may be moved with these options"),
-    ("drain-blocked", StopsYes, "every pod of the node can go"),
-    ("no-node", StopsYes, "every pod that moves finds a node"),
-    ("job-fails", StopsYes, "no Job fails because its pod is stopped"),
-    ("behind-another", StopsYes, "the earlier pods of each StatefulSet are Ready"),
-    ("applications", StopsYes, "the applications have as many Ready pods as before"),
-    ("backup-copy", StopsYes, "the backup and its copies are stored off the node"),
-    ("pods-left", StopsYes, "only pods of DaemonSets and static pods are on the node"),
-    ("node-changed", StopsYes, "nobody else has changed the node meanwhile"),
-    ("last-check", StopsYes, "everything is as it was before the node was touched"),
-    // a budget allows these, and the return of the node puts them right
-    ("waits-for-node", Word, "every pod that moves runs elsewhere meanwhile"),
-    // the drain finds out, within its time limit and before anything that cannot be undone
-    ("drain-unclear", Word, "it is clear that every pod can go"),
-    ("nodes-away", Word, "every other worker is Ready"),
-    ("no-window", StopsYes, "it ends within the maintenance window"),
-];
-
-fn row(name: &str) -> Option<&'static (&'static str, Weight, &'static str)> {
-    FINDINGS.iter().find(|(known, ..)| *known == name)
-}
-
-/// Checks that `pitstop check` reports but that do not prevent a run from starting.
-const ADVISORY: [&str; 4] = ["cordons", "budgets", "version-skew", "control-planes-alike"];
-
-/// Returns the effect of a finding or failed check on a run. A name that is not listed anywhere stops the run.
-pub fn weight(name: &str) -> Weight {
-    match row(name) {
-        Some((_, weight, _)) => *weight,
-        None if ADVISORY.contains(&name) => Word,
-        None if unacceptable(name, false).is_none() => StopsYes,
-        None => Stops,
-    }
-}
-
-/// What would be in order, in words; `None` = it is no finding of a run.
-pub fn asks(name: &str) -> Option<&'static str> {
-    row(name).map(|(.., asks)| *asks)
-}
-
-pub fn acceptable() -> impl Iterator<Item = &'static str> {
-    FINDINGS.iter().filter(|(_, weight, _)| *weight == StopsYes).map(|(name, ..)| *name)
+/// Returns the findings that `--accept` can name.
+pub fn acceptable() -> impl Iterator<Item = GateId> {
+    GateId::all_in(GateGroup::Finding).filter(|id| id.unacceptable(false).is_none())
 }
 
 /// An object with something wrong, over all gates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    pub gates: Vec<String>,
+    pub gates: Vec<GateId>,
     #[serde(default)]
     pub weight: Weight,
     #[serde(flatten)]
@@ -97,7 +54,7 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let all = || failed().flat_map(|gate| gate.offenders.iter().map(move |offender| (gate, offender)));
     let is_away = |node: &str| {
         all().any(|(gate, known)| {
-            matches!(gate.name.as_str(), "control-planes" | "workers" | "node")
+            matches!(gate.name, GateId::ControlPlanes | GateId::Workers | GateId::Node)
                 && known.kind == "Node"
                 && known.name == node
         })
@@ -128,7 +85,7 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             Some(known) => known.join(&gate.name, offender, now),
             None => list.push(Finding {
                 gates: vec![gate.name.clone()],
-                weight: weight(&gate.name),
+                weight: gate.name.weight(),
                 offender: offender.clone(),
                 age_ms: offender.since.map(|since| millis(now, since)),
                 consequences: Vec::new(),
@@ -147,11 +104,13 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
 
 /// Names the symptom if rejected writes explain `offender`: leases cannot be renewed, and API servers cannot start.
 fn nospace_symptom(gate: &Gate, offender: &Offender) -> Option<&'static str> {
-    match gate.name.as_str() {
-        "api" => Some("unready API servers"),
-        "api-endpoints" => Some("outdated API endpoints"),
-        "leaders" => Some("stale leader leases"),
-        "control-planes" | "workers" | "node" if offender.kind == "Lease" => Some("stale node heartbeats"),
+    match gate.name {
+        GateId::Api => Some("unready API servers"),
+        GateId::ApiEndpoints => Some("outdated API endpoints"),
+        GateId::Leaders => Some("stale leader leases"),
+        GateId::ControlPlanes | GateId::Workers | GateId::Node if offender.kind == "Lease" => {
+            Some("stale node heartbeats")
+        }
         _ => None,
     }
 }
@@ -169,10 +128,10 @@ fn millis(now: Stamp, since: Stamp) -> u64 {
 }
 
 impl Finding {
-    fn join(&mut self, gate: &str, offender: &Offender, now: Stamp) {
-        if !self.gates.iter().any(|known| known == gate) {
-            self.gates.push(gate.to_owned());
-            self.weight = self.weight.max(weight(gate));
+    fn join(&mut self, gate: &GateId, offender: &Offender, now: Stamp) {
+        if !self.gates.contains(gate) {
+            self.gates.push(gate.clone());
+            self.weight = self.weight.max(gate.weight());
         }
         if self.offender.what.contains(&offender.what) {
             return;

@@ -1,5 +1,9 @@
 //! Gates: checks that must pass on fresh, known data before something irreversible happens.
 
+mod id;
+
+pub use id::{GateGroup, GateId, Persistence};
+
 use super::ids::NodeName;
 use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
@@ -125,7 +129,7 @@ impl Offender {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
     /// Stable name (`etcd-quorum`, `nodes-ready`, …).
-    pub name: String,
+    pub name: GateId,
     /// What is asked, in words (`every other control-plane node is Ready`).
     pub asks: String,
     pub verdict: Verdict,
@@ -141,20 +145,26 @@ pub struct Gate {
 }
 
 impl Gate {
-    pub fn new(name: &str, asks: &str, verdict: Verdict, evidence: impl Into<String>, at: Stamp) -> Self {
+    pub fn new(
+        name: impl Into<GateId>,
+        asks: &str,
+        verdict: Verdict,
+        evidence: impl Into<String>,
+        at: Stamp,
+    ) -> Self {
         let evidence = evidence.into();
-        let (name, asks) = (name.to_owned(), asks.to_owned());
+        let (name, asks) = (name.into(), asks.to_owned());
         Self { name, asks, verdict, evidence, at, deadline: None, offenders: Vec::new() }
     }
 
-    pub fn failed(name: &str, asks: &str, offenders: Vec<Offender>, at: Stamp) -> Self {
+    pub fn failed(name: impl Into<GateId>, asks: &str, offenders: Vec<Offender>, at: Stamp) -> Self {
         let words: Vec<String> = offenders.iter().map(Offender::words).collect();
         Self { offenders, ..Self::new(name, asks, Verdict::Failed, words.join("; "), at) }
     }
 
     /// Whether its word is final: etcd's databases were looked at, and would cost the quorum.
     pub fn is_final(&self) -> bool {
-        self.name == "E2-etcd" && self.verdict == Verdict::Failed
+        self.name.persistence() == Persistence::Final && self.verdict == Verdict::Failed
     }
 
     /// Somebody waits for it, and all that keeps it closed began a moment ago: pods of a node that has just come back.
@@ -204,32 +214,5 @@ impl Unacceptable {
             Self::Version => "Kubernetes does not support an upgrade that breaks this rule",
             Self::Unlisted => "it is not among the gates that can be accepted",
         }
-    }
-}
-
-/// Why a gate cannot be accepted; `None` = it can, with a reason.
-///
-/// Before the reboot, everything that makes the reboot itself unsafe is out of reach. After it, the node is judged: what is
-/// about the other nodes can be accepted then, as making this one schedulable does not harm them.
-pub fn unacceptable(gate: &str, is_after_reboot: bool) -> Option<Unacceptable> {
-    match gate {
-        "api" | "permissions" | "workers" | "steady" | "critical-pods" | "dns" | "etcd-backup"
-        | "provisioner" | "K3-known-minor" | "V11-webhooks" | "removed-apis" | "upgrade-hosts"
-        | "host-access" | "E2-etcd" => None,
-        "control-planes" | "static-pods" | "leaders" | "api-endpoints" if is_after_reboot => None,
-        "node" if !is_after_reboot => None,
-        "node-lost" => Some(Unacceptable::Alive),
-        "control-planes" | "static-pods" | "leaders" | "api-endpoints" => Some(Unacceptable::ControlPlane),
-        "node" | "network" => Some(Unacceptable::Node),
-        "locks" => Some(Unacceptable::Lock),
-        "host-identity" => Some(Unacceptable::Identity),
-        "host-ready" => Some(Unacceptable::Host),
-        "boot-id" => Some(Unacceptable::Boot),
-        "etcd-quorum" | "etcd-healthy" | "etcd-read" | "etcd-member" | "etcd-hash" => {
-            Some(Unacceptable::Quorum)
-        }
-        name if super::finding::acceptable().any(|known| known == name) => None,
-        name if super::upgrade::GATES.contains(&name) => Some(Unacceptable::Version),
-        _ => Some(Unacceptable::Unlisted),
     }
 }

@@ -9,6 +9,7 @@ use super::rehearsal::Said;
 use super::remedy::Resolution;
 use super::roll::Roll;
 use super::time::Stamp;
+use crate::gate::GateId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -206,7 +207,7 @@ pub struct Step {
     pub node: Option<NodeName>,
     pub what: String,
     pub command: String,
-    pub gates: Vec<String>,
+    pub gates: Vec<GateId>,
     /// Its deadline; zero = none.
     #[serde(rename = "timeout_seconds", alias = "timeout", with = "super::time::seconds")]
     pub timeout: Duration,

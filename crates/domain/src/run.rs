@@ -14,7 +14,7 @@ pub use watched::Watched;
 use super::change::{Change, TemporaryChange};
 use super::checklist::ExpectedComponent;
 use super::found::LeftDifference;
-use super::gate::Gate;
+use super::gate::{Gate, GateId};
 use super::ids::{BudgetKey, NodeName, OpId, PodKey, RunId};
 use super::plan::{Plan, Step};
 use super::probe::{Moment, ProbeReading};
@@ -179,7 +179,7 @@ pub enum RunCommand {
     Accept {
         /// Index of the step that read it (so that a late answer cannot accept for another).
         step: usize,
-        gate: String,
+        gate: GateId,
         reason: String,
     },
     Settle(Duration),

@@ -2,7 +2,7 @@
 
 use super::{Fact, FactTone, Prompt};
 use crate::console::model::Model;
-use crate::domain::gate::{Gate, Verdict, unacceptable};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::ids::OpId;
 use crate::domain::plan::StepKind;
 use crate::domain::roll::PauseRole;
@@ -16,7 +16,7 @@ pub enum QuestionPurpose {
     Settle,
     /// Why a gate counts as open: the gates that may be accepted, and which of them is chosen.
     Accept {
-        gates: Vec<String>,
+        gates: Vec<GateId>,
         at: usize,
     },
 }
@@ -79,7 +79,7 @@ pub fn accept(model: &Model, run: &RunView) -> Option<TextQuestion> {
     let whole = run;
     let (run, _) = run.at_gates();
     let (at, closed) = run.findings()?;
-    let gates: Vec<String> = acceptable(run).map(|gate| gate.name.clone()).collect();
+    let gates: Vec<GateId> = acceptable(run).map(|gate| gate.name.clone()).collect();
     if gates.is_empty() {
         return None;
     }
@@ -127,7 +127,7 @@ pub fn acceptable(run: &RunView) -> impl Iterator<Item = &Gate> {
     let found = run.findings().filter(|_| !run.state.is_over());
     found.into_iter().flat_map(|(at, gates)| {
         let after = run.steps[at].step.kind.is_after_reboot();
-        let may_be = move |gate: &&Gate| !gate.is_final() && unacceptable(&gate.name, after).is_none();
+        let may_be = move |gate: &&Gate| !gate.is_final() && gate.name.unacceptable(after).is_none();
         gates.into_iter().filter(may_be)
     })
 }

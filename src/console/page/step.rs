@@ -3,7 +3,7 @@
 use super::{ago, list};
 use crate::console::dialog::{Fact, FactTone};
 use crate::console::model::Model;
-use crate::domain::gate::Verdict;
+use crate::domain::gate::{GateId, Verdict};
 use crate::domain::ids::OpId;
 use crate::domain::plan::StepKind;
 use crate::domain::probe::compare;
@@ -134,8 +134,8 @@ fn gates(model: &Model, view: &StepView) -> Vec<Fact> {
         facts.push(Fact::plain("", format!("{}? ({})", gate.asks, ago(model, gate.at))));
         facts.extend(list(FactTone::Bad, "offender", gate.offenders.iter().map(|one| one.line(model.now))));
     }
-    let read = |name: &String| view.gates.iter().any(|gate| gate.name == *name);
+    let read = |name: &GateId| view.gates.iter().any(|gate| gate.name == *name);
     let unread = view.step.gates.iter().filter(|name| !read(name));
-    facts.extend(list(FactTone::Dim, "to be read", unread.cloned()));
+    facts.extend(list(FactTone::Dim, "to be read", unread.map(GateId::to_string)));
     facts
 }

@@ -23,7 +23,7 @@ fn failed(gates: &[&str]) -> Model {
     let mut model = with_run(&[StepKind::Preflight, StepKind::Settle]);
     tell(&mut model, RunChange::StepStarted { step: 0, attempt: 1 });
     for name in gates {
-        let gate = Gate::new(name, "is it well", Verdict::Failed, "it is not", NOW);
+        let gate = Gate::new(*name, "is it well", Verdict::Failed, "it is not", NOW);
         tell(&mut model, RunChange::GateRead { step: 0, gate });
     }
     let outcome = Outcome::Failed(Report::new(FailureKind::Denied, "gates are not passed"));
@@ -105,7 +105,7 @@ fn a_reason_does_not_get_into_a_recording() {
     };
     "O".chars().chain("the-reason-of-mine".chars()).for_each(|ch| hear(&mut model, Key::char(ch)));
     hear(&mut model, Key::of(Code::Enter));
-    let gate = "workers".to_owned();
+    let gate = "workers".into();
     let order = RunCommand::Accept { step: 0, gate, reason: "the-reason-of-mine".to_owned() };
     let change = RunChange::Decided { step: 0, order, by: "ann@desk".to_owned() };
     let event = RunEvent { op: OpId(1), run: RunId::from("r-1"), at: model.now, change };

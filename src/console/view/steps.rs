@@ -7,7 +7,7 @@ use super::theme::Tone;
 use super::words;
 use crate::console::model::Model;
 use crate::domain::checklist::{summary, worse};
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::plan::StepKind;
 use crate::domain::pod::PodRow;
 use crate::domain::run::{Outcome, Progress, RunView, StepState, StepView};
@@ -242,7 +242,7 @@ fn gates<'a>(look: &FrameStyle, model: &Model, view: &StepView, room: usize) -> 
         }
     }
     if view.gates.is_empty() && matches!(view.state, StepState::Pending) && !view.step.gates.is_empty() {
-        let names = view.step.gates.join(", ");
+        let names = GateId::join(&view.step.gates);
         lines.extend(said(look, Tone::Muted, "reads: ", &names, room));
     }
     lines

@@ -108,7 +108,7 @@ fn gates(page: &mut Markdown, account: &RunReport) {
         step.gates.iter().map(|read| {
             vec![
                 format!("{}. {}", step.number, step.label),
-                read.gate.name.clone(),
+                read.gate.name.to_string(),
                 verdict(&read.gate.verdict),
                 read.gate.evidence.clone(),
                 format!("{} times, {} not passed", read.readings, read.closed),

@@ -2,6 +2,7 @@
 
 use super::Driver;
 use crate::backend::clock::now;
+use crate::domain::gate::GateId;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::run::{RunChange, RunCommand, RunState};
 use crate::domain::time::spoken;
@@ -172,7 +173,7 @@ impl Driver {
     }
 
     /// Takes a gate for open that was read and is not, when it is one that can be accepted and there is a reason.
-    async fn accept(&mut self, index: usize, gate: String, reason: String) {
+    async fn accept(&mut self, index: usize, gate: GateId, reason: String) {
         let Some(view) = self.shared.events.view() else { return };
         let found = view.findings().filter(|(_, gates)| gates.iter().any(|read| read.name == gate));
         let Some((step, _)) = found else {

@@ -3,7 +3,7 @@
 use super::{GateInput, Judgement, host};
 use crate::backend::clock::now;
 use crate::backend::host::Hosts;
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::host::{HostFacts, HostReadiness};
 use crate::domain::node::NodeRow;
 use crate::domain::report::Report;
@@ -13,9 +13,6 @@ use futures::StreamExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The name of the check.
-pub const HOST_ACCESS: &str = "host-access";
-const DESCRIPTION: &str = "every host is reachable over SSH, is the expected machine, and can be rebooted";
 /// Below the default `MaxStartups` of a jump host.
 const CONCURRENCY: usize = 8;
 /// Host findings that usually clear before a later node is serviced. Each node's own preflight still enforces them.
@@ -32,7 +29,7 @@ pub async fn host_access(
     nodes: Vec<NodeRow>,
     budget: Duration,
 ) -> Gate {
-    let gate = |verdict, evidence: String| Gate::new(HOST_ACCESS, DESCRIPTION, verdict, evidence, now());
+    let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
     let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
     let Some(hosts) = &backends.hosts else {
         return match host::identity(&input) {
@@ -51,7 +48,7 @@ pub async fn host_access(
     }
     if !offenders.is_empty() {
         offenders.sort_by(|a, b| a.name.cmp(&b.name));
-        return Gate::failed(HOST_ACCESS, DESCRIPTION, offenders, now());
+        return GateId::HostAccess.failed(offenders, now());
     }
     let rest = match total - checked {
         0 => String::new(),

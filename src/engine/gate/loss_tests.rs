@@ -57,7 +57,7 @@ fn every_gate_passes_for_a_node_that_is_lost() {
     let gates = judge(&scene);
     assert!(closed(&gates).is_empty(), "{:?}", closed(&gates));
     let names: Vec<&str> = gates.iter().map(|gate| gate.name.as_str()).collect();
-    assert_eq!(names, read_at(GatePhase::Loss, true));
+    assert_eq!(read_at(GatePhase::Loss, true), names);
     assert!(gate(&scene, "node-lost").evidence.contains("last heartbeat was 5m ago"));
     let words = "2 of 3 voters are healthy now, quorum is 2; after the removal 2 of 2, quorum is 2";
     assert_eq!(gate(&scene, "etcd-quorum").evidence, words);

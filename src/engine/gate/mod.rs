@@ -39,14 +39,14 @@ mod topology_tests;
 pub use baseline::baseline_of;
 pub use detail::Details;
 pub use etcd::lost_data;
-pub use host_access::{HOST_ACCESS, host_access};
+pub use host_access::host_access;
 pub use loss::{Evidence, Presence, still_silent};
 pub use pods::manifests;
 pub use scene::{GateInput, ReadingPurpose, Steady};
 pub use table::{GatePhase, is_misconfigured, judge, out_of_order, read_at};
 pub use watched::findings_now;
 
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, Offender, Persistence, Verdict};
 use crate::domain::report::Report;
 
 pub fn closed(gates: &[Gate]) -> Vec<&Gate> {
@@ -55,9 +55,7 @@ pub fn closed(gates: &[Gate]) -> Vec<&Gate> {
 
 /// Whether a gate stays closed until somebody does something about it: waiting does not open it.
 pub fn lasts(gate: &Gate) -> bool {
-    gate.verdict == Verdict::Failed
-        && ["etcd-backup", "host-identity", "host-ready", "locks", "node-lost", "provisioner", "permissions"]
-            .contains(&gate.name.as_str())
+    gate.verdict == Verdict::Failed && gate.name.persistence() == Persistence::Lasting
 }
 
 /// What a rule says of a scene.

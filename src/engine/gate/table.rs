@@ -5,7 +5,7 @@ use super::{
     Judged, Judgement, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
 };
 use crate::domain::etcd::place::with_client;
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::host::NoLogin;
 use crate::domain::report::FailureKind;
 
@@ -43,50 +43,52 @@ impl GatePhase {
 
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 
-/// A gate: its name, what it asks, when it is read, and the rule.
-type GateRow = (&'static str, &'static str, &'static [GatePhase], fn(&GateInput) -> Judged);
+/// A gate: its ID, a description that replaces the standard one in these phases, when it is read, and the rule.
+type GateRow = (GateId, Option<&'static str>, &'static [GatePhase], fn(&GateInput) -> Judged);
 
 macro_rules! gates {
-    ($($name:literal, $when:expr, $rule:path: $asks:literal;)*) => { &[$(($name, $asks, $when, $rule)),*] };
+    (@text) => { None };
+    (@text $asks:literal) => { Some($asks) };
+    ($($id:ident, $when:expr, $rule:path $(: $asks:literal)?;)*) => { &[$((GateId::$id, gates!(@text $($asks)?), $when, $rule)),*] };
 }
 
 const ALWAYS: &[GatePhase] = &[Before, Loss, Return, Settle, Check, Between, End];
 const AFTER: &[GatePhase] = &[Return, Settle, Check, Between, End];
 
 const ALL: &[GateRow] = gates! {
-    "api", ALWAYS, cluster::api: "every API server is ready (/readyz)";
-    "api-endpoints", ALWAYS, cluster::endpoints: "the Service kubernetes has one address per control-plane node";
-    "leaders", ALWAYS, cluster::leaders: "controller manager and scheduler have leaders that renew their leases";
-    "permissions", &[Before, Loss], cluster::rights: "the API server allows all that the run will do";
-    "locks", &[Before, Loss, Check], locks::locks: "nobody else does maintenance on this cluster";
-    "cordons", &[Check, End], locks::cordons: "no node is cordoned";
-    "node", &[Before, Return, Settle], nodes::target: "the node is Ready, with a fresh heartbeat";
-    "node-lost", &[Loss], loss::node: "the node is lost: not Ready, without a heartbeat, its host silent and without power";
-    "boot-id", &[Return], host::boot: "the node has rebooted: its kubelet and its host report a new boot id";
-    "control-planes", ALWAYS, nodes::control_planes: "every other control-plane node is Ready, with a fresh heartbeat";
-    "provisioner", &[Loss], loss::provisioner: "the provisioner would change nothing else";
-    "workers", AFTER, nodes::workers: "every worker is Ready, except those that were not before";
-    "steady", AFTER, nodes::steady: "no node is unstable, and none is under pressure";
-    "static-pods", &[Before, Return, Settle, Check, Between, End], pods::static_pods: "every static pod of the control planes is Ready, of its manifest, and does not restart";
-    "critical-pods", AFTER, pods::critical: "every system-critical pod is Ready, except those that were not before";
-    "applications", &[Check], apps::applications: "every application has enough Ready pods";
-    "network", &[Return, Check, Between, End], network::network: "the pod network's agents run where they have to";
-    "dns", &[Return, Check, Between, End], network::dns: "the cluster's name service has an address that is ready";
-    "budgets", &[Check], budgets::budgets: "no disruption budget forbids every disruption, is broken, or shares its pods with another";
-    "host-identity", &[Before], host::identity: "the host that answers over SSH is this node";
-    "host-ready", &[Before], host::ready: "the host may be asked to reboot, and nothing on it prevents that";
+    Api, ALWAYS, cluster::api;
+    ApiEndpoints, ALWAYS, cluster::endpoints;
+    Leaders, ALWAYS, cluster::leaders;
+    Permissions, &[Before, Loss], cluster::rights;
+    Locks, &[Before, Loss, Check], locks::locks;
+    Cordons, &[Check, End], locks::cordons;
+    Node, &[Before, Return, Settle], nodes::target;
+    NodeLost, &[Loss], loss::node;
+    BootId, &[Return], host::boot;
+    ControlPlanes, ALWAYS, nodes::control_planes;
+    Provisioner, &[Loss], loss::provisioner;
+    Workers, AFTER, nodes::workers;
+    Steady, AFTER, nodes::steady;
+    StaticPods, &[Before, Return, Settle, Check, Between, End], pods::static_pods;
+    CriticalPods, AFTER, pods::critical;
+    Applications, &[Check], apps::applications: "every application has enough Ready pods";
+    Network, &[Return, Check, Between, End], network::network;
+    Dns, &[Return, Check, Between, End], network::dns;
+    Budgets, &[Check], budgets::budgets;
+    HostIdentity, &[Before], host::identity;
+    HostReady, &[Before], host::ready;
 };
 
 /// Where the node has a control plane or etcd, or the whole cluster is looked at.
 const MASTERS: &[GateRow] = gates! {
-    "etcd-member", &[Return], etcd::member: "the node's etcd member is back, or the new one is there: healthy, caught up";
-    "etcd-quorum", &[Before], etcd::quorum: "etcd keeps its quorum without this node";
-    "etcd-quorum", &[Loss], loss::quorum: "etcd keeps its quorum when the member of this node is removed";
-    "etcd-quorum", &[Check, Between, End], etcd::quorum: "etcd can lose a member";
-    "etcd-healthy", ALWAYS, etcd::healthy: "etcd is healthy: no errors, one stable leader, nobody far behind";
-    "etcd-read", &[Before, Loss, Return], etcd::read: "a read that needs a quorum works, through another member or the node's own member";
-    "etcd-hash", &[Return], etcd::hash: "all etcd members hold the same keys";
-    "etcd-backup", &[Before, Check, End], backups::backups: "a scheduled backup of etcd is fresh";
+    EtcdMember, &[Return], etcd::member;
+    EtcdQuorum, &[Before], etcd::quorum: "etcd keeps its quorum without this node";
+    EtcdQuorum, &[Loss], loss::quorum: "etcd keeps its quorum when the member of this node is removed";
+    EtcdQuorum, &[Check, Between, End], etcd::quorum;
+    EtcdHealthy, ALWAYS, etcd::healthy;
+    EtcdRead, &[Before, Loss, Return], etcd::read;
+    EtcdHash, &[Return], etcd::hash;
+    EtcdBackup, &[Before, Check, End], backups::backups;
 };
 
 fn rows(look: GatePhase, is_master: bool) -> impl Iterator<Item = &'static GateRow> {
@@ -96,11 +98,12 @@ fn rows(look: GatePhase, is_master: bool) -> impl Iterator<Item = &'static GateR
 }
 
 /// The names of the gates that are read then.
-pub fn read_at(look: GatePhase, is_master: bool) -> Vec<String> {
-    rows(look, is_master).map(|(name, ..)| (*name).to_owned()).collect()
+pub fn read_at(look: GatePhase, is_master: bool) -> Vec<GateId> {
+    rows(look, is_master).map(|(name, ..)| name.clone()).collect()
 }
 
 fn gate((name, asks, _, rule): &GateRow, scene: &GateInput) -> Gate {
+    let (name, asks) = (name.clone(), asks.unwrap_or(name.description()));
     let (verdict, evidence) = match rule(scene) {
         Ok(Judgement::Failed(offenders)) => return Gate::failed(name, asks, offenders, scene.at),
         Ok(Judgement::Passed(evidence)) => (Verdict::Passed, evidence),
@@ -113,7 +116,7 @@ fn gate((name, asks, _, rule): &GateRow, scene: &GateInput) -> Gate {
 
 /// What is out of order of other nodes and of the system's pods, before anything is touched: told as `pitstop check` tells it.
 pub fn out_of_order(scene: &GateInput) -> Vec<Gate> {
-    let told = ["workers", "steady", "critical-pods"];
+    let told = [GateId::Workers, GateId::Steady, GateId::CriticalPods];
     let mut gates: Vec<Gate> =
         ALL.iter().filter(|(name, ..)| told.contains(name)).map(|row| gate(row, scene)).collect();
     if let Some(lost) = scene.lost() {

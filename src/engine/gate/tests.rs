@@ -195,7 +195,7 @@ pub(super) fn only_closed(scene: &GateInput) -> (String, Verdict, String) {
     let gates = judge(scene);
     let closed = closed(&gates);
     assert_eq!(closed.len(), 1, "{closed:#?}");
-    (closed[0].name.clone(), closed[0].verdict.clone(), closed[0].evidence.clone())
+    (closed[0].name.to_string(), closed[0].verdict.clone(), closed[0].evidence.clone())
 }
 
 pub(super) fn fails(scene: &GateInput, name: &str, words: &str) {
@@ -218,7 +218,7 @@ fn a_healthy_cluster_passes_every_gate() {
 #[test]
 fn a_reboot_asks_for_these_gates() {
     let names = |scene: &GateInput| {
-        let gates: Vec<String> = judge(scene).into_iter().map(|gate| gate.name).collect();
+        let gates: Vec<String> = judge(scene).into_iter().map(|gate| gate.name.into()).collect();
         gates.join(" ")
     };
     assert_eq!(

@@ -1,6 +1,7 @@
 //! The plan of a roll: what is done once for all nodes, a turn for each node, and the plan of the run that a turn is.
 
 use super::PlanInput;
+use crate::domain::gate::GateId;
 use crate::domain::guard::Request;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::lock::LockChoice;
@@ -13,7 +14,6 @@ use crate::domain::secret::scrub;
 use crate::domain::shell;
 use crate::domain::time::brief;
 use crate::domain::upgrade::Upgrade;
-use crate::engine::gate::HOST_ACCESS;
 use crate::engine::prepare::checks::HOST_BUDGET;
 use crate::engine::step;
 
@@ -55,7 +55,7 @@ fn steps(request: &Request, facts: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
         step::preflight::plan(first, facts.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
     let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
     if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && facts.has_ssh {
-        preflight.gates.push(HOST_ACCESS.to_owned());
+        preflight.gates.push(GateId::HostAccess);
     }
     let mut steps = vec![asking(preflight, &roll.options.action, facts)];
     let skipped = up_to_date(&roll.options.action, nodes, &facts.cluster);

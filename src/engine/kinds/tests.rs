@@ -58,7 +58,7 @@ fn a_reboot_has_every_step_in_the_order_of_their_kinds() {
     assert!(kinds.is_sorted(), "{kinds:?}");
     assert!(plan.steps.iter().all(|step| step.not_applicable.is_none()));
     let preflight = &plan.steps[0];
-    assert!(preflight.gates.iter().any(|gate| gate == "etcd-quorum"), "{:?}", preflight.gates);
+    assert!(preflight.gates.iter().any(|gate| *gate == "etcd-quorum"), "{:?}", preflight.gates);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_worker_has_no_etcd_and_the_plan_says_so() {
     let passed_over: Vec<StepKind> =
         plan.steps.iter().filter(|step| step.not_applicable.is_some()).map(|step| step.kind).collect();
     assert_eq!(passed_over, [StepKind::Backup, StepKind::MoveLeader]);
-    assert!(!plan.steps[0].gates.iter().any(|gate| gate.starts_with("etcd")));
+    assert!(!plan.steps[0].gates.iter().any(|gate| gate.as_str().starts_with("etcd")));
 }
 
 #[test]
@@ -191,8 +191,8 @@ fn a_node_on_which_etcd_is_looked_for_is_treated_as_its_host_though_nobody_answe
     let mut silent = facts();
     silent.cluster.etcd_hosts = ["worker-1".into()].into();
     let gates = |facts: &PlanInput| plan(&request(Kind::Reboot, &["worker-1"]), facts).steps[0].gates.clone();
-    assert!(!gates(&facts()).contains(&"etcd-quorum".to_owned()));
-    assert!(gates(&silent).contains(&"etcd-quorum".to_owned()));
+    assert!(!gates(&facts()).contains(&"etcd-quorum".into()));
+    assert!(gates(&silent).contains(&"etcd-quorum".into()));
 }
 
 #[test]

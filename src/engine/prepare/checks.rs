@@ -2,9 +2,9 @@
 
 use super::{Caller, Prepared};
 use crate::backend::clock::now;
-use crate::domain::finding::{Weight, asks, weight};
+use crate::domain::finding::Weight;
 use crate::domain::forecast::{Forecast, findings};
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::plan::{Kind, Plan, Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
@@ -43,13 +43,13 @@ impl StepChecks<'_> {
     ) -> Result<(GateInput, Vec<Gate>), Report> {
         let node = self.node().await?;
         let has_etcd_checks =
-            self.step.gates.iter().any(|gate| gate == "etcd-quorum" || gate == "etcd-member");
+            self.step.gates.iter().any(|gate| matches!(gate, GateId::EtcdQuorum | GateId::EtcdMember));
         let was_master = has_etcd_checks && self.step.node.as_ref() == Some(&node);
         let mut input = GateInput::read_for(self.backends, Some(&node), was_master, purpose).await;
         input.excused = self.siblings.clone();
         input.of_run = self.plan.nodes.iter().cloned().collect();
         let mut gates = self.judge(&input);
-        if matches!(&closed(&gates)[..], [last] if last.name == "etcd-hash") && input.etcd.is_some() {
+        if matches!(&closed(&gates)[..], [last] if last.name == GateId::EtcdHash) && input.etcd.is_some() {
             input.compare(self.backends).await;
             gates = self.judge(&input);
         }
@@ -65,7 +65,7 @@ impl StepChecks<'_> {
         let pending = pending_nodes(self.backends, self.plan).await?;
         let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));
         let rows: Vec<_> = later.filter_map(|node| input.cluster.nodes.get(node)).cloned().collect();
-        let is_waived = self.accepted.has("upgrade-hosts", self.step.kind);
+        let is_waived = self.accepted.has(&GateId::UpgradeHosts, self.step.kind);
         if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
             return Ok(None);
         }
@@ -86,14 +86,8 @@ impl StepChecks<'_> {
 
     fn judge(&self, input: &GateInput) -> Vec<Gate> {
         let weigh = |mut gate: Gate| {
-            if self.only_drains() && matches!(gate.name.as_str(), "host-identity" | "host-ready") {
-                gate = Gate::new(
-                    &gate.name,
-                    &gate.asks,
-                    Verdict::NotApplicable,
-                    "a drain does not use the host",
-                    gate.at,
-                );
+            if self.only_drains() && matches!(gate.name, GateId::HostIdentity | GateId::HostReady) {
+                gate = gate.name.gate(Verdict::NotApplicable, "a drain does not use the host", gate.at);
             }
             self.accepted.weigh(gate, self.step.kind)
         };
@@ -208,10 +202,10 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
     let pods: Vec<Forecast> = forecast.nodes.iter().flat_map(|node| node.pods.clone()).collect();
     prepared.refusals.extend(predict::refused(&pods).err());
     for (name, evidence) in findings(&forecast.nodes) {
-        if weight(name) != Weight::StopsYes {
+        if name.weight() != Weight::StopsYes {
             continue;
         }
-        let gate = Gate::new(name, asks(name).unwrap_or_default(), Verdict::Failed, &evidence, now());
+        let gate = name.gate(Verdict::Failed, &evidence, now());
         let gate = accepted.weigh(gate, StepKind::Predict);
         if !gate.verdict.is_open() {
             let hint = format!("to continue anyway, add --accept {name}=\"the reason\"");

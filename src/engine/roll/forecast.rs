@@ -4,6 +4,7 @@ use super::estimate::{RollEstimate, estimate};
 use crate::backend::clock::now;
 use crate::backend::error::Error;
 use crate::domain::forecast::{Expectation, Forecast, findings};
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::Plan;
 use crate::domain::roll::{Roll, RollAction, RollGroup};
@@ -114,10 +115,10 @@ async fn judged(job: &Job, all: &[Forecast], forecast: &DrainForecast, estimate:
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         parts.insert(0, format!("blocked as it is now: {}{more}", names.join(", ")));
     }
-    let mut is_fine = estimate.fits || job.accepts("no-window", &estimate.words).await;
+    let mut is_fine = estimate.fits || job.accepts(&GateId::NoWindow, &estimate.words).await;
     for (name, evidence) in findings(&forecast.nodes) {
-        is_fine &= job.accepts(name, &evidence).await;
-        if !matches!(name, "drain-blocked" | "drain-unclear") {
+        is_fine &= job.accepts(&name, &evidence).await;
+        if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
             parts.push(evidence);
         }
     }

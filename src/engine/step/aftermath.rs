@@ -3,7 +3,7 @@
 
 use crate::backend::clock::now;
 use crate::domain::apps::{AppBefore, AppPods, AppSize, Application, LONGEST_START, by_app, short};
-use crate::domain::gate::{Gate, Offender};
+use crate::domain::gate::{Gate, GateId, Offender};
 use crate::domain::ids::{NodeName, Text};
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::pod::PodRow;
@@ -75,7 +75,7 @@ pub(super) async fn wait(job: &Job) -> StepEnding {
         return Ok(Outcome::needless("no application had pods there"));
     }
     let (begun, mut details) = (Instant::now(), Details::default());
-    let is_accepted = job.shared.accepted.has("applications", job.step.kind);
+    let is_accepted = job.shared.accepted.has(&GateId::Applications, job.step.kind);
     loop {
         let (offenders, homeless) = missing(job, &before).await?;
         if offenders.is_empty() && homeless.is_empty() {
@@ -94,8 +94,7 @@ pub(super) async fn wait(job: &Job) -> StepEnding {
         let usual = short.map(|one| one.starts_in).max().unwrap_or_default();
         let limit = if is_accepted { Duration::ZERO } else { AT_LEAST + usual * TIMES };
         let end = limit + job.extra();
-        let asks = "the applications have as many Ready pods as before";
-        let mut gates = [Gate::failed("applications", asks, offenders, now())];
+        let mut gates = [GateId::Applications.failed(offenders, now())];
         details.add(&job.backends().cluster, &mut gates).await;
         let [gate] = gates;
         if begun.elapsed() >= end {

@@ -4,6 +4,7 @@ use super::power;
 use super::presence::boot_now;
 use super::reboot::last_known;
 use crate::backend::clock::now;
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
@@ -50,7 +51,7 @@ pub(super) async fn back(job: &Job) -> StepEnding {
         format!("Ready again after {}, with boot {boot} instead of {before}", clock(now().since(began)));
     Ok(match super::node_check::meanwhile(job, &seen) {
         None => Outcome::Done(words),
-        Some(meanwhile) => job.found("node-changed", format!("{words}; {meanwhile}")).await,
+        Some(meanwhile) => job.found(&GateId::NodeChanged, format!("{words}; {meanwhile}")).await,
     })
 }
 

@@ -8,7 +8,7 @@
 
 use super::gates::open_gates;
 use crate::domain::baseline::Baseline;
-use crate::domain::gate::Gate;
+use crate::domain::gate::{Gate, GateId};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 pub(in crate::engine) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
     let mut gates = read_at(GatePhase::End, true);
-    gates.retain(|name| !(leaves_cordons && name == "cordons"));
+    gates.retain(|name| !(leaves_cordons && *name == GateId::Cordons));
     Step {
         gates,
         timeout: timing.verify + timing.verify_interval + timing.gates(),
@@ -62,7 +62,7 @@ fn turn(job: &Job) -> Option<&NodeName> {
 }
 
 fn is_asked(job: &Job, gate: &Gate) -> bool {
-    gate.name != "cordons" || !job.shared.turns_stay_cordoned()
+    gate.name != GateId::Cordons || !job.shared.turns_stay_cordoned()
 }
 
 /// How it was before the first node, by the roll's word.
@@ -130,7 +130,7 @@ async fn done(job: &Job, words: String) -> StepEnding {
     }
     Ok(match super::gates::count_after(job).await {
         Ok(components) => Outcome::Done(format!("{words}; {components}")),
-        Err(why) => job.found("last-check", format!("{words}; {why}")).await,
+        Err(why) => job.found(&GateId::LastCheck, format!("{words}; {why}")).await,
     })
 }
 
@@ -139,7 +139,7 @@ async fn give_up(job: &Job, closed: &[&Gate]) -> StepEnding {
         closed.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
     if turn(job).is_none() {
         items.extend(super::gates::count_after(job).await.err());
-        return Ok(job.found("last-check", items.join("; ")).await);
+        return Ok(job.found(&GateId::LastCheck, items.join("; ")).await);
     }
     let report = Report::new(FailureKind::Denied, super::gates::reasons(closed));
     let report = items.into_iter().fold(report, Report::because);

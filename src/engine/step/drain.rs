@@ -1,6 +1,7 @@
 //! The drain.
 
 use crate::domain::config::DrainOptions;
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::run::Outcome;
@@ -52,7 +53,7 @@ pub(super) async fn drain(job: &Job) -> StepEnding {
         return Ok(outcome);
     }
     match crate::engine::drain::run(job).await? {
-        Outcome::Warned(words) => Ok(job.found("pods-left", words).await),
+        Outcome::Warned(words) => Ok(job.found(&GateId::PodsLeft, words).await),
         outcome => Ok(outcome),
     }
 }

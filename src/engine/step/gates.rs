@@ -54,7 +54,7 @@ pub(in crate::engine) fn not_passed(gates: &[Gate]) -> Option<Report> {
     let message = reasons(&closed);
     let cause = |gate: &&Gate| {
         let is_told = message.contains(&gate.evidence);
-        if is_told { gate.name.clone() } else { format!("{}: {}", gate.name, gate.evidence) }
+        if is_told { gate.name.to_string() } else { format!("{}: {}", gate.name, gate.evidence) }
     };
     let causes: Vec<String> = closed.iter().map(cause).collect();
     let report = causes.iter().fold(Report::new(FailureKind::Denied, message), Report::because);

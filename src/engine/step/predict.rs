@@ -3,6 +3,7 @@
 use crate::domain::config::DrainOptions;
 use crate::domain::drain::PodClass;
 use crate::domain::forecast::{DrainVerdict, Expectation, Forecast, findings};
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, SHORT, Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
@@ -108,8 +109,8 @@ async fn judge(job: &Job, told: &DrainForecast) -> StepEnding {
     parts.extend(waits.map(line));
     let mut is_fine = true;
     for (name, evidence) in findings(&told.nodes) {
-        is_fine &= job.accepts(name, &evidence).await;
-        if !matches!(name, "drain-blocked" | "drain-unclear") {
+        is_fine &= job.accepts(&name, &evidence).await;
+        if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
             parts.push(evidence);
         }
     }

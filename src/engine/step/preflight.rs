@@ -4,6 +4,7 @@ use super::gates::{PATIENCE_AFTER, checks, not_passed, open_gates, pass};
 use crate::domain::checklist::summary;
 use crate::domain::etcd::EtcdView;
 use crate::domain::finding::findings;
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::report::Report;
@@ -56,7 +57,7 @@ pub(super) async fn preflight(job: &Job) -> StepEnding {
     if away.is_empty() {
         return Ok(Outcome::Done(passed));
     }
-    Ok(job.found("nodes-away", format!("{passed}; not Ready already: {}", away.join(", "))).await)
+    Ok(job.found(&GateId::NodesAway, format!("{passed}; not Ready already: {}", away.join(", "))).await)
 }
 
 /// What is not in order already is told by name before anything is touched: from here on it is nobody's doing.

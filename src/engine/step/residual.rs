@@ -1,6 +1,7 @@
 //! After the drain: nothing is left on the node but what stays there, and every other volume is detached.
 
 use crate::backend::kube::Cluster;
+use crate::domain::gate::GateId;
 use crate::domain::ids::{NodeName, PodKey};
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::pod::PodRow;
@@ -54,7 +55,11 @@ pub(super) async fn residual(job: &Job) -> StepEnding {
             let action = job.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
             let stays_up = matches!(action, Some(RollAction::Upgrade(Upgrade { reboots: false, .. })));
             let is_fine = is_usual || stays_up;
-            return Ok(if is_fine { Outcome::Done(words) } else { job.found("pods-left", words).await });
+            return Ok(if is_fine {
+                Outcome::Done(words)
+            } else {
+                job.found(&GateId::PodsLeft, words).await
+            });
         }
         let items = going
             .iter()

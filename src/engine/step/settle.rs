@@ -2,6 +2,7 @@
 
 use super::gates::{beside, count_after, look, open_gates};
 use crate::backend::clock::now;
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
@@ -56,7 +57,7 @@ pub(super) async fn settle(job: &Job) -> StepEnding {
         Ok(_) => {}
         Err(why) => words.push(why),
     }
-    Ok(job.found("last-check", format!("{node} is {schedulable}, but {}", words.join("; "))).await)
+    Ok(job.found(&GateId::LastCheck, format!("{node} is {schedulable}, but {}", words.join("; "))).await)
 }
 
 async fn rest(job: &Job) {

@@ -1,6 +1,7 @@
 //! The gates of the return, until they have passed twice.
 
 use super::gates::{beside, is_there, look, open_gates, show_closed};
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::report::{FailureKind, Report};
@@ -65,7 +66,9 @@ pub(super) async fn verify(job: &Job) -> StepEnding {
                     job.save(|checkpoint| checkpoint.returned = since)?;
                     return Ok(match told {
                         None => Outcome::Done(words),
-                        Some(meanwhile) => job.found("node-changed", format!("{words}; {meanwhile}")).await,
+                        Some(meanwhile) => {
+                            job.found(&GateId::NodeChanged, format!("{words}; {meanwhile}")).await
+                        }
                     });
                 }
                 Some(_) => {}

@@ -2,7 +2,7 @@
 
 use super::RunOptions;
 use crate::backend::clock::now;
-use crate::domain::finding::{Weight, weight};
+use crate::domain::finding::Weight;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::report::Report;
@@ -147,7 +147,7 @@ impl Conversation {
     fn explain_findings(&self) {
         let Some(run) = self.view.as_ref().map(|view| view.at_stake().0) else { return };
         let found = run.findings().into_iter().flat_map(|(_, gates)| gates);
-        for gate in found.filter(|gate| weight(&gate.name) == Weight::StopsYes) {
+        for gate in found.filter(|gate| gate.name.weight() == Weight::StopsYes) {
             notice(&format!("to continue anyway: --accept {}=\"the reason\"", gate.name));
         }
     }

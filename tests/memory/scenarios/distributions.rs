@@ -86,7 +86,7 @@ async fn check(name: &str) -> (Vec<String>, Vec<String>) {
     let clock = pitstop::backend::clock::now();
     let found = findings(&gates, clock).into_iter().map(|one| format!("{:?}", one.offender)).collect();
     let untold = gates.iter().filter(|gate| gate.verdict == Verdict::Unknown);
-    (found, untold.map(|gate| gate.name.clone()).collect())
+    (found, untold.map(|gate| gate.name.to_string()).collect())
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn step(row: &Row) -> Step {
     };
     Step {
         node: Some(NodeName::from(NODE)),
-        gates: gates.iter().map(|gate| (*gate).to_owned()).collect(),
+        gates: gates.iter().map(|gate| (*gate).into()).collect(),
         timeout: Duration::from_mins(30),
         may_skip: matches!(kind, StepKind::Predict | StepKind::MoveLeader | StepKind::Settle),
         undo: undo.map(str::to_owned),

@@ -2,7 +2,8 @@
 
 use super::{DrainVerdict, NodeForecast, Replacement};
 use crate::drain::PodClass;
-use crate::finding::{Weight, weight};
+use crate::finding::Weight;
+use crate::gate::GateId;
 use crate::ids::PodKey;
 use crate::text::count;
 
@@ -15,7 +16,7 @@ fn named(pods: &[&PodKey], what: &str) -> String {
     format!("{} {what}: {}{more}", count(pods.len(), "pod"), first.join(", "))
 }
 
-pub fn findings(nodes: &[NodeForecast]) -> Vec<(&'static str, String)> {
+pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
     let of = |test: fn(&Replacement) -> bool| -> Vec<&PodKey> {
         pods().filter(|pod| test(&pod.replacement)).map(|pod| &pod.pod).collect()
@@ -26,35 +27,35 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(&'static str, String)> {
         pods().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).map(|pod| &pod.pod).collect();
     match &verdict {
         _ if !refused.is_empty() => {
-            found.push(("pods-refused", named(&refused, "cannot be moved with these options")));
+            found.push((GateId::PodsRefused, named(&refused, "cannot be moved with these options")));
         }
-        DrainVerdict::Blocked { .. } => found.push(("drain-blocked", verdict.words())),
-        DrainVerdict::Unclear { .. } => found.push(("drain-unclear", verdict.words())),
+        DrainVerdict::Blocked { .. } => found.push((GateId::DrainBlocked, verdict.words())),
+        DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.words())),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
     }
     let lost = of(|pod| matches!(pod, Replacement::Nowhere { returns: false, .. }));
     if !lost.is_empty() {
-        found.push(("no-node", named(&lost, "that no node would take again")));
+        found.push((GateId::NoNode, named(&lost, "that no node would take again")));
     }
     let jobs = of(|pod| matches!(pod, Replacement::FailsJob { .. }));
     if !jobs.is_empty() {
-        found.push(("job-fails", named(&jobs, "whose Job fails for good when it is stopped")));
+        found.push((GateId::JobFails, named(&jobs, "whose Job fails for good when it is stopped")));
     }
     let behind = of(|pod| matches!(pod, Replacement::Behind { .. }));
     if !behind.is_empty() {
         found.push((
-            "behind-another",
+            GateId::BehindAnother,
             named(&behind, "that may not start again before an earlier one is Ready"),
         ));
     }
     let waiting = of(|pod| matches!(pod, Replacement::Nowhere { returns: true, .. }));
     if !waiting.is_empty() {
-        found.push(("waits-for-node", named(&waiting, "down until the node is back")));
+        found.push((GateId::WaitsForNode, named(&waiting, "down until the node is back")));
     }
     found
 }
 
 /// What of it stops `--yes`, in words.
 pub fn stops(nodes: &[NodeForecast]) -> impl Iterator<Item = String> {
-    findings(nodes).into_iter().filter(|(name, _)| weight(name) > Weight::Word).map(|(_, words)| words)
+    findings(nodes).into_iter().filter(|(name, _)| name.weight() > Weight::Word).map(|(_, words)| words)
 }

@@ -3,9 +3,8 @@
 use super::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, later, told_result};
 use crate::change::TemporaryChange;
 use crate::checklist::{ExpectedComponent, summary, worse};
-use crate::finding::asks;
 use crate::found::LeftDifference;
-use crate::gate::{Gate, Verdict};
+use crate::gate::{Gate, GateGroup, Verdict};
 use crate::ids::NodeName;
 use crate::log::Level;
 use crate::plan::{Kind, Plan, Step, StepKind};
@@ -210,7 +209,7 @@ fn gate_words(step: usize, gate: &Gate) -> LogEntry {
     let offenders = gate.offenders.iter().filter(|_| is_closed).map(|one| one.line(gate.at)).collect();
     let told = LogEntry::at(step, text).with(offenders).loud(is_closed);
     // the end of the step says the same of what it has found
-    let is_detail = is_closed && (asks(&gate.name).is_some() || gate.may_just_start());
+    let is_detail = is_closed && (gate.name.group() == GateGroup::Finding || gate.may_just_start());
     if is_detail { told.detail() } else { told }
 }
 

@@ -14,7 +14,7 @@ pub use failures::{errors, page};
 pub use host::{Manager, PROGRAMS, Package, RepositoryFile, Software, Task};
 pub use offers::{Image, Offers};
 pub use past::{PastUpgrade, done_before};
-pub use rules::{GATES, judge, skew};
+pub use rules::{judge, skew};
 
 use super::ids::NodeName;
 use super::shell;

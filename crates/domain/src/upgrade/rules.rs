@@ -5,7 +5,7 @@
 
 use super::{AskedApi, Component, Versions, etcd_downgrade, path};
 use crate::etcd::{parse_version, stored::REPAIRS};
-use crate::gate::{Gate, Offender, Verdict};
+use crate::gate::{Gate, GateId, Offender, Verdict};
 use crate::ids::NodeName;
 use crate::text::count;
 use crate::time::Stamp;
@@ -18,24 +18,6 @@ const BEHIND: u32 = 3;
 fn behind(version: Version) -> u32 {
     if version.minor < 25 { BEHIND - 1 } else { BEHIND }
 }
-
-pub const GATES: [&str; 15] = [
-    "kubeadm",
-    "K3-known-minor",
-    "V7-one-minor",
-    "U2-no-downgrade",
-    "V1-api-servers",
-    "V2-kubelets",
-    "V2-control-plane-first",
-    "V3-kube-proxies",
-    "V4-proxies-beside-kubelets",
-    "V5-controllers",
-    "V9-old-kubelets",
-    "control-plane-pods",
-    "V11-webhooks",
-    "removed-apis",
-    "E2-etcd",
-];
 
 struct UpgradeJudge<'a> {
     versions: &'a Versions,
@@ -53,9 +35,9 @@ pub fn judge(versions: &Versions, nodes: &[NodeName], to: Version, at: Stamp) ->
         judge.step(),
         judge.no_way_back(),
         judge.servers_together(),
-        judge.not_newer("V2-kubelets", "kubelet"),
+        judge.not_newer(&GateId::Kubelets, "kubelet"),
         judge.control_plane_first(nodes),
-        judge.not_newer("V3-kube-proxies", "kube-proxy"),
+        judge.not_newer(&GateId::KubeProxies, "kube-proxy"),
         judge.beside(),
         judge.controllers(),
         judge.old_kubelets(),
@@ -67,52 +49,35 @@ pub fn judge(versions: &Versions, nodes: &[NodeName], to: Version, at: Stamp) ->
 }
 
 pub fn skew(components: &[Component], at: Stamp) -> Gate {
-    const NAME: &str = "version-skew";
-    const ASKS: &str = "the versions of the components fit each other";
+    const NAME: GateId = GateId::VersionSkew;
     let versions = &Versions { components: components.to_vec(), ..Versions::default() };
     let servers = versions.span("kube-apiserver");
     let Some((oldest, newest)) = servers else {
-        return Gate::new(NAME, ASKS, Verdict::Unknown, "the version of the API servers is unknown", at);
+        return NAME.gate(Verdict::Unknown, "the version of the API servers is unknown", at);
     };
     let judge = UpgradeJudge { versions, servers, to: newest, at };
     let gates = [
         judge.servers_together(),
-        judge.not_newer("V2-kubelets", "kubelet"),
-        judge.not_newer("V3-kube-proxies", "kube-proxy"),
+        judge.not_newer(&GateId::Kubelets, "kubelet"),
+        judge.not_newer(&GateId::KubeProxies, "kube-proxy"),
         judge.beside(),
         judge.controllers(),
     ];
     let offenders: Vec<Offender> = gates.into_iter().flat_map(|gate| gate.offenders).collect();
-    if !offenders.is_empty() {
-        return Gate::failed(NAME, ASKS, offenders, at);
-    }
     let span = if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") };
-    Gate::new(NAME, ASKS, Verdict::Passed, format!("API servers {span}"), at)
+    NAME.result(offenders, format!("API servers {span}"), at)
 }
 
 impl UpgradeJudge<'_> {
-    fn gate(&self, name: &str, asks: &str, verdict: Verdict, evidence: impl Into<String>) -> Gate {
-        Gate::new(name, asks, verdict, evidence, self.at)
-    }
-
-    fn of(&self, name: &str, asks: &str, offenders: Vec<Offender>, evidence: impl Into<String>) -> Gate {
-        if offenders.is_empty() {
-            self.gate(name, asks, Verdict::Passed, evidence)
-        } else {
-            Gate::failed(name, asks, offenders, self.at)
-        }
-    }
-
     /// The API servers, or the gate that says that they are not known.
-    fn servers(&self, name: &str, asks: &str) -> Result<(Version, Version), Gate> {
+    fn servers(&self, name: &GateId) -> Result<(Version, Version), Gate> {
         let why = "the versions of the API servers cannot be read off their pods";
-        self.servers.ok_or_else(|| self.gate(name, asks, Verdict::Unknown, why))
+        self.servers.ok_or_else(|| name.gate(Verdict::Unknown, why, self.at))
     }
 
     /// kubeadm's own word for the cluster is there, without which `upgrade` has nothing to go by, and the kubelets are those that
     /// the packages of Kubernetes bring.
     fn managed(&self) -> Gate {
-        const ASKS: &str = "kubeadm manages the cluster";
         const HINT: crate::command::LazyText = crate::command::LazyText(|| {
             let roll = crate::cmd!("pitstop roll --all --action command:NAME");
             format!(
@@ -129,38 +94,36 @@ impl UpgradeJudge<'_> {
             })
             .collect();
         if !others.is_empty() {
-            return Gate::failed("kubeadm", ASKS, others, self.at);
+            return GateId::Kubeadm.failed(others, self.at);
         }
         if let Some(version) = &self.versions.configured {
             let words = format!("ConfigMap kube-system/kubeadm-config says {version}");
-            return self.gate("kubeadm", ASKS, Verdict::Passed, words);
+            return GateId::Kubeadm.gate(Verdict::Passed, words, self.at);
         }
         let offender = Offender::new("ConfigMap", "kubeadm-config", "is not there").within("kube-system");
-        Gate::failed("kubeadm", ASKS, vec![offender.hint(HINT)], self.at)
+        GateId::Kubeadm.failed(vec![offender.hint(HINT)], self.at)
     }
 
     /// K3: a minor that nobody knew when this was written may have rules that are not here.
     fn known_minor(&self) -> Gate {
-        const ASKS: &str = "the rules of the target's minor are known";
         let newest = format!("1.{NEWEST_KNOWN} is the newest that this pitstop knows");
         if self.to.minor <= NEWEST_KNOWN {
-            return self.gate("K3-known-minor", ASKS, Verdict::Passed, newest);
+            return GateId::KnownMinor.gate(Verdict::Passed, newest, self.at);
         }
         let offender = Offender::new("Version", self.to.to_string(), format!("is newer: {newest}"));
         let hint = "use a newer pitstop; or read its release notes, and accept this gate with the reason";
-        Gate::failed("K3-known-minor", ASKS, vec![offender.hint(hint)], self.at)
+        GateId::KnownMinor.failed(vec![offender.hint(hint)], self.at)
     }
 
     /// V7, U1, U8: one minor at a time, any patch.
     fn step(&self) -> Gate {
-        const ASKS: &str = "the API servers go at most one minor up";
-        let (oldest, _) = match self.servers("V7-one-minor", ASKS) {
+        let (oldest, _) = match self.servers(&GateId::OneMinor) {
             Ok(servers) => servers,
             Err(gate) => return gate,
         };
         let way = path(oldest, self.to);
         if way.len() <= 1 {
-            return self.gate("V7-one-minor", ASKS, Verdict::Passed, format!("{oldest} to {}", self.to));
+            return GateId::OneMinor.gate(Verdict::Passed, format!("{oldest} to {}", self.to), self.at);
         }
         let steps: Vec<String> = way.iter().map(|minor| format!("1.{minor}")).collect();
         let what =
@@ -171,12 +134,11 @@ impl UpgradeJudge<'_> {
             crate::cmd!("pitstop plan upgrade")
         );
         let offender = Offender::new("Version", self.to.to_string(), what).hint(hint);
-        Gate::failed("V7-one-minor", ASKS, vec![offender], self.at)
+        GateId::OneMinor.failed(vec![offender], self.at)
     }
 
     /// U2: kubeadm would go a minor back; nothing is downgraded here.
     fn no_way_back(&self) -> Gate {
-        const ASKS: &str = "nothing is downgraded";
         let is_newer = |one: &&Component| one.kubernetes().is_some_and(|version| version > self.to);
         let parts = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
         let newer = parts.iter().flat_map(|name| self.versions.of(name)).filter(is_newer);
@@ -187,29 +149,27 @@ impl UpgradeJudge<'_> {
         let offender = |one| about(one, format!("has {}, newer than the target", one.version)).hint(&hint);
         let offenders =
             newer.map(offender).chain(etcd_downgrade(&self.versions.components, &self.versions.images));
-        self.of("U2-no-downgrade", ASKS, offenders.collect(), "no component is newer than the target")
+        GateId::NoDowngrade.result(offenders.collect(), "no component is newer than the target", self.at)
     }
 
     /// V1.
     fn servers_together(&self) -> Gate {
-        const ASKS: &str = "the API servers are within one minor of each other";
-        match self.servers("V1-api-servers", ASKS) {
+        match self.servers(&GateId::ApiServers) {
             Err(gate) => gate,
             Ok((oldest, newest)) => {
                 let words = format!("{oldest} to {newest}");
                 let is_apart = newest.minor > oldest.minor + 1;
                 let offender = || Offender::new("APIServer", "all", format!("are apart: {words}"));
                 let offenders = is_apart.then(offender).into_iter().collect();
-                self.of("V1-api-servers", ASKS, offenders, words.clone())
+                GateId::ApiServers.result(offenders, words.clone(), self.at)
             }
         }
     }
 
     /// V2, V3: a kubelet or kube-proxy is never newer than the oldest API server, and at most three minors older than the
     /// newest.
-    fn not_newer(&self, gate: &str, name: &str) -> Gate {
-        let asks = format!("each {name} fits the API servers of now");
-        let (_, newest) = match self.servers(gate, &asks) {
+    fn not_newer(&self, gate: &GateId, name: &str) -> Gate {
+        let (_, newest) = match self.servers(gate) {
             Ok(servers) => servers,
             Err(gate) => return gate,
         };
@@ -228,27 +188,25 @@ impl UpgradeJudge<'_> {
         };
         let mut all = self.versions.of(name).peekable();
         if all.peek().is_none() {
-            return self.gate(gate, &asks, Verdict::NotApplicable, format!("there is no {name}"));
+            return gate.gate(Verdict::NotApplicable, format!("there is no {name}"), self.at);
         }
-        self.of(
-            gate,
-            &asks,
+        gate.result(
             all.filter_map(offends).collect(),
             format!("none is newer than {}, or {BEHIND} minors behind {newest}", self.to),
+            self.at,
         )
     }
 
     /// V2: a worker comes after every API server, or its kubelet would be newer than one of them.
     fn control_plane_first(&self, nodes: &[NodeName]) -> Gate {
-        const NAME: &str = "V2-control-plane-first";
-        const ASKS: &str = "every API server has the target's minor before a worker gets it";
-        if let Err(gate) = self.servers(NAME, ASKS) {
+        const NAME: GateId = GateId::ControlPlaneFirst;
+        if let Err(gate) = self.servers(&NAME) {
             return gate;
         }
         let has_server =
             |node: &NodeName| self.versions.of("kube-apiserver").any(|one| one.node.as_ref() == Some(node));
         if nodes.iter().all(has_server) {
-            return self.gate(NAME, ASKS, Verdict::NotApplicable, "no worker is upgraded");
+            return NAME.gate(Verdict::NotApplicable, "no worker is upgraded", self.at);
         }
         let is_in_turn = |one: &&Component| one.node.as_ref().is_some_and(|node| nodes.contains(node));
         let left = self.versions.servers_before(self.to.minor).filter(|one| !is_in_turn(one));
@@ -263,15 +221,14 @@ impl UpgradeJudge<'_> {
                 about(one, format!("has {}, and is not upgraded in this run", one.version)).hint(hint(one))
             })
             .collect();
-        self.of(NAME, ASKS, offenders, "none stays behind")
+        NAME.result(offenders, "none stays behind", self.at)
     }
 
     /// V4: a kube-proxy works with the kubelet of its node.
     fn beside(&self) -> Gate {
-        const NAME: &str = "V4-proxies-beside-kubelets";
-        const ASKS: &str = "kube-proxy fits the kubelet of each node";
+        const NAME: GateId = GateId::ProxiesBesideKubelets;
         let Some((_, proxy)) = self.versions.span("kube-proxy") else {
-            return self.gate(NAME, ASKS, Verdict::NotApplicable, "there is no kube-proxy");
+            return NAME.gate(Verdict::NotApplicable, "there is no kube-proxy", self.at);
         };
         let is_apart = |one: &&Component| {
             one.kubernetes().is_none_or(|kubelet| {
@@ -280,13 +237,12 @@ impl UpgradeJudge<'_> {
         };
         let apart = self.versions.of("kubelet").filter(is_apart);
         let words = |one: &Component| about(one, format!("has {}, and kube-proxy {proxy}", one.version));
-        self.of(NAME, ASKS, apart.map(words).collect(), format!("kube-proxy {proxy}"))
+        NAME.result(apart.map(words).collect(), format!("kube-proxy {proxy}"), self.at)
     }
 
     /// V5.
     fn controllers(&self) -> Gate {
-        const ASKS: &str = "controller managers and schedulers are of the API servers' minor, or one behind";
-        let (oldest, newest) = match self.servers("V5-controllers", ASKS) {
+        let (oldest, newest) = match self.servers(&GateId::Controllers) {
             Ok(servers) => servers,
             Err(gate) => return gate,
         };
@@ -297,12 +253,11 @@ impl UpgradeJudge<'_> {
         };
         let off = parts.iter().flat_map(|name| self.versions.of(name)).filter(offends);
         let offenders = off.map(|one| about(one, format!("has {}", one.version))).collect();
-        self.of("V5-controllers", ASKS, offenders, format!("beside API servers {oldest} to {newest}"))
+        GateId::Controllers.result(offenders, format!("beside API servers {oldest} to {newest}"), self.at)
     }
 
     /// V9, U7: kubelets that are too old for the target have to be upgraded before the next control plane.
     fn old_kubelets(&self) -> Gate {
-        const ASKS: &str = "no kubelet is too old for the target";
         let is_old = |one: &&Component| {
             one.kubernetes().is_none_or(|version| version.minor + behind(version) < self.to.minor)
         };
@@ -317,26 +272,23 @@ impl UpgradeJudge<'_> {
             )
         };
         let offenders = old.map(|one| about(one, words(one)).hint(hint)).collect();
-        self.of(
-            "V9-old-kubelets",
-            ASKS,
+        GateId::OldKubelets.result(
             offenders,
             format!("all are from 1.{} on", self.to.minor.saturating_sub(BEHIND)),
+            self.at,
         )
     }
 
     /// kubeadm waits for all pods of a component, also for those of other nodes, and rolls back when one is not running.
     fn running(&self) -> Gate {
-        const ASKS: &str = "every control-plane pod runs";
         let off = self.versions.components.iter().filter(|one| !one.is_running);
         let hint = "kubeadm waits for it at every node, and rolls back when it does not come";
         let offenders = off.map(|one| about(one, "does not run".to_owned()).hint(hint)).collect();
-        self.of("control-plane-pods", ASKS, offenders, "all of them")
+        GateId::ControlPlanePods.result(offenders, "all of them", self.at)
     }
 
     /// V11.
     fn webhooks(&self) -> Gate {
-        const ASKS: &str = "webhooks take new versions of resources";
         let exact = &self.versions.exact_webhooks;
         let evidence = if exact.is_empty() {
             "all match equivalent versions".to_owned()
@@ -347,15 +299,14 @@ impl UpgradeJudge<'_> {
                 exact.join(", ")
             )
         };
-        self.gate("V11-webhooks", ASKS, Verdict::Passed, evidence)
+        GateId::Webhooks.gate(Verdict::Passed, evidence, self.at)
     }
 
     fn removed_apis(&self) -> Gate {
-        const ASKS: &str = "nobody asks for API versions that the target does not have";
         let Some((asked, unasked)) = &self.versions.deprecated else {
             let why =
                 "the API server's /metrics cannot be read: nonResourceURLs: [\"/metrics\"], verbs: [\"get\"]";
-            return self.gate("removed-apis", ASKS, Verdict::Unknown, why);
+            return GateId::RemovedApis.gate(Verdict::Unknown, why, self.at);
         };
         let gone = asked.iter().filter(|api| api.removed_in.is_some_and(|minor| minor <= self.to.minor));
         let hint =
@@ -369,26 +320,25 @@ impl UpgradeJudge<'_> {
                 "{} could not be asked, and each knows only what it was asked itself",
                 count(*unasked, "API server")
             );
-            return self.gate("removed-apis", ASKS, Verdict::Unknown, why);
+            return GateId::RemovedApis.gate(Verdict::Unknown, why, self.at);
         }
-        self.of("removed-apis", ASKS, offenders, "by the word of every API server, since its start")
+        GateId::RemovedApis.result(offenders, "by the word of every API server, since its start", self.at)
     }
 
     /// E2: kubeadm 1.34 brings etcd 3.6, and 1.37 brings 3.7.
     fn etcd(&self) -> Gate {
-        const NAME: &str = "E2-etcd";
-        const ASKS: &str = "etcd is ready for the version that the target brings";
+        const NAME: GateId = GateId::EtcdUpgrade;
         let (next, least) = match self.to.minor {
             34..=36 => ("3.6", REPAIRS),
             37.. => ("3.7", (3, 6, 11)),
-            _ => return self.gate(NAME, ASKS, Verdict::NotApplicable, "the same minor of etcd"),
+            _ => return NAME.gate(Verdict::NotApplicable, "the same minor of etcd", self.at),
         };
         if self.versions.of("etcd").next().is_none() {
             let why = "kubeadm does not upgrade this etcd: see its documentation";
-            return self.gate(NAME, ASKS, Verdict::NotApplicable, why);
+            return NAME.gate(Verdict::NotApplicable, why, self.at);
         }
         if self.versions.etcd.is_empty() {
-            return self.gate(NAME, ASKS, Verdict::Unknown, "no member told its version");
+            return NAME.gate(Verdict::Unknown, "no member told its version", self.at);
         }
         let wanted = format!("{}.{}.{}", least.0, least.1, least.2);
         let (mut wrong, mut doubts) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
@@ -406,19 +356,18 @@ impl UpgradeJudge<'_> {
                     format!("would begin {next} with wrong members, and may lose the quorum: {untrue}");
                 Offender::new("EtcdMember", names.join(", "), what).hint(self.repair(&wanted))
             };
-            return Gate::failed(NAME, ASKS, wrong.into_iter().map(offender).collect(), self.at);
+            return NAME.failed(wrong.into_iter().map(offender).collect(), self.at);
         }
         if !doubts.is_empty() {
             let words = format!("{wanted} or newer is safe; {}", doubts.join("; "));
-            return self.gate(NAME, ASKS, Verdict::Unknown, words);
+            return NAME.gate(Verdict::Unknown, words, self.at);
         }
         let is_read = self.versions.etcd.iter().all(|member| member.untrue.is_ok());
         let read = "the database of every member names the members that there are";
-        self.gate(
-            NAME,
-            ASKS,
+        NAME.gate(
             Verdict::Passed,
             if is_read { read.to_owned() } else { format!("{wanted} or newer") },
+            self.at,
         )
     }
 

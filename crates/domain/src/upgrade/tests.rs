@@ -1,7 +1,7 @@
 //! The rules, each with a cluster that keeps it and one that breaks it.
 
 use super::*;
-use crate::gate::{Gate, Verdict};
+use crate::gate::{Gate, GateGroup, GateId, Verdict};
 use crate::time::Stamp;
 
 fn component(name: &str, node: Option<&str>, version: &str) -> Component {
@@ -55,7 +55,7 @@ fn closed(versions: &Versions, target: &str) -> Vec<String> {
 fn closed_for(versions: &Versions, nodes: &[&str], target: &str) -> Vec<String> {
     let nodes: Vec<NodeName> = nodes.iter().copied().map(Into::into).collect();
     let gates = judge(versions, &nodes, to(target), Stamp(0));
-    gates.into_iter().filter(|gate| !gate.verdict.is_open()).map(|gate| gate.name).collect()
+    gates.into_iter().filter(|gate| !gate.verdict.is_open()).map(|gate| gate.name.into()).collect()
 }
 
 #[test]
@@ -206,7 +206,10 @@ fn components_that_do_not_fit_are_found_without_an_upgrade() {
 #[test]
 fn every_rule_is_named_in_the_plan() {
     let gates = judge(&versions("v1.35.2"), &[], to("v1.36.0"), Stamp(0));
-    assert_eq!(gates.iter().map(|gate| gate.name.as_str()).collect::<Vec<_>>(), GATES);
+    assert_eq!(
+        gates.iter().map(|gate| gate.name.clone()).collect::<Vec<_>>(),
+        GateId::all_in(GateGroup::Upgrade).collect::<Vec<_>>()
+    );
 }
 
 #[test]

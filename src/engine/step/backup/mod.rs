@@ -10,6 +10,7 @@ use crate::backend::store::{self, Listed, Location, SnapshotFile, here, seal};
 use crate::domain::change::Change;
 use crate::domain::cluster::ClusterState;
 use crate::domain::etcd::scheduled::newest;
+use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Step, StepKind};
@@ -120,7 +121,7 @@ pub(super) async fn backup(job: &Job) -> StepEnding {
         account.words.extend(copies::clear_up(job, cluster, good).await);
     }
     let words = account.words.join("; ");
-    Ok(if account.is_odd { job.found("backup-copy", words).await } else { Outcome::Done(words) })
+    Ok(if account.is_odd { job.found(&GateId::BackupCopy, words).await } else { Outcome::Done(words) })
 }
 
 /// The nodes. A snapshot by itself needs no API: it is for the hour in which there is none.

@@ -1,15 +1,13 @@
 //! Clears a NOSPACE alarm: compacts the history, disarms the alarm and verifies that etcd accepts writes.
 
-use super::checks::{
-    DOES_NOT_FIT, DefragTarget, QUOTA, QUOTA_CONDITION, checks, member_name, not_selected_hint,
-};
+use super::checks::{DOES_NOT_FIT, DefragTarget, checks, member_name, not_selected_hint};
 use super::member::defragment_node;
 use super::{refresh, require};
 use crate::backend::clock::now;
 use crate::backend::etcd::EtcdCluster;
 use crate::domain::change::Change;
 use crate::domain::etcd::MemberRow;
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::StepKind;
 use crate::domain::report::{FailureKind, Report};
@@ -113,9 +111,9 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
         }
     }
     if offenders.is_empty() {
-        Gate::new(QUOTA, QUOTA_CONDITION, verdict, sizes.join("; "), now())
+        GateId::EtcdQuota.gate(verdict, sizes.join("; "), now())
     } else {
-        Gate::failed(QUOTA, QUOTA_CONDITION, offenders, now())
+        GateId::EtcdQuota.failed(offenders, now())
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::backend::clock::now;
 use crate::backend::etcd::EtcdCluster;
 use crate::domain::etcd::{EtcdView, MemberRow, MemberStatus};
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::report::Report;
 use crate::domain::text::bytes;
@@ -12,14 +12,10 @@ use crate::engine::settings::Backends;
 use futures::future::join_all;
 use std::time::Duration;
 
-pub(super) const QUORUM: &str = "etcd-quorum";
-pub(super) const QUOTA: &str = "etcd-quota";
-pub(super) const DISK: &str = "etcd-disk";
-const PAUSE: &str = "etcd-pause";
-pub(super) const NAMES: [&str; 4] = [QUORUM, QUOTA, DISK, PAUSE];
+pub(super) const NAMES: [GateId; 4] =
+    [GateId::EtcdQuorum, GateId::EtcdQuota, GateId::EtcdDisk, GateId::EtcdPause];
 
 const QUORUM_CONDITION: &str = "etcd keeps its quorum while each member is blocked";
-pub(super) const QUOTA_CONDITION: &str = "every etcd member ends up below its quota";
 pub(super) const DOES_NOT_FIT: &str = "delete objects (with etcdctl del if the API server rejects the deletion) or raise \
      --quota-backend-bytes on every member, then run pitstop defrag again";
 /// Half the time after which kubeadm's liveness probe kills an unresponsive etcd.
@@ -79,7 +75,8 @@ fn failed(name: String, what: impl Into<String>, hint: impl Into<String>) -> Che
     CheckResult::Failed(Box::new(Offender::new("EtcdMember", name, what).hint(hint)))
 }
 
-fn gate(name: &str, asks: &str, results: impl IntoIterator<Item = CheckResult>) -> Gate {
+fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
+    let asks = if name == GateId::EtcdQuorum { QUORUM_CONDITION } else { name.description() };
     let (mut passed, mut unchecked, mut offenders) = (Vec::new(), Vec::new(), Vec::new());
     for result in results {
         match result {
@@ -116,7 +113,7 @@ pub(in crate::engine) async fn checks(backends: &Backends, nodes: &[NodeName]) -
                 .take()
                 .unwrap_or_else(|| "run pitstop info to see how etcd is reached".to_owned());
             let offender = Offender::new("EtcdCluster", "etcd", format!("cannot be read: {}", report.line()));
-            return vec![Gate::failed(QUORUM, QUORUM_CONDITION, vec![offender.hint(hint)], now())];
+            return vec![gate(GateId::EtcdQuorum, [CheckResult::Failed(Box::new(offender.hint(hint)))])];
         }
     };
     let mut targets = DefragTarget::on(&clusters, nodes);
@@ -141,24 +138,20 @@ pub(in crate::engine) async fn checks(backends: &Backends, nodes: &[NodeName]) -
         join_all(targets.iter().map(|target| disk(*target, false))),
     );
     vec![
-        gate(QUORUM, QUORUM_CONDITION, strangers.into_iter().chain(targets.iter().copied().map(quorum))),
-        gate(QUOTA, QUOTA_CONDITION, quotas.into_iter().flatten()),
+        gate(GateId::EtcdQuorum, strangers.into_iter().chain(targets.iter().copied().map(quorum))),
+        gate(GateId::EtcdQuota, quotas.into_iter().flatten()),
         disk_gate(disks),
-        gate(
-            PAUSE,
-            "no member is blocked long enough to fail its liveness probe",
-            targets.iter().copied().filter_map(pause),
-        ),
+        gate(GateId::EtcdPause, targets.iter().copied().filter_map(pause)),
     ]
 }
 
 /// Checks one member immediately before it is defragmented, after any compaction.
 pub(super) async fn before_member(target: DefragTarget<'_>) -> [Gate; 2] {
-    [gate(QUORUM, QUORUM_CONDITION, [quorum(target)]), disk_gate([disk(target, true).await])]
+    [gate(GateId::EtcdQuorum, [quorum(target)]), disk_gate([disk(target, true).await])]
 }
 
 fn disk_gate(results: impl IntoIterator<Item = CheckResult>) -> Gate {
-    gate(DISK, "each member's disk has space for a second copy of its data", results)
+    gate(GateId::EtcdDisk, results)
 }
 
 fn quorum(target: DefragTarget<'_>) -> CheckResult {

@@ -8,7 +8,7 @@ use super::{blocks_api_writes, read};
 use crate::backend::clock::now;
 use crate::backend::kube::Cluster;
 use crate::domain::actor::Leader;
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::report::Report;
 use crate::engine::job::Job;
 use crate::engine::step::gates::{not_passed, show_closed};
@@ -114,14 +114,14 @@ fn gates(missing: &[&ControlPlanePart], is_full: bool) -> [Gate; 2] {
     let asks = "the leader leases that were fresh before this run are fresh";
     let leaders = if is_full {
         Gate::new(
-            "leaders",
+            GateId::Leaders,
             asks,
             Verdict::NotApplicable,
             "leases cannot be renewed while etcd is full",
             now(),
         )
     } else {
-        gate("leaders", asks, leases)
+        gate(GateId::Leaders, asks, leases)
     };
-    [gate("api", "the API servers that were ready before this run are ready", servers), leaders]
+    [gate(GateId::Api, "the API servers that were ready before this run are ready", servers), leaders]
 }

@@ -17,7 +17,7 @@ use super::gates::{not_passed, open_gates};
 use crate::backend::error::Error;
 use crate::backend::etcd::{Etcd, EtcdCluster};
 use crate::domain::etcd::EtcdView;
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
 use crate::domain::lock::LockChoice;
@@ -43,7 +43,7 @@ pub(in crate::engine) fn steps(request: &Request, facts: &PlanInput) -> Vec<Step
     }
     nodes.retain(|node| request.nodes.is_empty() || request.nodes.contains(node));
     let preflight = Step {
-        gates: checks::NAMES.map(str::to_owned).to_vec(),
+        gates: checks::NAMES.to_vec(),
         timeout: SHORT,
         ..Step::new(
             StepKind::Preflight,
@@ -82,7 +82,7 @@ fn member_step(node: &NodeName) -> Step {
         "defragment etcd on {node}, then wait for the API servers; a leader transfers leadership first"
     );
     Step {
-        gates: [checks::QUORUM, checks::DISK, "api", "leaders"].map(str::to_owned).to_vec(),
+        gates: vec![GateId::EtcdQuorum, GateId::EtcdDisk, GateId::Api, GateId::Leaders],
         timeout: MEMBER_TIMEOUT,
         may_skip: true,
         ..Step::on(StepKind::Defragment, node, what, "etcdctl defrag --command-timeout=10m  # on that member")

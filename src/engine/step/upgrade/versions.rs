@@ -7,16 +7,14 @@ use crate::backend::etcd::Etcd;
 use crate::backend::host::Hosts;
 use crate::domain::alike::differences;
 use crate::domain::etcd::{EtcdView, MemberRow, parse_version};
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, GateGroup, GateId, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Plan, SHORT, Step, StepKind};
 use crate::domain::report::Report;
 use crate::domain::run::Outcome;
 use crate::domain::text::count;
-use crate::domain::upgrade::{
-    EtcdMember, GATES, Image, VersionChange, Versions, judge, skew, summary, table,
-};
+use crate::domain::upgrade::{EtcdMember, Image, VersionChange, Versions, judge, skew, summary, table};
 use crate::domain::version::Version;
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Backends;
@@ -25,7 +23,6 @@ use serde::Serialize;
 use serde_json::Value;
 use std::time::Duration;
 
-const HOSTS: &str = "upgrade-hosts";
 pub(super) const TOGETHER: usize = 8;
 
 /// What an upgrade would change, and by which rules it may.
@@ -83,9 +80,7 @@ pub(in crate::engine) async fn check_upgrade(
 }
 
 pub async fn version_skew(backends: &Backends) -> [Gate; 2] {
-    const FIT: &str = "the versions of the components fit each other";
-    const ALIKE: &str = "all control planes run the same versions with the same flags";
-    const SAME: &str = "control-planes-alike";
+    const SAME: GateId = GateId::ControlPlanesAlike;
     let cluster = &backends.cluster;
     let read = async {
         let rows = cluster.node_objects().await?;
@@ -95,21 +90,19 @@ pub async fn version_skew(backends: &Backends) -> [Gate; 2] {
     match read.await {
         Ok((rows, components)) => {
             let alike = match cluster.control_pods().await {
-                Err(error) => Gate::new(SAME, ALIKE, Verdict::Unknown, Report::from(error).line(), now()),
-                Ok(pods) => match differences(&pods, &components, &rows.into_iter().collect()) {
-                    none if none.is_empty() => {
-                        Gate::new(SAME, ALIKE, Verdict::Passed, "no difference", now())
-                    }
-                    offenders => Gate::failed(SAME, ALIKE, offenders, now()),
-                },
+                Err(error) => SAME.gate(Verdict::Unknown, Report::from(error).line(), now()),
+                Ok(pods) => SAME.result(
+                    differences(&pods, &components, &rows.into_iter().collect()),
+                    "no difference",
+                    now(),
+                ),
             };
             [skew(&components, now()), alike]
         }
         // who may not read all of it is told so
         Err(error) => {
             let why = Report::from(error).line();
-            let unknown = |name, asks| Gate::new(name, asks, Verdict::Unknown, why.clone(), now());
-            [unknown("version-skew", FIT), unknown(SAME, ALIKE)]
+            [GateId::VersionSkew, SAME].map(|id| id.gate(Verdict::Unknown, &why, now()))
         }
     }
 }
@@ -150,7 +143,7 @@ async fn etcd_members(etcd: &Etcd, view: &EtcdView, to: Version) -> Vec<EtcdMemb
 
 pub(in crate::engine) fn plan(nodes: &[NodeName], to: Version) -> Step {
     Step {
-        gates: GATES.iter().copied().chain([HOSTS]).map(str::to_owned).collect(),
+        gates: GateId::all_in(GateGroup::Upgrade).chain([GateId::UpgradeHosts]).collect(),
         timeout: SHORT * 3,
         unchecked: vec![
             "old API versions in manifests that were not applied lately".to_owned(),
@@ -184,11 +177,8 @@ pub(in crate::engine) async fn look(job: &Job) -> StepEnding {
 }
 
 async fn check_hosts(backends: &Backends, nodes: &[NodeName], to: Version) -> Result<Gate, Error> {
-    const ASKS: &str = "every host gets its packages, has room for them, and can run the new kubelet";
     let Some(hosts) = &backends.hosts else {
-        return Ok(Gate::new(
-            HOSTS,
-            ASKS,
+        return Ok(GateId::UpgradeHosts.gate(
             Verdict::Unknown,
             "an upgrade needs SSH, which is disabled",
             now(),
@@ -200,13 +190,7 @@ async fn check_hosts(backends: &Backends, nodes: &[NodeName], to: Version) -> Re
     let rows = backends.cluster.node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
     let asked: Vec<_> = rows.map(|row| obstacles(hosts.clone(), row, to, may_cgroup_1)).collect();
     let found: Vec<Vec<Offender>> = futures::stream::iter(asked).buffered(TOGETHER).collect().await;
-    let offenders = found.concat();
-    Ok(if offenders.is_empty() {
-        let evidence = format!("{} asked", count(nodes.len(), "host"));
-        Gate::new(HOSTS, ASKS, Verdict::Passed, evidence, now())
-    } else {
-        Gate::failed(HOSTS, ASKS, offenders, now())
-    })
+    Ok(GateId::UpgradeHosts.result(found.concat(), format!("{} asked", count(nodes.len(), "host")), now()))
 }
 
 fn allows_cgroup_v1(kubelet_config: &str) -> bool {
