@@ -29,6 +29,8 @@ pub struct Error {
     pub no_login: Option<NoLogin>,
     /// A connection that had come about broke before the whole answer was there.
     pub is_lost: bool,
+    /// A watch was forbidden, and the feed polls instead.
+    pub is_polling: bool,
 }
 
 impl Error {
@@ -51,6 +53,7 @@ impl Error {
             refusal: None,
             no_login: None,
             is_lost: false,
+            is_polling: false,
         }
     }
 

@@ -4,8 +4,8 @@
 
 use super::model::{Model, Pane};
 use super::phase::{SourceState, pulse};
-use crate::domain::etcd::EtcdView;
 use crate::domain::etcd::space::ALARM_KIND;
+use crate::domain::etcd::{EtcdView, Quorum};
 use crate::domain::feed::Source;
 use crate::domain::finding::Finding;
 use crate::domain::gate::GateId;
@@ -97,7 +97,7 @@ fn counts(model: &Model, finding: &Finding) -> bool {
         model.run_on(&node).is_some() || roll.track(&node).is_some_and(|track| track.phase.is_at_work());
     // a control plane that is being replaced is missed by etcd too
     let is_replaced = finding.offender.kind.starts_with("Etcd")
-        && !margin(model).contains("lost")
+        && quorum(model).is_none_or(|quorum| quorum.margin().is_some())
         && roll.at_work().iter().any(|track| model.known.cluster.hosts_control_plane_or_etcd(&track.name));
     // one that has just joined is not Ready yet
     let created = model.known.cluster.nodes.get(&node).and_then(|row| row.created);
@@ -105,10 +105,12 @@ fn counts(model: &Model, finding: &Finding) -> bool {
     !is_in_work && !is_replaced && !is_new && finding.gates.iter().any(|gate| !CALM.contains(gate))
 }
 
+fn quorum(model: &Model) -> Option<Quorum> {
+    model.known.cluster.etcd.as_ref().filter(|etcd| !etcd.is_silent()).and_then(|etcd| etcd.quorum())
+}
+
 fn margin(model: &Model) -> &'static str {
-    let quorum =
-        model.known.cluster.etcd.as_ref().filter(|etcd| !etcd.is_silent()).and_then(|etcd| etcd.quorum());
-    match quorum.map(|quorum| (quorum.voters, quorum.margin())) {
+    match quorum(model).map(|quorum| (quorum.voters, quorum.margin())) {
         Some((_, None)) => "; etcd has lost its quorum",
         Some((2.., Some(0))) => "; etcd cannot lose another member",
         _ => "",

@@ -128,8 +128,13 @@ pub fn booted(model: &Model, row: &NodeRow) -> Option<Stamp> {
 
 /// What is known of etcd's quorum, in words; when no member answers, with what was known last.
 pub fn quorum_words(model: &Model) -> Option<String> {
+    quorum_summary(model, true)
+}
+
+/// Describes the quorum, lagging members and the last known state. Without `with_prefix`, the leading `etcd` is omitted.
+pub fn quorum_summary(model: &Model, with_prefix: bool) -> Option<String> {
     let etcd = model.known.cluster.etcd.as_ref()?;
-    let mut words = etcd.words()?;
+    let mut words = etcd.summary(with_prefix)?;
     let behind = behind(etcd);
     if behind > 0 {
         words.push_str(&format!(", {behind} behind"));

@@ -75,9 +75,9 @@ pub fn step(number: usize, step: &Step) -> String {
     let head = wrapped(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
     let mut text = format!("{}\n", head.join("\n"));
     let mut add = |label: &str, words: &str| {
-        let label = format!("      {label:<9} ");
         // a command stays in one piece
-        let lines = wrapped(&label, words, if label.contains("command") { usize::MAX } else { WIDTH });
+        let width = if label == "command" { usize::MAX } else { WIDTH };
+        let lines = wrapped(&format!("      {label:<9} "), words, width);
         let _ = writeln!(text, "{}", lines.join("\n"));
     };
     if let Some(why) = &step.not_applicable {

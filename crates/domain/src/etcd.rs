@@ -390,33 +390,42 @@ impl EtcdView {
 
     /// What is known of the quorum, in words. `QUORUM LOST` only by the word of a member that answers.
     pub fn words(&self) -> Option<String> {
-        let words: Vec<String> = self.clusters().filter_map(Self::own_words).collect();
-        (!words.is_empty()).then(|| words.join("; "))
+        self.summary(true)
     }
 
-    fn own_words(&self) -> Option<String> {
-        let words = self.quorum_words()?;
-        let rest = words.strip_prefix("etcd").unwrap_or(&words);
-        Some(format!("{}{rest}", self.label()))
+    /// Describes the quorum of every cluster. Without `with_prefix`, the leading `etcd` is omitted.
+    pub fn summary(&self, with_prefix: bool) -> Option<String> {
+        let mut parts = Vec::new();
+        for cluster in self.clusters() {
+            let Some((separator, state)) = cluster.quorum_words() else { continue };
+            let label = if with_prefix || !parts.is_empty() {
+                cluster.label()
+            } else {
+                cluster.name.trim_end().to_owned()
+            };
+            parts.push(if label.is_empty() { state } else { format!("{label}{separator}{state}") });
+        }
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 
-    fn quorum_words(&self) -> Option<String> {
+    /// Returns the separator that follows the cluster's label, and the state of its quorum.
+    fn quorum_words(&self) -> Option<(&'static str, String)> {
         if self.unseen.is_some() {
             let answer = self.members.iter().filter(|member| member.speaks()).count();
             return Some(match answer {
-                0 => "etcd quorum unknown".to_owned(),
-                _ => format!("etcd: {answer} answer, quorum unknown"),
+                0 => (" ", "quorum unknown".to_owned()),
+                _ => (": ", format!("{answer} answer, quorum unknown")),
             });
         }
         let quorum = self.quorum()?;
         if self.is_silent() {
-            return Some("etcd: no member answers".to_owned());
+            return Some((": ", "no member answers".to_owned()));
         }
         if quorum.margin().is_none() && self.leader().is_some() {
             // the members that answer follow a leader; too few of them are well
-            return Some(format!("etcd {}/{} healthy, none to spare", quorum.healthy, quorum.voters));
+            return Some((" ", format!("{}/{} healthy, none to spare", quorum.healthy, quorum.voters)));
         }
-        Some(quorum.words())
+        Some((" ", quorum.summary()))
     }
 
     /// Counts voters and healthy voters; `None` while no membership is known, or not all of it.

@@ -158,7 +158,7 @@ impl<W: Wire> Follower<W> {
                 Ok(End::Resume) => self.pause().await,
                 Err(error) if error.kind == FailureKind::Forbidden => {
                     let error = error.because("listing every few seconds takes its place");
-                    self.say(Err(error)).await;
+                    self.say(Err(Error { is_polling: true, ..error })).await;
                     self.poll().await;
                     return;
                 }

@@ -3,7 +3,7 @@
 use super::{About, Column, Fit};
 use crate::console::cell::{Cell, Shown, Tone, say};
 use crate::console::model::Model;
-use crate::console::phase::{quorum_tone, quorum_words};
+use crate::console::phase::{quorum_summary, quorum_tone};
 use crate::domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 use crate::domain::feed::Source;
 use crate::domain::text::bytes;
@@ -68,11 +68,7 @@ pub const COLUMNS: &[Of] = &[
 
 pub(super) fn about(model: &Model) -> About<'_> {
     let view = model.known.cluster.etcd.as_ref();
-    let words = quorum_words(model).filter(|_| view.is_some());
-    let margin = words.map(|words| {
-        let words = words.strip_prefix("etcd: ").or(words.strip_prefix("etcd ")).unwrap_or(&words).to_owned();
-        (quorum_tone(model), words)
-    });
+    let margin = quorum_summary(model, false).map(|words| (quorum_tone(model), words));
     let access = view.map_or("", |view| view.access.as_str());
     About {
         source: Source::Etcd,

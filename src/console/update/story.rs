@@ -49,9 +49,9 @@ fn is_worth_a_line(event: &RunEvent, told: &LogEntry) -> bool {
 fn line(run: &RunView, told: &LogEntry, outer: &RunEvent) -> LogLine {
     let step = told.step.and_then(|step| run.steps.get(step));
     let name = step.map(|view| format!("{}: ", text::name(&view.step))).unwrap_or_default();
-    let words = told.line();
     // the sign before it says how it ended
-    let words = words.strip_prefix("done: ").or(words.strip_prefix("FAILED: ")).unwrap_or(&words);
+    let words =
+        LogEntry { text: told.unlabeled.as_ref().unwrap_or(&told.text).clone(), ..told.clone() }.line();
     LogLine {
         at: outer.at,
         level: told.level,

@@ -28,7 +28,7 @@ pub(super) fn backups(scene: &GateInput) -> Judged {
         return judged(vec![none], String::new());
     };
     let is_fresh = newest.succeeded.is_some_and(|at| scene.clock.since(at) <= limit);
-    let what = words.split_once(' ').map_or(words.as_str(), |(_, what)| what);
+    let what = newest.status(scene.clock);
     let stale = Offender::new(&newest.kind, &newest.name, what).within(&newest.namespace).hint(hint(newest));
     let offenders = if is_fresh { Vec::new() } else { vec![stale] };
     judged(offenders, words)

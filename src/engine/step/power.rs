@@ -16,12 +16,15 @@ use std::time::Duration;
 pub(in crate::engine) fn plan(node: &NodeName, kind: Kind, next: Option<NextBoot>, is_locked: bool) -> Step {
     let step = plain(node, kind, is_locked);
     let Some(next) = next.map(NextBoot::word) else { return step };
-    let (client, _) = step.command.split_once(" power ").unwrap_or((&step.command, ""));
     Step {
         what: format!("{}; its next boot is from {next}", step.what),
-        command: format!("{client} bootdev {next}; {}", step.command),
+        command: format!("{} bootdev {next}; {}", chassis_command(node), step.command),
         ..step
     }
+}
+
+fn chassis_command(node: &NodeName) -> String {
+    format!("ipmitool -I lanplus -H BMC-OF-{node} -U USER -E chassis")
 }
 
 fn plain(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
@@ -36,7 +39,7 @@ fn plain(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
                 StepKind::Power,
                 node,
                 format!("switch the machine of {node} off, immediately and without a shutdown; it stays off"),
-                format!("ipmitool -I lanplus -H BMC-OF-{node} -U USER -E chassis power off"),
+                format!("{} power off", chassis_command(node)),
             )
         };
     }
@@ -49,7 +52,7 @@ fn plain(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
             StepKind::Power,
             node,
             format!("switch the machine of {node} off and on, immediately and without a shutdown"),
-            format!("ipmitool -I lanplus -H BMC-OF-{node} -U USER -E chassis power cycle"),
+            format!("{} power cycle", chassis_command(node)),
         )
     }
 }

@@ -63,9 +63,14 @@ impl Quorum {
 
     /// `etcd 3/3, can lose 1`, `etcd 2/3, can lose 0`, `etcd 1/3, QUORUM LOST`.
     pub fn words(self) -> String {
+        format!("etcd {}", self.summary())
+    }
+
+    /// Formats the counts and the margin: `3/3, can lose 1`.
+    pub(super) fn summary(self) -> String {
         match self.margin() {
-            Some(spare) => format!("etcd {}/{}, can lose {spare}", self.healthy, self.voters),
-            None => format!("etcd {}/{}, QUORUM LOST", self.healthy, self.voters),
+            Some(spare) => format!("{}/{}, can lose {spare}", self.healthy, self.voters),
+            None => format!("{}/{}, QUORUM LOST", self.healthy, self.voters),
         }
     }
 }

@@ -53,10 +53,14 @@ pub struct ScheduledBackup {
 impl ScheduledBackup {
     /// `kube-system/etcd-backup succeeded 3h ago`.
     pub fn words(&self, now: Stamp) -> String {
-        let Self { namespace, name, .. } = self;
+        format!("{}/{} {}", self.namespace, self.name, self.status(now))
+    }
+
+    /// Describes the latest results, without the name: `succeeded 3h ago`.
+    pub fn status(&self, now: Stamp) -> String {
         let mut words = match self.succeeded {
-            Some(at) => format!("{namespace}/{name} succeeded {} ago", brief(now.since(at))),
-            None => format!("{namespace}/{name} has not succeeded yet, as far as its status tells"),
+            Some(at) => format!("succeeded {} ago", brief(now.since(at))),
+            None => "has not succeeded yet, as far as its status tells".to_owned(),
         };
         if let Some(at) = self.failed.filter(|at| self.succeeded.is_none_or(|succeeded| succeeded < *at)) {
             words.push_str(&format!(", and failed {} ago", brief(now.since(at))));

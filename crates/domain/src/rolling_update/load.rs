@@ -31,9 +31,14 @@ pub struct BlockingBudget {
 impl BlockingBudget {
     /// `blocked by shop/web (needs 3, has 3)`.
     pub fn words(&self) -> String {
+        format!("blocked by {}", self.cause())
+    }
+
+    /// Names the blocking budgets, with the reason.
+    pub(super) fn cause(&self) -> String {
         match &self.second {
-            Some(second) => format!("blocked by {} and {second}, which cover the same pod", self.budget),
-            None => format!("blocked by {} (needs {}, has {})", self.budget, self.needs, self.has),
+            Some(second) => format!("{} and {second}, which cover the same pod", self.budget),
+            None => format!("{} (needs {}, has {})", self.budget, self.needs, self.has),
         }
     }
 }

@@ -242,11 +242,8 @@ fn moving(track: &Track, now: Stamp) -> String {
         let is_all = load.free == 0 && load.leaving == 0;
         let span = now.since(block.since);
         let since = if span.as_secs() > 0 { format!(" for {}", brief(span)) } else { String::new() };
-        let words = if load.free > 0 {
-            block.words().replacen("blocked", "will be blocked", 1)
-        } else {
-            block.words()
-        };
+        let words =
+            if load.free > 0 { format!("will be blocked by {}", block.cause()) } else { block.words() };
         return match (is_all, load.leaving) {
             (true, _) => format!("{words}{since}"),
             (false, 0) => words,

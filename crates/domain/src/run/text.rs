@@ -26,11 +26,13 @@ pub struct LogEntry {
     pub more: Vec<String>,
     /// Only a full account needs it: what comes next tells it too.
     pub is_detail: bool,
+    /// For a step that succeeded or failed: the text without its outcome label, for views that show a symbol instead.
+    pub unlabeled: Option<String>,
 }
 
 impl LogEntry {
     fn new(level: Level, step: Option<usize>, text: impl Into<String>) -> Self {
-        Self { level, step, text: text.into(), more: Vec::new(), is_detail: false }
+        Self { level, step, text: text.into(), more: Vec::new(), is_detail: false, unlabeled: None }
     }
 
     fn info(text: impl Into<String>) -> Self {
@@ -231,12 +233,17 @@ fn ended(step: usize, how: &Outcome, took_ms: u64) -> LogEntry {
         Outcome::Failed(_) => Level::Error,
     };
     let Outcome::Failed(report) = how else {
-        return LogEntry::new(level, Some(step), format!("{} ({took})", outcome(how)));
+        let unlabeled = if let Outcome::Done(words) = how { Some(format!("{words} ({took})")) } else { None };
+        return LogEntry {
+            unlabeled,
+            ..LogEntry::new(level, Some(step), format!("{} ({took})", outcome(how)))
+        };
     };
     let causes = report.causes.iter().map(|cause| format!("because: {cause}"));
     let hint = report.hint.iter().map(|hint| format!("hint: {hint}"));
-    let text = format!("FAILED: {} ({took})", report.message);
-    LogEntry::new(level, Some(step), text).with(causes.chain(hint).collect())
+    let text = format!("{} ({took})", report.message);
+    let entry = LogEntry::new(level, Some(step), format!("FAILED: {text}"));
+    LogEntry { unlabeled: Some(text), ..entry.with(causes.chain(hint).collect()) }
 }
 
 pub fn decision(order: &RunCommand) -> String {

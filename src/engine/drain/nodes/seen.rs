@@ -39,7 +39,7 @@ impl Drain<'_> {
             Err(error) => error,
         };
         match error.kind {
-            FailureKind::Forbidden if error.op.starts_with("watch") => {
+            FailureKind::Forbidden if error.is_polling => {
                 if self.listed.insert(source) {
                     let hint = error.hint.as_deref().unwrap_or_default();
                     let words =
