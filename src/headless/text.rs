@@ -1,6 +1,6 @@
 //! Lines for people: errors, plans, gates.
 
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::plan::Step;
 use crate::domain::report::Report;
 use crate::domain::time::{Stamp, brief};
@@ -75,9 +75,9 @@ pub fn step(number: usize, step: &Step) -> String {
     let head = wrapped(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
     let mut text = format!("{}\n", head.join("\n"));
     let mut add = |label: &str, words: &str| {
-        let label = format!("      {label:<9} ");
         // a command stays in one piece
-        let lines = wrapped(&label, words, if label.contains("command") { usize::MAX } else { WIDTH });
+        let width = if label == "command" { usize::MAX } else { WIDTH };
+        let lines = wrapped(&format!("      {label:<9} "), words, width);
         let _ = writeln!(text, "{}", lines.join("\n"));
     };
     if let Some(why) = &step.not_applicable {
@@ -86,7 +86,7 @@ pub fn step(number: usize, step: &Step) -> String {
     }
     add("command", &step.command);
     if !step.gates.is_empty() {
-        add("gates", &step.gates.join(", "));
+        add("gates", &GateId::join(&step.gates));
     }
     if !step.timeout.is_zero() {
         add("deadline", &brief(step.timeout));

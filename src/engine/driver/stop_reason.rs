@@ -56,7 +56,7 @@ impl Driver {
             shared.events.emit(RunChange::Noted { step: 0, text: report.line(), warn: true }).await;
         }
         for (gate, reason) in added {
-            self.decided(0, RunCommand::Accept { step: 0, gate, reason }, ()).await;
+            self.decided(0, RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason }, ()).await;
         }
         shared.accepted.add_all(&shared.checkpoint().accepted_on_resume);
     }

@@ -6,8 +6,7 @@
 use super::turns::Turns;
 use crate::backend::clock::now;
 use crate::domain::checklist::worse;
-use crate::domain::finding::asks;
-use crate::domain::gate::{Gate, Verdict};
+use crate::domain::gate::{Gate, GateGroup, GateId, Verdict};
 use crate::domain::plan::StepKind;
 use crate::domain::roll::{RollGroup, TurnView};
 use crate::domain::run::{Outcome, RunChange, RunView, StepState, StepView};
@@ -70,7 +69,8 @@ impl Driver {
         let Some(view) = turns.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
         let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::Aftermath);
         let checks = view.steps.iter().filter(|one| has_warned(one) && is_final_check(one.step.kind));
-        let is_open_finding = |gate: &&Gate| !gate.verdict.is_open() && asks(&gate.name).is_some();
+        let is_open_finding =
+            |gate: &&Gate| !gate.verdict.is_open() && gate.name.group() == GateGroup::Finding;
         let findings: Vec<Gate> =
             checks.flat_map(|one| &one.gates).filter(is_open_finding).cloned().collect();
         for gate in findings {
@@ -146,8 +146,8 @@ async fn open_findings(mut job: Job) -> Vec<String> {
     let read = tokio::time::timeout(READ_TIMEOUT, aftermath::check(&job)).await;
     let applications = match read {
         Ok(Ok(gate)) => gate,
-        Ok(Err(report)) => finding("applications", Verdict::Unknown, report.line()),
-        Err(_) => finding("applications", Verdict::Unknown, "timed out listing pods".to_owned()),
+        Ok(Err(report)) => GateId::Applications.gate(Verdict::Unknown, report.line(), now()),
+        Err(_) => GateId::Applications.gate(Verdict::Unknown, "timed out listing pods".to_owned(), now()),
     };
     let mut open = Vec::new();
     for gate in [applications, last_check(&job).await] {
@@ -157,10 +157,6 @@ async fn open_findings(mut job: Job) -> Vec<String> {
         }
     }
     open
-}
-
-fn finding(name: &str, verdict: Verdict, evidence: String) -> Gate {
-    Gate::new(name, asks(name).unwrap_or_default(), verdict, evidence, now())
 }
 
 /// Evaluates the gates of a node's last check for the whole cluster, against the baseline from before the first node.
@@ -183,7 +179,7 @@ async fn last_check(job: &Job) -> Gate {
         }
     }
     if problems.is_empty() {
-        return finding("last-check", Verdict::Passed, "no unexpected changes".to_owned());
+        return GateId::LastCheck.gate(Verdict::Passed, "no unexpected changes".to_owned(), now());
     }
-    finding("last-check", Verdict::Failed, problems.join("; "))
+    GateId::LastCheck.gate(Verdict::Failed, problems.join("; "), now())
 }

@@ -3,7 +3,7 @@
 
 use crate::backend::clock::now;
 use crate::domain::apps::{AppBefore, AppPods, AppSize, Application, LONGEST_START, by_app, short};
-use crate::domain::gate::{Gate, Offender, Verdict};
+use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::ids::{NodeName, Text};
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::pod::PodRow;
@@ -83,11 +83,10 @@ pub(in crate::engine) async fn check(job: &Job) -> Result<Gate, Report> {
 }
 
 async fn finding(job: &Job, offenders: Vec<Offender>, details: &mut Details) -> Gate {
-    let asks = "the applications have as many Ready pods as before";
     if offenders.is_empty() {
-        return Gate::new("applications", asks, Verdict::Passed, "no application is under-replicated", now());
+        return GateId::Applications.gate(Verdict::Passed, "no application is under-replicated", now());
     }
-    let mut gates = [Gate::failed("applications", asks, offenders, now())];
+    let mut gates = [GateId::Applications.failed(offenders, now())];
     details.add(&job.backends().cluster, &mut gates).await;
     let [gate] = gates;
     gate
@@ -101,7 +100,7 @@ pub(super) async fn wait(job: &Job) -> StepEnding {
     let (begun, mut details) = (Instant::now(), Details::default());
     let has_failed = |view: &RunView| view.steps.get(job.index).is_some_and(|step| !step.gates.is_empty());
     loop {
-        let is_accepted = job.shared.accepted.has("applications", job.step.kind);
+        let is_accepted = job.shared.accepted.has(&GateId::Applications, job.step.kind);
         let (offenders, homeless) = missing(job, &before).await?;
         if offenders.is_empty() && job.shared.events.look(has_failed).unwrap_or_default() {
             // Replace the finding of the earlier attempt.

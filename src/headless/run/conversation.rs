@@ -2,7 +2,7 @@
 
 use super::RunOptions;
 use crate::backend::clock::now;
-use crate::domain::finding::{Weight, weight};
+use crate::domain::finding::Weight;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Step, StepKind};
 use crate::domain::report::Report;
@@ -153,9 +153,10 @@ impl Conversation {
         let current = run.findings().into_iter().flat_map(|(_, gates)| gates);
         let failed =
             warned.flat_map(|step| &step.gates).chain(current).filter(|gate| !gate.verdict.is_open());
-        let names: BTreeSet<&str> = failed.map(|gate| gate.name.as_str()).collect();
-        let acceptable = names.into_iter().filter(|name| weight(name) == Weight::StopsYes);
-        let flags: Vec<String> = acceptable.map(|name| format!("--accept {name}=\"the reason\"")).collect();
+        let acceptable = failed.filter(|gate| gate.name.weight() == Weight::StopsYes);
+        let acceptable: BTreeSet<&str> = acceptable.map(|gate| gate.name.as_str()).collect();
+        let flags: Vec<String> =
+            acceptable.iter().map(|name| format!("--accept {name}=\"the reason\"")).collect();
         if flags.is_empty() {
             return;
         }

@@ -219,6 +219,10 @@ async fn short_runs_resume_from_every_step_without_configuration() {
     for (request, effect) in cases {
         Box::pin(assert_resumes_from_every_step(SMALL, &request, &[effect])).await;
     }
+    let cordoned =
+        "[[node]]\nname = 'worker-1'\ncordoned = true\n[[node]]\nname = 'worker-2'\ncordoned = true\n";
+    let uncordon = request(Kind::Uncordon, &["worker-1", "worker-2"]);
+    Box::pin(assert_resumes_from_every_step(cordoned, &uncordon, &["uncordon worker-2"])).await;
 }
 
 #[tokio::test(start_paused = true)]
