@@ -1,8 +1,10 @@
-//! Names the commit in `--version`, in release builds only: while somebody works, a commit rebuilds nothing.
+//! Adds the commit hash to `--version`. Only release builds include it, so that committing does not trigger a rebuild
+//! during development.
 
 use std::path::Path;
 use std::process::Command;
 
+/// Runs git and returns its stdout, or `None` if it fails.
 fn git(args: &[&str]) -> Option<String> {
     let answer = Command::new("git").args(args).output().ok().filter(|answer| answer.status.success())?;
     String::from_utf8(answer.stdout).ok()
@@ -12,7 +14,8 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let variable = |name| std::env::var(name).unwrap_or_default();
     let mut version = variable("CARGO_PKG_VERSION");
-    // the first line is empty at the top of a checkout: an archive that was unpacked within another one is not of its commit
+    // The prefix line is empty only at the root of a checkout. A source archive unpacked inside another repository must
+    // not report that repository's commit.
     let commit =
         git(&["rev-parse", "--show-prefix", "--short", "HEAD"]).filter(|_| variable("PROFILE") == "release");
     if let Some(commit) = commit.as_deref().and_then(|lines| lines.strip_prefix('\n')) {

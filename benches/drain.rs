@@ -1,13 +1,13 @@
-//! Draining a node, beside kubectl: wall time of the whole command, requests and refused evictions, case by case.
+//! Benchmarks draining a node against kubectl. Reports the wall time, requests and rejected evictions of each case.
 //!
 //! ```text
-//! cargo bench --bench drain                  # release builds
-//! cargo bench --profile dev --bench drain    # without waiting for one
-//! cargo bench --bench drain -- 100 1.2s      # only the cases whose names hold one of the words
+//! cargo bench --bench drain                  # release build
+//! cargo bench --profile dev --bench drain    # skip the release build
+//! cargo bench --bench drain -- 100 1.2s      # only cases whose name contains an argument
 //! ```
 //!
-//! For each case and each client a simulated cluster of its own is served over its socket, so that both begin alike;
-//! what the server answered is read from its `/sim/requests` afterwards.
+//! Each case and client gets its own simulated cluster, so both clients start from the same state. Request counts are
+//! read from the cluster's `/sim/requests` endpoint afterwards.
 
 use pitstop::backend::kube::KubeOptions;
 use serde::Deserialize;
@@ -19,15 +19,15 @@ use tokio::time::Instant;
 const PITSTOP: &str = env!("CARGO_BIN_EXE_pitstop");
 const NODE: &str = "worker-1";
 
-/// One case.
+/// A benchmark case.
 struct Case {
     name: String,
     scenario: String,
-    /// Seconds that nobody can be faster than.
+    /// The theoretical minimum duration, in seconds.
     ideal: f64,
 }
 
-/// All pods begin on one worker; the other is there for their replacements.
+/// Returns a scenario in which all pods start on one worker. The other worker takes their replacements.
 fn cluster(pods: u32, stop: &str, workloads: &str) -> String {
     format!(
         "[size]\ncontrol_planes = 1\nworkers = 2\n[timings]\npod_stop = \"{stop}\"\ndisruption_lag = \"50ms\"\n\
@@ -49,8 +49,8 @@ fn free(pods: u32) -> Case {
     Case { name, scenario: cluster(pods, "5s", &workloads), ideal: 5.0 }
 }
 
-/// Ten pods under a budget of one; after an eviction the budget has room again `room` milliseconds later: when the
-/// replacement has started, is Ready, and the disruption controller has seen it.
+/// Returns a case with ten pods under a PDB that allows one disruption. The next disruption is allowed `recovery_ms`
+/// after an eviction, once the replacement is Ready and the disruption controller has seen it.
 fn one_at_a_time(room: u32) -> Case {
     let (start, ready) = ((room - 50) / 2, (room - 50).div_ceil(2));
     let workload = format!(
@@ -70,7 +70,7 @@ fn cases() -> Vec<Case> {
         .collect()
 }
 
-/// A served cluster; its process ends with it.
+/// A simulated cluster in a child process, which is killed on drop.
 struct Served {
     process: Child,
     kubeconfig: PathBuf,
@@ -114,7 +114,7 @@ impl Served {
         command
     }
 
-    /// Runs a command against this cluster: seconds, and whether it ended well.
+    /// Runs a command against this cluster and returns its duration in seconds and whether it succeeded.
     fn time(&self, mut command: Command) -> std::io::Result<(f64, bool)> {
         let begun = Instant::now();
         let output = command
@@ -140,7 +140,7 @@ impl Drop for Served {
     }
 }
 
-/// A line of `/sim/requests`.
+/// An entry of `/sim/requests`.
 #[derive(Deserialize)]
 struct Counted {
     verb: String,
@@ -150,7 +150,7 @@ struct Counted {
 }
 
 async fn requests(kubeconfig: &Path) -> Result<Vec<Counted>, Box<dyn std::error::Error>> {
-    // installs the process's TLS provider
+    // Connecting installs the process-wide TLS provider.
     let options = KubeOptions { kubeconfig: Some(kubeconfig.to_owned()), ..KubeOptions::default() };
     drop(pitstop::backend::kube::Cluster::connect(&options).await);
     let file = kube::config::Kubeconfig::read_from(kubeconfig)?;
@@ -162,7 +162,7 @@ async fn requests(kubeconfig: &Path) -> Result<Vec<Counted>, Box<dyn std::error:
     Ok(client.request(ask).await?)
 }
 
-/// What came of one command.
+/// The measurements of one command.
 struct Figures {
     seconds: f64,
     is_done: bool,
@@ -176,7 +176,7 @@ async fn measure(
     command: fn(&Served) -> Command,
 ) -> Result<Figures, Box<dyn std::error::Error>> {
     let served = Served::start(case)?;
-    // the scenario opens the second worker right after the start
+    // The scenario uncordons the second worker shortly after startup.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     let (seconds, is_done) = served.time(command(&served))?;
     let lines = requests(&served.kubeconfig).await?;
@@ -226,7 +226,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         row(&case, "pitstop", &ours);
         let evicted: u64 =
             ours.lines.iter().filter(|line| line.resource == "pods/eviction").map(|line| line.count).sum();
-        // among the others are two lists of the pods: for the forecast, and once the node is cordoned
+        // The other requests include two pod lists: one for the prediction and one after the cordon.
         if ours.requests > evicted + 16 {
             print(&format!("    more requests than one for each of {evicted} evictions and 16"));
         }

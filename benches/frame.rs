@@ -1,4 +1,5 @@
-//! Time of one frame, from a key to its frame, and from an event in the middle of a roll to its frame, on 500 nodes, 10,000 pods and 100 budgets: `cargo bench --bench frame`.
+//! Benchmarks rendering with 500 nodes, 10,000 pods and 100 PDBs: one frame, key to frame, and event to frame during a
+//! roll. Run with `cargo bench --bench frame`.
 
 use pitstop::console::keymap::Key;
 use pitstop::console::model::{Model, Setup};
@@ -22,7 +23,7 @@ const PODS: usize = 10_000;
 const NAMESPACES: usize = 50;
 const BUDGETS: usize = 100;
 const ROUNDS: usize = 300;
-/// Nodes whose pods leave, in the middle of a roll.
+/// The nodes that are being drained in the mid-roll model.
 const DRAINED: [usize; 3] = [401, 402, 403];
 
 fn node(number: usize) -> NodeRow {
@@ -73,7 +74,7 @@ fn model() -> Model {
     model
 }
 
-/// The same in the middle of a roll: two fifths of the nodes have had their turn, three are being drained.
+/// Returns the model in the middle of a roll, with 40% of the nodes updated and three being drained.
 fn rolling() -> Model {
     let first = Generation(1);
     let mut model = model();
@@ -90,7 +91,7 @@ fn rolling() -> Model {
     model
 }
 
-/// Median and 95th percentile of many rounds.
+/// Runs `round` repeatedly and returns the median and 95th percentile of its duration.
 fn times(mut round: impl FnMut()) -> (Duration, Duration) {
     let mut spans: Vec<Duration> = (0..ROUNDS)
         .map(|_| {
@@ -126,7 +127,7 @@ fn main() -> std::io::Result<()> {
     });
     let mut round = 0;
     let pod_event = times(|| {
-        // a pod of a node that is drained begins or ceases to leave
+        // A pod on a draining node starts or stops terminating.
         round += 1;
         let row = PodRow { deleting: (round % 2 == 0).then_some(Stamp(60_000)), ..pod(DRAINED[round % 3]) };
         update(&mut roll, Msg::Seen(Generation(1), Observation::Pods(vec![Delta::Upsert(row.into())])));

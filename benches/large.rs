@@ -1,4 +1,5 @@
-//! A large cluster: what a plan, a check and the console take on it, beside `kubectl` and a client that only reads the same pods.
+//! Benchmarks `plan`, `check` and the console on a large cluster, compared with `kubectl` and with a client that only
+//! downloads the same pods.
 //!
 //! ```text
 //! cargo bench --bench large                                  # 1,000 nodes, 30,000 pods
@@ -20,19 +21,19 @@ use terminal::Terminal;
 use tokio::time::Instant;
 
 const USUAL: &str = "big:workers=1000,pods=30000";
-/// How long the console is looked at while nobody does anything.
+/// How long the idle console is measured.
 const IDLE: Duration = Duration::from_secs(20);
-/// How often a plan is made, in turns with the bare transfer of what it reads.
+/// How many times the plan is measured, alternating with a raw download of the same data.
 const TURNS: usize = 7;
-/// Between two looks at a process.
+/// The base interval for polling a process.
 const GLANCE: Duration = Duration::from_millis(1);
 
-/// The simulated cluster; ends with the benchmark.
+/// The simulated cluster's process, which is killed on drop.
 struct Served(Child);
 
 impl Drop for Served {
     fn drop(&mut self) {
-        // it may have ended by itself
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -57,7 +58,7 @@ fn serve(home: &Path, scenario: &str) -> Served {
     Served(child)
 }
 
-/// A line of `/proc/PID/status` in MB.
+/// Returns a memory field of `/proc/PID/status`, in MB.
 fn megabytes(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
@@ -65,7 +66,7 @@ fn megabytes(pid: u32, field: &str) -> u64 {
     figure.parse::<u64>().unwrap_or(0) / 1024
 }
 
-/// CPU time of a process so far.
+/// Returns the CPU time that a process has used so far.
 fn busy(pid: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
@@ -73,7 +74,7 @@ fn busy(pid: u32) -> Duration {
     Duration::from_millis((ticks(11) + ticks(12)) * 10)
 }
 
-/// How long a command took, and the most memory that it had.
+/// Runs a command and returns its duration and peak memory in MB.
 fn measure(command: &mut Command) -> (Duration, u64) {
     let begun = Instant::now();
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
@@ -83,15 +84,15 @@ fn measure(command: &mut Command) -> (Duration, u64) {
             break end;
         }
         most = most.max(megabytes(child.id(), "VmHWM:"));
-        // more often would take from the two cores that are measured
+        // Polling more often would take CPU time from the two cores under measurement.
         std::thread::sleep(GLANCE * 10);
     };
-    // 2 = findings
+    // Exit code 2 means that there are findings.
     assert!(matches!(end.code(), Some(0 | 2)), "{command:?}: {end}");
     (begun.elapsed(), most)
 }
 
-/// How long the pages of all pods take, one after the other, where nobody decodes them.
+/// Returns the time needed to download all pages of pods in sequence without decoding them.
 async fn transfer(kubeconfig: &Path) -> Duration {
     let known = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
     let config = kube::Config::from_custom_kubeconfig(known, &KubeConfigOptions::default()).await;
@@ -110,7 +111,7 @@ fn say(words: &str) {
     writeln!(std::io::stdout(), "{words}").expect("written");
 }
 
-/// The processes that this one has started.
+/// Returns the PIDs of this process's children.
 fn children() -> Vec<u32> {
     let tasks = std::fs::read_dir("/proc/self/task").expect("tasks").flatten();
     let lists = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
@@ -120,7 +121,7 @@ fn children() -> Vec<u32> {
         .collect()
 }
 
-/// From a key to the first byte that it brings.
+/// Returns the time from a key press to the first byte of output.
 fn answer(terminal: &mut Terminal, key: &str) -> Duration {
     let before = terminal.bytes().len();
     let begun = Instant::now();

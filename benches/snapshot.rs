@@ -1,6 +1,7 @@
-//! A snapshot of 200 MB beside `etcdctl snapshot save` of the same member, in turns: `cargo bench --bench snapshot`.
+//! Benchmarks a 200 MB snapshot against `etcdctl snapshot save` on the same member, in alternating runs. Run with
+//! `cargo bench --bench snapshot`.
 //!
-//! Ours reads the file back from the disk and compares it, which `etcdctl` does not; the figure includes that.
+//! pitstop's time includes reading the file back from disk and verifying it, which `etcdctl` does not do.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! From a parsed command line to the room that does it.
+//! Dispatches a parsed command line to the module that implements the command.
 
 mod earlier;
 mod start;
@@ -31,14 +31,14 @@ use crate::{capture, compare, config, rehearsal, rehearse};
 use std::path::Path;
 use std::time::Duration;
 
-/// What lives as long as the process: the log file and the runtime.
+/// Owns the log file and the async runtime for the lifetime of the process.
 pub struct ProcessSession {
     _log: Option<LogFile>,
     runtime: Option<tokio::runtime::Runtime>,
 }
 
-/// What is still under way when the work is done gets this long. A read of a terminal that nobody types at would keep the
-/// process for ever.
+/// How long remaining tasks get to finish on exit. Without a limit, a pending terminal read would keep the process
+/// alive forever.
 const PARTING: Duration = Duration::from_millis(200);
 
 impl Drop for ProcessSession {
@@ -50,6 +50,7 @@ impl Drop for ProcessSession {
 }
 
 impl ProcessSession {
+    /// Opens the log file and starts the runtime.
     pub fn begin(cli: &Cli) -> Result<Self, Report> {
         let log = logging::begin(&config::state_dir(), &cli.global.log_level)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -76,6 +77,7 @@ impl From<Output> for Format {
     }
 }
 
+/// Runs the command, or opens the console if none was given.
 pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Report> {
     let Cli { global, command } = cli;
     match command {
@@ -112,7 +114,7 @@ async fn act(global: &Global, command: CliCommand) -> Result<Exit, Report> {
         }
         CliCommand::Capture { to, anonymous } => {
             let environment = Environment::new(global)?;
-            // what only reads must not be able to do more
+            // A capture only reads, so give it a client that cannot write.
             let cluster = reach(&environment).await?.cluster.read_only();
             capture::capture(&cluster, &capture::CaptureArgs { to, anonymous }, Some(&environment.state_dir))
                 .await
@@ -132,12 +134,12 @@ async fn act(global: &Global, command: CliCommand) -> Result<Exit, Report> {
             watch::watch(&reach(&environment).await?, wish, baseline, output.into()).await
         }
         CliCommand::Runs { command } => Box::pin(earlier::runs(global, command)).await,
-        // answered without a runtime, or written as the run that they stand for
+        // The other commands are handled without a runtime or have been rewritten to `run`.
         _ => Ok(Exit::Done),
     }
 }
 
-/// `pitstop rehearse`: on a copy that is taken now, or on a file.
+/// Implements `pitstop rehearse`, which simulates a run on a fresh capture or on a scenario.
 async fn rehearse(global: &Global, args: RehearseArgs) -> Result<Exit, Report> {
     let RehearseArgs { target, scenario, times, output, how, .. } = args;
     let HowFlags { accept, intervals, roll, upgrade, patch, drain } = how;
@@ -154,24 +156,24 @@ async fn rehearse(global: &Global, args: RehearseArgs) -> Result<Exit, Report> {
         capture::read(&cluster, false, Some(&environment.state_dir)).await?.capture().scenario()
     };
     let context = scenario.captured.as_ref().map(|capture| capture.header.context.clone());
-    // a file may come from anybody
+    // The name may come from an untrusted file.
     let context = clean(&context.or(named).unwrap_or_default());
     let (settings, unplayed) = environment.on_a_copy(&context);
     if let Some(known) =
         reboot_takes(&environment.state_dir, &context).filter(|_| scenario.captured.is_some())
     {
-        // the kubelet's own start is a part of what was measured
+        // The measured reboot time includes the kubelet's startup.
         scenario.timings.boot.0 = known.saturating_sub(scenario.timings.kubelet_start.0);
     }
     let wanted = RunFlags { target, accept, intervals, roll, drain };
     let dir = environment.state_dir.join("rehearsing").join(std::process::id().to_string());
-    // a made-up cluster says nothing about a real one
+    // Results from a synthetic cluster do not apply to a real one, so they are not saved.
     let keep_in = scenario.captured.is_some().then(|| environment.state_dir.clone());
     let piece = rehearse::Piece { scenario, wanted, settings, times: times.into(), dir, keep_in, unplayed };
     rehearse::rehearse(piece, output).await
 }
 
-/// `pitstop compare`: contexts, or files that capture wrote.
+/// Implements `pitstop compare` for two contexts or capture files.
 async fn compare(global: &Global, with: &str, file: Option<&Path>, output: Output) -> Result<Exit, Report> {
     let environment = Environment::new(global)?;
     let a = match file {
@@ -183,7 +185,7 @@ async fn compare(global: &Global, with: &str, file: Option<&Path>, output: Outpu
     let b = if is_file {
         Side::file(Path::new(with))?
     } else {
-        // cluster and user that were named belong to the first context
+        // `--cluster` and `--user` apply only to the first context.
         let kube = KubeOptions {
             context: Some(with.to_owned()),
             cluster: None,
@@ -199,7 +201,7 @@ async fn compare(global: &Global, with: &str, file: Option<&Path>, output: Outpu
     compare::side_by_side(a, b, &probes, output.into()).await
 }
 
-/// `pitstop snapshot`.
+/// Implements `pitstop snapshot`.
 async fn snapshot(
     global: &Global,
     hosts: &[String],
@@ -220,8 +222,7 @@ async fn snapshot(
     run::run(backends, &policy, request, &options).await
 }
 
-/// The back ends; with a word when a table of the configuration misses the context's name by a letter's case or a dash, and
-/// so does not hold.
+/// Builds the backends, and warns about unused `[cluster.X]` tables whose name nearly matches the context.
 async fn reach(environment: &Environment) -> Result<Backends, Report> {
     let backends = backends(environment).await?;
     let context = backends.cluster.context();

@@ -1,4 +1,4 @@
-//! The command line: what may be typed, and its help. Flags that kubectl has bear kubectl's names.
+//! Defines the command line and its help. Flags shared with kubectl use kubectl's names.
 
 use crate::backend::kube::Entries;
 use crate::backend::store::Location;
@@ -36,54 +36,54 @@ Without a command, the console opens on the current kube context.
 
 Exit codes: 0 done; 1 error; 2 findings, or a gate not passed; 3 stopped by the operator; 130 interrupted.";
 
-/// `pitstop`, or `kubectl pitstop` when installed as kubectl-pitstop.
+/// The arguments of `pitstop`, or of `kubectl pitstop` when installed as kubectl-pitstop
 #[derive(Debug, Parser)]
 #[command(name = "pitstop", version = env!("PITSTOP_VERSION"), about = ABOUT, after_help = AFTER, max_term_width = 100, args_override_self = true)]
 pub struct Cli {
-    /// Flags that every command takes.
+    /// Flags accepted by every command
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The command to run
     #[command(subcommand)]
     pub command: Option<CliCommand>,
 }
 
-/// Flags that every command takes.
+/// Flags accepted by every command
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Cluster (as kubectl)")]
 pub struct Global {
-    /// Path of the kubeconfig [default: $KUBECONFIG, then ~/.kube/config]
+    /// Path to the kubeconfig file [default: $KUBECONFIG, then ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// The kubeconfig's context
+    /// Kubeconfig context to use
     #[arg(long, global = true, value_name = "NAME", add = complete::contexts())]
     pub context: Option<String>,
-    /// The kubeconfig's cluster
+    /// Kubeconfig cluster to use
     #[arg(long, global = true, value_name = "NAME", add = complete::clusters())]
     pub cluster: Option<String>,
-    /// The kubeconfig's user
+    /// Kubeconfig user to use
     #[arg(long, global = true, value_name = "NAME", add = complete::users())]
     pub user: Option<String>,
-    /// Act as another user
+    /// User to impersonate
     #[arg(long = "as", global = true, value_name = "USER")]
     pub as_user: Option<String>,
-    /// Act as a member of another group; may be repeated
+    /// Group to impersonate; can be repeated
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
-    /// How long one request may take: 30s, 2m; 0 = no limit
+    /// Timeout for a single request, such as 30s or 2m; 0 disables it
     #[arg(long, global = true, value_name = "TIME", value_parser = seconds_or_span)]
     pub request_timeout: Option<Duration>,
-    /// In the place of what the kubeconfig says
+    /// Overrides for kubeconfig entries
     #[command(flatten)]
     pub entries: Entries,
-    /// Ignored: nodes have no namespace
+    /// Ignored, because nodes are not namespaced
     #[arg(short, long, global = true, hide = true, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Ignored: see --log-level
+    /// Ignored; use --log-level
     #[arg(short = 'v', long = "v", global = true, hide = true, value_name = "LEVEL")]
     pub verbosity: Option<String>,
 
-    /// Path of the configuration [default: ~/.config/pitstop/config.toml]
+    /// Path to the configuration file [default: ~/.config/pitstop/config.toml]
     #[arg(
         long,
         global = true,
@@ -93,14 +93,14 @@ pub struct Global {
         help_heading = "pitstop"
     )]
     pub config: Option<PathBuf>,
-    /// Change nothing; snapshots are still allowed
+    /// Refuse all changes; snapshots are still allowed
     #[arg(long, global = true, env = "PITSTOP_READ_ONLY", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new(), help_heading = "pitstop")]
     pub read_only: bool,
-    /// Probe this during runs: http(s)://..., tcp://HOST:PORT, dns://[SERVER/]NAME, or
-    /// service://NAMESPACE/NAME:PORT/PATH through the API server; may be repeated, adds to the configured ones
+    /// Probe this endpoint during runs, in addition to the configured ones: http(s)://..., tcp://HOST:PORT,
+    /// dns://[SERVER/]NAME, or service://NAMESPACE/NAME:PORT/PATH through the API server; can be repeated
     #[arg(long, global = true, value_name = "URL", value_parser = Asked::parse, help_heading = "pitstop")]
     pub probe: Vec<Asked>,
-    /// Colours [default: auto, by the terminal's background]
+    /// Color theme [default: auto, detected from the terminal background]
     #[arg(
         long,
         global = true,
@@ -110,7 +110,7 @@ pub struct Global {
         help_heading = "pitstop"
     )]
     pub theme: Option<ThemeName>,
-    /// Keys [default: pitstop]
+    /// Key bindings [default: pitstop]
     #[arg(
         long,
         global = true,
@@ -120,13 +120,13 @@ pub struct Global {
         help_heading = "pitstop"
     )]
     pub keys: Option<KeyPreset>,
-    /// Draw with ASCII only
+    /// Use only ASCII characters
     #[arg(long, global = true, env = "PITSTOP_ASCII", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new(), help_heading = "pitstop")]
     pub ascii: bool,
-    /// Leave the mouse to the terminal
+    /// Disable mouse capture
     #[arg(long, global = true, env = "PITSTOP_NO_MOUSE", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new(), help_heading = "pitstop")]
     pub no_mouse: bool,
-    /// How much the log file says: error, warn, info, debug, trace, or a filter such as info,kube=debug
+    /// Log file verbosity: error, warn, info, debug, trace, or a filter such as info,kube=debug
     #[arg(
         long,
         global = true,
@@ -140,12 +140,12 @@ pub struct Global {
     pub log_level: String,
 }
 
-/// The commands.
+/// The top-level commands
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
-    /// Open the console on a simulated cluster; needs nothing installed
+    /// Open the console on a simulated cluster; requires no setup
     Demo(DemoOptions),
-    /// Validate the cluster: exit code 0 pass, 2 findings, 1 unknown
+    /// Check the cluster's health; exits 0 if it passes, 2 on findings, 1 if unknown
     Check {
         /// Also check SSH access, sudo and reboot blockers on every node
         #[arg(long)]
@@ -154,97 +154,99 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show the steps and the forecast of a run; changes nothing
+    /// Show the steps and predicted evictions of a run without changing anything
     Plan(PlanArgs),
-    /// Rehearse a run on a copy of the cluster: how long it takes, and what blocks
+    /// Simulate a run on a copy of the cluster to see its duration and blockers
     #[command(
         after_help = "Exit codes: 0 it goes through; 2 somebody would be needed, or a pod finds no place."
     )]
     Rehearse(RehearseArgs),
-    /// Run without a screen; asks before each step unless --yes
+    /// Run without the console, prompting before each step unless --yes is given
     Run(RunArgs),
-    /// Make nodes unschedulable, as kubectl does; the same as run cordon
+    /// Mark nodes as unschedulable; short for run cordon
     Cordon(CordonArgs),
-    /// Make nodes schedulable, as kubectl does; the same as run uncordon
+    /// Mark nodes as schedulable; short for run uncordon
     Uncordon(CordonArgs),
-    /// Cordon nodes and move their pods away, with kubectl's flags; the same as run drain
+    /// Cordon nodes and evict their pods, with kubectl's flags; short for run drain
     Drain(DrainArgs),
-    /// Reboot a node: gates, lock, backup, drain, reboot, verification, uncordon; the same as run reboot
+    /// Check, lock, back up, drain, reboot, verify and uncordon a node; short for run reboot
     Reboot(RebootArgs),
-    /// Reboot nodes one after the other, the control plane first; the same as run roll
+    /// Reboot nodes in sequence, control plane first; short for run roll
     Roll(RollArgs),
     /// Upgrade a kubeadm cluster, one node at a time
     Upgrade(UpgradeArgs),
-    /// Replace a lost node with a new machine; the same as run replace
+    /// Replace a failed node with a new machine; short for run replace
     Replace(ReplaceArgs),
-    /// Defragment etcd's databases, one member at a time; the same as run defrag
+    /// Defragment etcd, one member at a time; short for run defrag
     Defrag(CordonArgs),
-    /// Follow a rolling update to its end, whoever drives it; changes nothing
+    /// Watch a rolling update by any tool until it ends, without changing anything
     #[command(
         after_help = "Exit codes: 0 it is over; 2 it is over, and nodes failed or are left; 130 interrupted."
     )]
     Watch {
-        /// The kubelet version that the nodes will get [default: read from the nodes]
+        /// Target kubelet version [default: detected from the nodes]
         #[arg(long, value_name = "VERSION")]
         to_version: Option<String>,
-        /// When it started: an RFC 3339 time, or how long ago (2h). Nodes that became Ready since then count as done
+        /// Start of the update, as an RFC 3339 time or an age such as 2h; nodes that became Ready since then count as
+        /// done
         #[arg(long, value_name = "TIME", value_parser = beginning)]
         since: Option<SinceWhen>,
-        /// Keep what the probes say at the beginning in this file; where it is there already, of another day or another cluster, they are
-        /// held against it
+        /// Save the initial probe results to this file, or compare against it if it exists, even from another day or
+        /// cluster
         #[arg(long, value_name = "FILE")]
         baseline: Option<PathBuf>,
-        /// Output format; json = one event a line
+        /// Output format; json prints one event per line
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
     /// Show, resume or undo past runs
     Runs {
-        /// What about them
+        /// The action to perform
         #[command(subcommand)]
         command: Runs,
     },
-    /// Take an etcd snapshot and check it
+    /// Take and verify an etcd snapshot
     Snapshot {
-        /// Control-plane hosts to ask while the API is away [default: as they were seen last]
+        /// Control-plane hosts to use if the API server is down [default: the last known ones]
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
-        /// Directory for the file, or a bucket for a copy beside the one in [cluster.X.snapshot] dir: s3://bucket/prefix,
-        /// gs://bucket/prefix, az://container/prefix [default: as configured]
+        /// Directory to save to, or a bucket (s3://bucket/prefix, gs://bucket/prefix, az://container/prefix) to upload
+        /// to in addition to the configured snapshot dir [default: as configured]
         #[arg(long, value_name = "PLACE")]
         to: Option<Location>,
-        /// Output format; json = one event a line
+        /// Output format; json prints one event per line
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Replay a recording of the console (key w); changes nothing
+    /// Replay a console recording (key w) without changing anything
     Replay {
-        /// The recording
+        /// Recording to replay
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Play this many times faster
+        /// Playback speed factor
         #[arg(long, default_value_t = 1.0, value_name = "N", value_parser = speed)]
         speed: f64,
-        /// Start paused: n plays the next message
+        /// Start paused; press n to play the next message
         #[arg(long, conflicts_with = "speed")]
         step: bool,
     },
-    /// Write the cluster's state into a file that demo, sim and rehearse can use
+    /// Save the cluster's state to a file for demo, sim and rehearse
     Capture {
-        /// The file, such as tonight.json; it holds no secrets, environments or command lines [default: -, standard output]
+        /// Output file, such as tonight.json; contains no secrets, environment variables or command lines [default: -,
+        /// standard output]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
-        /// Replace the names of nodes, namespaces, workloads, images and labels
+        /// Anonymize the names of nodes, namespaces, workloads, images and labels
         #[arg(long)]
         anonymous: bool,
     },
-    /// Show what differs between two clusters, what matters for a move first
+    /// Compare two clusters, listing migration blockers first
     #[command(after_help = "Exit codes: 0 nothing differs; 2 something does.")]
     Compare {
-        /// The other context, or a file that capture wrote
+        /// Context or capture file to compare with
         #[arg(long, value_name = "CONTEXT|FILE", add = complete::contexts())]
         with: String,
-        /// Compare this file, which capture wrote, instead of the cluster of --context
+        /// Use this capture file instead of the current context
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
         /// Output format
@@ -253,17 +255,17 @@ pub enum CliCommand {
     },
     /// Serve the simulated cluster to kubectl, k9s or another pitstop until Ctrl-C
     Sim {
-        /// Directory that gets a kubeconfig, a configuration, host keys and an SSH key
+        /// Directory to write the kubeconfig, configuration, host keys and SSH key to
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
-        /// Serve nothing; add a new machine for a lost node of the cluster that DIR serves
+        /// Instead of serving, replace a failed node in the cluster already served from DIR
         #[arg(long, value_name = "NODE", conflicts_with_all = ["scenario", "speed"])]
         replace: Option<String>,
-        /// Which cluster, how fast
+        /// Scenario and speed
         #[command(flatten)]
         rehearsal: DemoOptions,
     },
-    /// Show versions and where files are
+    /// Show versions and file locations
     #[command(alias = "version")]
     Info {
         /// Print the sample configuration instead
@@ -273,44 +275,44 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Write a completion script for a shell; it knows contexts, nodes, runs and scenarios
+    /// Print a shell completion script that completes contexts, nodes, runs and scenarios
     #[command(after_help = complete::PLACES)]
     Completions {
-        /// The shell; kubectl = for `kubectl pitstop` in all of them
+        /// Shell to generate the script for; use kubectl to complete the kubectl plugin in any shell
         shell: complete::Shell,
     },
-    /// Write a manual page, or all
+    /// Print a manual page, or write all of them to a directory
     Man {
-        /// The command that it is about [default: pitstop itself]
+        /// Command to document [default: pitstop itself]
         #[arg(value_name = "COMMAND")]
         command: Vec<String>,
-        /// Write the pages of all commands into this directory
+        /// Write the pages for all commands to this directory
         #[arg(long, value_name = "DIR", conflicts_with = "command")]
         dir: Option<PathBuf>,
     },
 }
 
-/// Which simulated cluster.
+/// Options for the simulated cluster
 #[derive(Debug, Clone, Args)]
 pub struct DemoOptions {
-    /// A built-in scenario, or the path of a file: TOML, or what capture wrote
+    /// Built-in scenario, or path to a TOML scenario or capture file
     #[arg(long, default_value = "default", value_name = "NAME|FILE", add = complete::scenarios())]
     pub scenario: String,
-    /// Shorten every delay of the simulated cluster by this factor
+    /// Speed up the simulated cluster by this factor
     #[arg(long, default_value_t = 1.0, value_name = "N", value_parser = speed)]
     pub speed: f64,
 }
 
-/// When something began.
+/// The value of `--since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SinceWhen {
-    /// Then.
+    /// An absolute time.
     At(Stamp),
-    /// So long ago.
+    /// A duration before now.
     Ago(Duration),
 }
 
-/// A time, or how long ago.
+/// Parses an RFC 3339 time or a duration.
 fn beginning(text: &str) -> Result<SinceWhen, String> {
     match crate::domain::time::Stamp::parse(text) {
         Some(at) => Ok(SinceWhen::At(at)),
@@ -321,7 +323,7 @@ fn beginning(text: &str) -> Result<SinceWhen, String> {
 }
 
 impl CliCommand {
-    /// Whether programs read what is written.
+    /// Returns `true` if the command was given `--output json`.
     pub fn is_json(&self) -> bool {
         let output = match self {
             Self::Check { output, .. }
@@ -348,17 +350,17 @@ impl CliCommand {
     }
 }
 
-/// How output is written.
+/// The output format
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// Lines for people
+    /// Human-readable text
     #[default]
     Text,
-    /// JSON: one object, or one object a line for events
+    /// One JSON object, or one per line for events
     Json,
 }
 
-/// A duration, or a bare number of seconds as kubectl also takes it.
+/// Parses a duration or, like kubectl, a bare number of seconds.
 fn seconds_or_span(text: &str) -> Result<Duration, String> {
     match text.parse::<u64>() {
         Ok(seconds) => Ok(Duration::from_secs(seconds)),

@@ -1,4 +1,4 @@
-//! The command line as it is typed.
+//! Tests for command-line parsing.
 
 use super::*;
 use crate::domain::config::DrainOptions;
@@ -14,7 +14,7 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::read(&words(line))
 }
 
-/// The run that a line begins.
+/// Parses `line`, which must be a command that starts a run.
 fn run(line: &str) -> RunArgs {
     match parse(line).unwrap_or_else(|error| panic!("{line}: {error}")).command {
         Some(CliCommand::Run(args)) => args,

@@ -1,6 +1,7 @@
-//! The configuration: defaults, then one TOML file, then the environment and the flags (which win), merged once.
+//! Loads the configuration. Environment variables and flags override the TOML file, which overrides the defaults.
 //!
-//! An unknown key is an error that names file, line and key, so that a mistyped `protected` never goes unnoticed.
+//! An unknown key is an error that reports the file, line and key, so that a misspelled `protected` cannot go
+//! unnoticed.
 
 mod file;
 mod mistake;
@@ -21,10 +22,10 @@ use crate::domain::decode::decode;
 use crate::domain::report::{FailureKind, Report};
 use std::path::{Path, PathBuf};
 
-/// Reads the configuration.
+/// Loads the configuration file.
 ///
-/// `named` is a file given by hand, which must exist. Without one the usual place is looked at; no file there means
-/// the defaults.
+/// If `explicit_path` is given, the file must exist. Otherwise the default location is used, and a missing file yields
+/// the default configuration.
 pub fn load(named: Option<&Path>) -> Result<Config, Report> {
     let path = match named {
         Some(path) => path.to_owned(),
@@ -42,7 +43,7 @@ pub fn load(named: Option<&Path>) -> Result<Config, Report> {
     parse(&text, &path)
 }
 
-/// Reads a configuration's text; `path` is for messages, and relative paths in it start at its directory.
+/// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its directory.
 pub fn parse(text: &str, path: &Path) -> Result<Config, Report> {
     let mut config: Config = toml::from_str(text).map_err(|error| mistake::explain(text, path, &error))?;
     config.path = Some(path.to_owned());
@@ -55,6 +56,7 @@ pub fn parse(text: &str, path: &Path) -> Result<Config, Report> {
     Ok(config)
 }
 
+/// The annotated sample configuration.
 pub const SAMPLE: &str = include_str!("../assets/config.toml");
 
 #[cfg(test)]

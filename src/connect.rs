@@ -1,4 +1,4 @@
-//! Builds the back ends from configuration and flags; console and command line share it.
+//! Builds the backends from the configuration and flags, for both the console and the command line.
 
 use crate::backend::dial::Dialer;
 use crate::backend::etcd::Etcd;
@@ -19,19 +19,19 @@ use crate::engine::settings::Backup;
 use crate::engine::{Backends, Settings, Timing};
 use std::path::{Path, PathBuf};
 
-/// How to reach a cluster, and what may be done there: everything that is known before anything is contacted.
+/// The connection and policy settings, resolved from the configuration and flags before any network access.
 #[derive(Debug, Clone)]
 pub struct Environment {
     pub config: Config,
     pub kube: KubeOptions,
     pub is_read_only: bool,
     pub state_dir: PathBuf,
-    /// Where snapshots go instead of the configured places.
+    /// Overrides the configured snapshot destination.
     pub snapshot_to: Option<Location>,
     pub intervals: Intervals,
     pub probes: Vec<ProbeTarget>,
     pub patch: PatchFlags,
-    /// This program with the flags that find the same files.
+    /// The command that invokes this executable with the same configuration file and kubeconfig.
     pub program: Vec<String>,
 }
 
@@ -46,7 +46,7 @@ fn program(global: &Global) -> Vec<String> {
 }
 
 fn kube_options(global: &Global) -> KubeOptions {
-    // what is given and empty counts as not given
+    // Treat empty values as unset.
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     KubeOptions {
         kubeconfig: global.kubeconfig.clone().filter(|path| !path.as_os_str().is_empty()),
@@ -68,6 +68,7 @@ pub fn set_command_target(global: &Global) {
 }
 
 impl Environment {
+    /// Loads the configuration and applies the global flags.
     pub fn new(global: &Global) -> Result<Self, Report> {
         let given = global.config.as_deref().filter(|path| !path.as_os_str().is_empty());
         let config = crate::config::load(given)?;
@@ -84,6 +85,7 @@ impl Environment {
         })
     }
 
+    /// Builds the notifier. The webhook is loaded only if `with_webhook` is set.
     pub fn notifier(&self, with_webhook: bool) -> Result<Notifier, Report> {
         let notify = &self.config.notify;
         let webhook = with_webhook.then(|| notify.webhook(&|name| std::env::var(name).ok())).transpose()?;
@@ -97,8 +99,9 @@ impl Environment {
         })
     }
 
-    /// The choices for runs on a copy of a cluster: as for runs on itself, but for what reaches anything else. With a sentence
-    /// for each choice that is not played.
+    /// Returns the settings for a simulated run of `context`, with everything that has external effects disabled.
+    ///
+    /// Also returns a note for each configured behavior that is not simulated.
     pub fn on_a_copy(&self, context: &str) -> (Settings, Vec<String>) {
         let config = self.config.cluster(context);
         let service = self.service(&config);
@@ -116,7 +119,7 @@ impl Environment {
             snapshot_dir: PathBuf::new(),
             backup: Backup::default(),
             state_dir: PathBuf::new(),
-            // it is played at any hour
+            // A simulation ignores maintenance windows.
             timing: Timing { windows: Windows::default(), ..self.timing(&config) },
             service: ServiceOptions::default(),
             components: self.config.components(context),
@@ -144,6 +147,7 @@ impl Environment {
         service
     }
 
+    /// Returns the authorization policy for `context`.
     pub fn policy(&self, context: &str) -> Policy {
         Policy {
             read_only: self.is_read_only,
@@ -153,13 +157,13 @@ impl Environment {
     }
 }
 
-/// Reads the kubeconfig and prepares every back end. Nothing is contacted yet.
+/// Loads the kubeconfig and builds all backends without contacting the cluster.
 pub async fn backends(environment: &Environment) -> Result<Backends, Report> {
     let mut kube = environment.kube.clone();
     let mut cluster = Cluster::connect(&kube).await?;
     let settings = environment.config.cluster(cluster.context());
     if settings.maintenance_namespace != ClusterConfig::default().maintenance_namespace {
-        // the watches need to know it, and the context had to be known first
+        // The watches need the namespace, which is known only once the context is resolved.
         kube.maintenance_namespace = Some(settings.maintenance_namespace.clone());
         cluster = Cluster::connect(&kube).await?;
     }
@@ -202,7 +206,7 @@ fn assemble(environment: &Environment, cluster: Cluster, config: &ClusterConfig)
     Ok(Backends { cluster, etcd, hosts, reserved: Reserved::default(), probes, settings })
 }
 
-/// A context's name as the name of a directory: what could lead elsewhere becomes `_`.
+/// Converts a context name to a safe directory name, replacing special characters with `_`.
 fn file_name(context: &str) -> PathBuf {
     let safe: String = context
         .chars()

@@ -1,6 +1,6 @@
-//! The log file: `pitstop.DATE.log` in the state directory, a new one each day, the last two weeks kept.
+//! Logs to `pitstop.DATE.log` in the state directory, rotating daily and keeping two weeks of files.
 //!
-//! Nothing is ever written to the terminal from here: while the console draws, a stray line would break the screen.
+//! Nothing is logged to the terminal, where a stray line would corrupt the console's screen.
 
 use crate::domain::report::{FailureKind, Report};
 use std::path::Path;
@@ -10,16 +10,16 @@ use tracing_subscriber::EnvFilter;
 
 const KEPT: usize = 14;
 
-/// Lines that wait for a slow disk; more are left out. Room for them is taken at the start.
+/// The number of lines buffered for a slow disk. The buffer is preallocated, and excess lines are dropped.
 const WAITING: usize = 8_192;
 
-/// Writes what is left when it is dropped.
+/// A guard that flushes the log when dropped.
 #[must_use]
 pub struct LogFile {
     _guard: WorkerGuard,
 }
 
-/// Begins to log. Without a directory that can be written there is no log, which is no reason not to start.
+/// Initializes logging. Returns `None` if the directory is not writable, which should not prevent startup.
 pub fn begin(directory: &Path, level: &str) -> Result<Option<LogFile>, Report> {
     let filter = filter(level)?;
     if std::fs::create_dir_all(directory).is_err() {
@@ -36,7 +36,7 @@ pub fn begin(directory: &Path, level: &str) -> Result<Option<LogFile>, Report> {
     let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(WAITING).finish(file);
     let subscriber =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(false).finish();
-    // a second begin in one process (tests) keeps the first
+    // A second call in the same process, as in tests, keeps the first subscriber.
     if tracing::subscriber::set_global_default(subscriber).is_err() {
         return Ok(None);
     }
@@ -44,8 +44,9 @@ pub fn begin(directory: &Path, level: &str) -> Result<Option<LogFile>, Report> {
     Ok(Some(LogFile { _guard: guard }))
 }
 
-/// Logs are for their user alone: they name pods, hosts and people. The directory keeps others out of the file that a long
-/// session begins at midnight, too.
+/// Restricts the logs to their owner, because they name pods, hosts and people.
+///
+/// The directory mode also protects files that a long session creates at midnight.
 fn keep_private(directory: &Path) {
     #[cfg(unix)]
     {
@@ -53,14 +54,16 @@ fn keep_private(directory: &Path) {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
         let logs = entries.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
         for (path, mode) in logs.map(|path| (path, 0o600)).chain([(directory.to_owned(), 0o700)]) {
-            // what belongs to somebody else stays as it is
+            // Files owned by another user stay unchanged.
             let _ = std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
         }
     }
 }
 
-/// A bare level speaks of us; what other crates say below warnings is noise until somebody asks for it by name. The
-/// Kubernetes client tells of each failed connection without an address; we tell of them ourselves.
+/// Parses `--log-level`.
+///
+/// A bare level applies to pitstop only, and other crates log warnings and above. `kube_client` is silenced because it
+/// logs failed connections without an address, and pitstop reports those itself.
 fn filter(level: &str) -> Result<EnvFilter, Report> {
     let is_bare = !level.contains(['=', ',']);
     let directives = if is_bare { format!("warn,kube_client=off,pitstop={level}") } else { level.to_owned() };

@@ -1,4 +1,4 @@
-//! The `pitstop` command: parse, dispatch, turn the end into an exit code.
+//! The `pitstop` binary: parses the arguments, runs the command and maps the result to an exit code.
 
 use pitstop::app::{self, ProcessSession};
 use pitstop::cli::{Cli, CliCommand, complete, sentence};
@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // reports of defects, with the place where they happened; the terminal is restored by its guard
+    // Report panics with their location. The terminal is restored by its own guard.
     if let Err(error) = color_eyre::install() {
         tracing::warn!("no crash reports: {error}");
     }
@@ -17,7 +17,7 @@ fn main() -> ExitCode {
         answered => return ExitCode::from(u8::from(answered.is_err())),
     }
     let words: Vec<OsString> = std::env::args_os().collect();
-    // a usage error is an error: 2 means findings
+    // Usage errors exit 1, because 2 means findings.
     let cli = match Cli::read(&words) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
         }
         Err(help) => {
             let is_told = help.print().or_else(|error| match error.kind() {
-                // whoever has read enough closes the pipe
+                // A reader such as `head` may close the pipe early.
                 ErrorKind::BrokenPipe => Ok(()),
                 _ => Err(error),
             });

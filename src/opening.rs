@@ -1,4 +1,4 @@
-//! Opens the console: from flags, configuration and environment to what it is given.
+//! Launches the console with options built from the flags, configuration and environment.
 
 use crate::backend::kube::{Entries, KubeOptions, names};
 use crate::cli::Global;
@@ -17,7 +17,7 @@ use crate::headless::{Exit, line};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// Opens the console; returns when it was quit. `demo` is said in the header.
+/// Runs the console until the user quits. `demo` is a label for the header.
 pub async fn open(environment: Environment, global: &Global, demo: Option<String>) -> Result<Exit, Report> {
     let env = |name: &str| std::env::var(name).ok();
     let setup = Setup {
@@ -31,22 +31,22 @@ pub async fn open(environment: Environment, global: &Global, demo: Option<String
         tells: environment.config.notify.on.clone(),
         tells_after: environment.config.notify.after.0,
         powered: environment.config.cluster.values().flat_map(|one| one.bmc.keys().cloned()).collect(),
-        // a rehearsal reaches nothing but its own cluster
+        // The demo can reach only its own cluster.
         contexts: match demo {
             Some(_) => Vec::new(),
             None => names(&environment.kube).map(|names| names.contexts).unwrap_or_default(),
         },
         demo,
     };
-    // a rehearsal does not wake anybody
+    // The demo never posts to the webhook.
     let notifier = environment.notifier(setup.demo.is_none())?;
-    // each rehearsal has a cluster of its own: what an older one left is not there
+    // Each demo has a fresh cluster, so the leftovers of earlier demos do not apply.
     let unfinished = if setup.demo.is_some() { Vec::new() } else { unfinished(&environment.state_dir) };
     let (state_dir, kubeconfig) = (environment.state_dir.clone(), environment.kube.kubeconfig.clone());
     let environment = Arc::new(environment);
-    // runs go on over a new connection: who has the word at a budget is of the process
+    // Runs survive a reconnect, so PDB reservations are shared across the process.
     let reserved = Reserved::default();
-    // another `kubectl config use-context` does not lead a console away that connects anew
+    // Pin the first context so that `kubectl config use-context` cannot redirect a reconnect.
     let first = Arc::new(OnceLock::new());
     let connect: ConnectBackends = Arc::new(move |context| {
         let (mut environment, reserved) = (Environment::clone(&environment), reserved.clone());
@@ -54,7 +54,7 @@ pub async fn open(environment: Environment, global: &Global, demo: Option<String
         if is_first {
             environment.kube.context = first.get().cloned().or(environment.kube.context);
         } else {
-            // cluster and user that were named belong to the first context
+            // The `--cluster` and `--user` flags apply only to the first context.
             environment.kube = KubeOptions {
                 context,
                 cluster: None,
@@ -90,8 +90,9 @@ fn preset(preset: KeyPreset) -> keymap::Preset {
     }
 }
 
-/// A flag wins over `NO_COLOR`, which wins over the configuration. ASCII is also drawn when the locale is one that is
-/// not UTF-8.
+/// Determines the theme and character set.
+///
+/// A flag overrides `NO_COLOR`, which overrides the configuration. ASCII is also used if the locale is not UTF-8.
 fn look(global: &Global, environment: &Environment, env: &dyn Fn(&str) -> Option<String>) -> Appearance {
     let set = |name: &str| env(name).filter(|value| !value.is_empty());
     let theme = match theme(global, environment, env) {
@@ -104,12 +105,12 @@ fn look(global: &Global, environment: &Environment, env: &dyn Fn(&str) -> Option
         let locale = locale.to_ascii_lowercase();
         locale.contains("utf-8") || locale.contains("utf8")
     });
-    // the font of a server's own console lacks most signs
+    // The Linux virtual console's font lacks most symbols.
     let is_bare = set("TERM").is_some_and(|term| term == "linux");
     Appearance { theme, ascii: global.ascii || environment.config.ascii || !is_utf8 || is_bare }
 }
 
-/// Runs that ended otherwise than well, or not at all, and that may have left something changed.
+/// Lists the runs that failed or never ended and may have leftover changes.
 fn unfinished(state_dir: &Path) -> Vec<UnfinishedRun> {
     let records = list(state_dir).into_iter().filter_map(Result::ok);
     records.filter(Record::is_unsettled).map(|record| unfinished_run(&record)).collect()

@@ -1,4 +1,5 @@
-//! The simulated cluster as a command: `pitstop sim` serves it to others, `pitstop demo` opens the console on it.
+//! Commands for the simulated cluster: `pitstop sim` serves it to other clients, and `pitstop demo` opens the console
+//! on it.
 
 use crate::cli::{DemoOptions, Global};
 use crate::config;
@@ -17,10 +18,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The node count from which a scenario is large enough to announce its creation.
 const LARGE: usize = 100;
 const LARGE_PODS: u32 = 2000;
 const TOLD_EVERY: Duration = Duration::from_secs(1);
 
+/// Builds a local failure from `error` and its chain of sources.
 fn trouble(what: &str, error: &dyn Error) -> Report {
     let mut report = Report::new(FailureKind::Local, format!("{what}: {error}"));
     let mut source = error.source();
@@ -31,6 +34,7 @@ fn trouble(what: &str, error: &dyn Error) -> Report {
     report
 }
 
+/// Loads a built-in scenario by name, or a scenario or capture from a file.
 pub fn scenario(what: &str) -> Result<Scenario, Report> {
     let wrong = |why: String| Report::new(FailureKind::Local, why);
     let Some(path) = Scenario::file(what) else {
@@ -64,10 +68,10 @@ fn start(choice: &DemoOptions) -> Result<Cluster, Report> {
         .map_err(|error| trouble("the simulated cluster cannot be started", &error))
 }
 
-/// Every host has a listener of its own, and many systems allow a program 1024 open files unless it asks for more.
+/// Raises the open file limit, which often defaults to 1024, because every simulated host has its own listener.
 fn allow_many_listeners() {
     let limit = getrlimit(Resource::Nofile);
-    // it is only a wish: what is short is named when a listener cannot be opened
+    // Best effort. If the limit is too low, opening a listener reports it.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
@@ -77,6 +81,7 @@ async fn published(cluster: &Cluster, dir: &Path) -> Result<Served, Report> {
     })
 }
 
+/// Serves a simulated cluster from `dir` until SIGINT or SIGTERM.
 pub async fn serve(dir: &Path, choice: &DemoOptions) -> Result<Exit, Report> {
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
         .map_err(|error| trouble("signals cannot be caught", &error))?;
@@ -110,8 +115,8 @@ pub async fn serve(dir: &Path, choice: &DemoOptions) -> Result<Exit, Report> {
     Ok(Exit::Done)
 }
 
-/// Plays the provisioner: puts a new machine in the place of a lost node of the cluster that is served from `dir`, by
-/// `pitstop sim` or `pitstop demo`.
+/// Acts as the provisioner: replaces the machine of a failed node in the cluster that `pitstop sim` or `pitstop demo`
+/// serves from `dir`.
 pub async fn replace(dir: &Path, node: &str) -> Result<Exit, Report> {
     let unserved = |error: &dyn Error| {
         let report = trouble(&format!("no simulated cluster answers from {}", dir.display()), error);
@@ -140,12 +145,13 @@ pub struct DemoCluster {
     served: Served,
     dir: PathBuf,
     words: String,
-    // keeps a second demo out of the directory
+    // Prevents a second demo from using the directory.
     _lock: File,
 }
 
 impl DemoCluster {
-    /// Starts it; its files go to `demo` in the state directory, or to a directory of its own when that is in use.
+    /// Starts the cluster. Its files go to `demo` in the state directory, or to a per-process directory if that is in
+    /// use.
     pub async fn open(choice: &DemoOptions) -> Result<Self, Report> {
         let (dir, lock) = directory(&config::state_dir())?;
         let cluster = start(choice)?;
@@ -154,7 +160,7 @@ impl DemoCluster {
         Ok(Self { _cluster: cluster, served, dir, words, _lock: lock })
     }
 
-    /// How it is reached: the same way as any cluster. Flags about the look still count.
+    /// Returns the environment for connecting to the demo as to any other cluster. Appearance flags still apply.
     pub fn environment(&self, given: &Global) -> Result<Environment, Report> {
         let global = Global {
             kubeconfig: Some(self.served.kubeconfig.clone()),
@@ -164,7 +170,7 @@ impl DemoCluster {
             ..Global::default()
         };
         let mut environment = Environment { state_dir: self.dir.join("state"), ..Environment::new(&global)? };
-        // what the engineer protects, and watches, by hand is so in a rehearsal too
+        // Protected contexts, probes and components from an explicit configuration apply to the demo too.
         if given.config.is_some() {
             let config = config::load(given.config.as_deref())?;
             environment.config.protected = config.protected;
@@ -174,11 +180,12 @@ impl DemoCluster {
         Ok(environment)
     }
 
+    /// Returns the label for the console header.
     pub fn words(&self) -> String {
         self.words.clone()
     }
 
-    /// Ends it; the files stay, with the snapshots that were taken.
+    /// Stops the cluster. Its files, including any snapshots, are kept.
     pub async fn close(self) {
         self.served.end().await;
     }
@@ -196,6 +203,7 @@ fn directory(state: &Path) -> Result<(PathBuf, File), Report> {
     Err(last.unwrap_or_else(|| Report::new(FailureKind::Local, "no directory for the demo")))
 }
 
+/// Creates `dir` and locks it exclusively until the returned file is dropped.
 fn hold(dir: &Path) -> Result<File, Report> {
     std::fs::create_dir_all(dir)
         .and_then(|()| File::create(dir.join(".lock")))

@@ -1,4 +1,4 @@
-//! What a released pitstop wrote opens whole.
+//! Compatibility tests that read files written by released versions of pitstop.
 
 use crate::console::record::Recording;
 use crate::console::update::update;
@@ -12,7 +12,7 @@ fn released() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// Journals of format 3.
+/// The fixtures are journals in format 3.
 #[test]
 fn runs_are_read() {
     let state_dir = tempfile::tempdir().unwrap();
@@ -26,7 +26,7 @@ fn runs_are_read() {
     assert_eq!((records.len(), told(Kind::Drain), told(Kind::Roll)), (2, RunState::Done, RunState::Done));
 }
 
-/// A recording of format 1: of its last messages some are left out.
+/// The fixture is a recording in format 1, with some of its last messages removed.
 #[test]
 fn a_recording_is_played() {
     let text = std::fs::read_to_string(released().join("recording-1.jsonl")).unwrap();
@@ -40,7 +40,7 @@ fn a_recording_is_played() {
     assert_eq!((model.known.cluster.nodes.len(), model.known.cluster.pods().rows().len()), (11, 5));
 }
 
-/// The story of a rolling update of format 1.
+/// The fixture is a rolling update timeline in format 1.
 #[test]
 fn the_story_of_a_roll_is_recalled() {
     let state_dir = tempfile::tempdir().unwrap();
@@ -52,7 +52,7 @@ fn the_story_of_a_roll_is_recalled() {
     assert!(rolling_update.began().is_some());
 }
 
-/// `runs list -o json` has them.
+/// Step names appear in the output of `runs list -o json`.
 #[test]
 fn steps_keep_their_names() {
     use crate::domain::plan::StepKind as Step;

@@ -1,4 +1,4 @@
-//! `pitstop runs`: earlier runs, looked at, gone on with, put back.
+//! Implements `pitstop runs`, which lists, shows, resumes and undoes earlier runs.
 
 use super::options;
 use crate::cli::{EarlierRunArgs, Global, PatchFlags, Runs};
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 const REACH: Duration = Duration::from_secs(10);
 
+/// Runs a `pitstop runs` subcommand.
 pub(super) async fn runs(global: &Global, command: Runs) -> Result<Exit, Report> {
     let state = config::state_dir();
     let look =
@@ -81,7 +82,7 @@ async fn find_watched(global: &Global, id: Option<&str>) -> Result<Record, Repor
     Ok(record)
 }
 
-/// Asks the cluster, where that can be reached.
+/// Connects to the cluster and runs `query`, failing after `CLUSTER_TIMEOUT`.
 async fn ask<T>(
     global: &Global,
     question: impl AsyncFnOnce(&Backends) -> Result<T, Report>,
@@ -91,7 +92,9 @@ async fn ask<T>(
     tokio::time::timeout(REACH, asked).await.unwrap_or_else(late)
 }
 
-/// A run by its id, or the beginning of it, or the newest. The cluster is asked about what is not over here, or not known.
+/// Finds a run by ID or ID prefix, or the newest run if `id` is `None`.
+///
+/// Also queries the cluster unless the local journal shows the run as active, done or aborted.
 async fn find(global: &Global, id: Option<&str>) -> Result<Record, Report> {
     let here = journal::find(&config::state_dir(), id);
     let is_settled =
@@ -140,7 +143,7 @@ async fn take_over(
     let record = journal::find(&config::state_dir(), Some(&earlier.id));
     let mut here = global.clone();
     if let (Ok(record), None) = (&record, &here.context) {
-        // the run knows its cluster
+        // Default to the context that the run was started in.
         here.context = Some(record.header.context.clone());
     }
     crate::connect::set_command_target(&here);

@@ -1,4 +1,4 @@
-//! `pitstop plan KIND` and `pitstop run KIND`: from flags to a request, and to the room that shows it or carries it out.
+//! Implements `pitstop plan KIND` and `pitstop run KIND` by turning their flags into a request.
 
 use super::{options, reach};
 use crate::backend::clock::now;
@@ -24,7 +24,7 @@ use crate::headless::resolve::{self, ResolveArgs};
 use crate::headless::{Exit, notice, plan, restore, run};
 use std::collections::BTreeSet;
 
-/// `pitstop plan`.
+/// Implements `pitstop plan`.
 pub(super) async fn plan(global: &Global, args: PlanArgs) -> Result<Exit, Report> {
     let PlanArgs { target, pods, restore: way, own, how, output, .. } = args;
     let HowFlags { accept, intervals, roll, upgrade, patch, drain } = how;
@@ -61,7 +61,7 @@ pub(super) async fn plan(global: &Global, args: PlanArgs) -> Result<Exit, Report
     plan::plan(&backends, &policy, &request, output.into()).await
 }
 
-/// `pitstop run`.
+/// Implements `pitstop run`.
 pub(super) async fn run(global: &Global, args: RunArgs) -> Result<Exit, Report> {
     let RunArgs { target, start, how, own, remedy, pods } = args;
     let HowFlags { accept, intervals, roll, upgrade, patch, drain } = how;
@@ -77,7 +77,7 @@ pub(super) async fn run(global: &Global, args: RunArgs) -> Result<Exit, Report> 
         return Err(Report::new(FailureKind::Local, "--accept-outage is for reboots, rolls and upgrades")
             .hint("remove it"));
     }
-    // the pauses of a roll are its own: the runs of its nodes settle as configured
+    // A roll's intervals apply between nodes. Each node run uses the configured settle times.
     let of_runs = if target.kind.is_roll() { Intervals::default() } else { intervals };
     let environment = Environment { intervals: of_runs, patch, ..Environment::new(global)? };
     let options = options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
@@ -135,7 +135,7 @@ fn moving_to(target: &RunTarget, flags: &KindFlags, is_confirmed: bool) -> Resul
     }
 }
 
-/// The flags that say what a run does.
+/// The flags that describe what a run does.
 #[derive(Debug, Clone)]
 pub struct RunFlags {
     pub target: RunTarget,
@@ -146,6 +146,7 @@ pub struct RunFlags {
 }
 
 impl RunFlags {
+    /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a selector.
     pub async fn request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Report> {
         let target = all(backends, self.target.clone(), &self.roll).await?;
         let request = asked(backends, &target, &self.drain, lock).await?;
@@ -155,7 +156,7 @@ impl RunFlags {
     }
 }
 
-/// `--all`, and an upgrade that names none: the names of all nodes.
+/// Targets every node if `--all` is set or an upgrade specifies no nodes.
 async fn all(backends: &Backends, target: RunTarget, roll: &RollFlags) -> Result<RunTarget, Report> {
     let names_none = target.nodes.is_empty() && target.selector.is_none();
     if !(roll.all || target.kind == Action::Upgrade && names_none) {
@@ -191,12 +192,13 @@ fn rolled(
     Ok(Request { roll: Some(Box::new(flags.options(intervals))), ..request })
 }
 
+/// Builds a request of `kind` for the named nodes.
 pub(super) fn request(kind: Kind, nodes: &[String], drain: DrainOptions, lock: LockChoice) -> Request {
     let nodes = nodes.iter().map(|name| NodeName::from(name.as_str())).collect();
     Request { drain, lock, ..Request::new(kind, nodes) }
 }
 
-/// What was asked for: the nodes by name or by label, and how pods are moved.
+/// Builds a request from the node names or selector and the drain flags.
 async fn asked(
     backends: &Backends,
     target: &RunTarget,
@@ -242,7 +244,7 @@ async fn asked(
     Ok(request(kind, &names, drain, lock))
 }
 
-/// Hosts that are named for the hour in which no API knows them.
+/// Parses node names without checking them against the API server, which may be down. Fails if a name is empty.
 pub(super) fn named(typed: &[String]) -> Result<Vec<NodeName>, Report> {
     let names: Vec<NodeName> = typed.iter().map(|typed| bare(typed).into()).collect();
     match names.iter().find(|name| name.as_str().trim().is_empty()) {
@@ -251,7 +253,7 @@ pub(super) fn named(typed: &[String]) -> Result<Vec<NodeName>, Report> {
     }
 }
 
-/// `node/worker-1` is worker-1, as kubectl reads it.
+/// Strips a resource prefix as kubectl does, so that `node/worker-1` becomes `worker-1`.
 fn bare(typed: &str) -> &str {
     match typed.split_once('/') {
         Some((kind, name))

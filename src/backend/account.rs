@@ -1,8 +1,10 @@
-//! Who runs this process, as the system knows it.
+//! Determines the operating system user that runs this process.
 
 use std::os::unix::fs::MetadataExt;
 
-/// The account that runs this process, from the system's list of accounts; the bare number when it is not in it.
+/// Returns the current user's name from `/etc/passwd`, or `uid-N` if it is not listed there.
+///
+/// Returns `None` if `/proc/self` cannot be read.
 pub fn account() -> Option<String> {
     let uid = std::fs::metadata("/proc/self").ok()?.uid();
     let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();

@@ -1,10 +1,10 @@
-//! The wall clock of the back ends: real time, moved along by tokio's clock when a test pauses and advances that.
+//! A wall clock that also follows tokio's clock when a test pauses and advances it.
 
 use crate::domain::time::Stamp;
 use std::sync::OnceLock;
 use tokio::time::Instant;
 
-/// What both clocks showed when [`now`] was first asked.
+/// The readings of both monotonic clocks at the first call to `now`.
 struct Base {
     tokio: Instant,
     real: Real,
@@ -15,13 +15,13 @@ type Real = std::time::Instant;
 
 static BASE: OnceLock<Base> = OnceLock::new();
 
-/// The wall clock, in milliseconds since the epoch.
+/// Returns the current time in milliseconds since the Unix epoch.
 ///
-/// Normally the system's clock, so that a machine that slept knows the time. When tokio's clock is paused and advanced,
-/// the difference is added, so stamps move as timers do.
+/// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced, the
+/// difference is added so that timestamps move with the timers.
 pub fn now() -> Stamp {
     let base = BASE.get_or_init(|| Base { tokio: Instant::now(), real: Real::now() });
-    // in microseconds: three roundings to milliseconds would let it go back and forth
+    // Compute in microseconds. Rounding three values to milliseconds would make the clock jitter backwards.
     let wall = jiff::Timestamp::now().as_microsecond();
     let by_tokio = micros(Instant::now().saturating_duration_since(base.tokio));
     let by_machine = micros(base.real.elapsed());
@@ -32,6 +32,7 @@ fn micros(span: std::time::Duration) -> i64 {
     i64::try_from(span.as_micros()).unwrap_or(i64::MAX)
 }
 
+/// Returns the time `duration` before now.
 pub fn ago(span: std::time::Duration) -> Stamp {
     Stamp(now().0.saturating_sub(millis(span)))
 }
@@ -40,7 +41,7 @@ fn millis(span: std::time::Duration) -> i64 {
     i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A stamp as RFC 3339 in UTC with whole seconds, as `metav1.Time` is written.
+/// Formats a timestamp as RFC 3339 in UTC with second precision, like `metav1.Time`.
 pub fn rfc3339(stamp: Stamp) -> String {
     jiff::Timestamp::from_millisecond(stamp.0).map_or_else(
         |_| String::from("1970-01-01T00:00:00Z"),
@@ -48,7 +49,7 @@ pub fn rfc3339(stamp: Stamp) -> String {
     )
 }
 
-/// A stamp as RFC 3339 in UTC with microseconds, as `metav1.MicroTime` is written.
+/// Formats a timestamp as RFC 3339 in UTC with microsecond precision, like `metav1.MicroTime`.
 pub fn rfc3339_micro(stamp: Stamp) -> String {
     jiff::Timestamp::from_millisecond(stamp.0).map_or_else(
         |_| String::from("1970-01-01T00:00:00.000000Z"),

@@ -1,4 +1,4 @@
-//! Byte streams to an address: TCP, or whatever a test hands in.
+//! Opens byte streams to network addresses, over TCP or a transport that a test supplies.
 
 use futures::future::BoxFuture;
 use std::fmt;
@@ -7,16 +7,17 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// Both directions of a connection.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
+/// A type-erased connection.
 pub type Stream = Box<dyn Duplex>;
 
 type ConnectFn = dyn Fn(String) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync;
 
-/// Opens connections to `host:port`. Has no deadline of its own: callers give one.
+/// Opens connections to `host:port` addresses. Callers must apply their own timeout.
 #[derive(Clone)]
 pub struct Dialer(Arc<ConnectFn>);
 
@@ -27,6 +28,7 @@ impl fmt::Debug for Dialer {
 }
 
 impl Dialer {
+    /// Returns a dialer that opens TCP connections with `TCP_NODELAY` set.
     pub fn tcp() -> Self {
         Self::new(|address| {
             Box::pin(async move {
@@ -37,13 +39,14 @@ impl Dialer {
         })
     }
 
+    /// Creates a dialer from a custom connect function.
     pub fn new(
         connect: impl Fn(String) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync + 'static,
     ) -> Self {
         Self(Arc::new(connect))
     }
 
-    /// Opens one connection to `host:port` (an IPv6 host in brackets).
+    /// Connects to `host:port`. An IPv6 host must be in brackets.
     pub async fn dial(&self, address: &str) -> io::Result<Stream> {
         (self.0)(address.to_owned()).await
     }

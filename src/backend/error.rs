@@ -1,4 +1,4 @@
-//! The one error of all back ends: its kind decides behaviour, its words are for people.
+//! The error type shared by all backends. Callers branch on its kind, and its text is only for display.
 
 pub use super::kube::refusal::RefusalClass;
 use crate::domain::host::NoLogin;
@@ -11,30 +11,34 @@ use std::time::Duration;
 /// Bounds the walk over an error's sources, which could form a cycle.
 const MAX_CHAIN: usize = 17;
 
-/// A failed call to the outside.
+/// A failed call to an external system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     pub kind: FailureKind,
-    /// What was tried, as a verb phrase: `list nodes`, `evict`.
+    /// The operation that failed, as a verb phrase such as `list nodes` or `evict`.
     pub op: &'static str,
-    /// On what: an object's name, a file, an address. May be empty.
+    /// The object name, file or address that the operation applied to. May be empty.
     pub target: String,
     pub message: String,
-    /// The chain of reasons, outermost first, cleaned.
+    /// The sanitized chain of causes, outermost first.
     pub causes: Vec<String>,
     pub hint: Option<String>,
+    /// The delay that the server requested before a retry.
     pub retry_after: Option<Duration>,
+    /// The HTTP status or the command's exit status, if there was one.
     pub code: Option<u16>,
+    /// Why the API server refused the request, if it was classified.
     pub refusal: Option<RefusalClass>,
+    /// Why an SSH login was not possible, if it was classified.
     pub no_login: Option<NoLogin>,
-    /// A connection that had come about broke before the whole answer was there.
+    /// Whether an established connection broke before the full response arrived.
     pub is_lost: bool,
     /// A watch was forbidden, and the feed polls instead.
     pub is_polling: bool,
 }
 
 impl Error {
-    /// An error of a kind; the texts are cleaned here.
+    /// Creates an error, sanitizing `target` and `message` for display.
     pub fn new(
         kind: FailureKind,
         op: &'static str,
@@ -62,20 +66,24 @@ impl Error {
         Self::new(FailureKind::Timeout, op, target, format!("{what} within {} s", limit.as_secs()))
     }
 
+    /// Appends a sanitized cause.
     #[must_use]
     pub fn because(mut self, cause: impl AsRef<str>) -> Self {
         self.causes.push(clean(cause.as_ref()));
         self
     }
 
+    /// Sets a hint on how to fix the problem.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Several failures as one: what went wrong in the same way is said once, with all that it went wrong with. `None` = there
-    /// are none.
+    /// Merges several errors into one, or returns `None` if there are none.
+    ///
+    /// Errors that differ only in their target are reported once with all targets. Any others become causes of the
+    /// first.
     pub fn together(errors: impl IntoIterator<Item = Self>) -> Option<Self> {
         let mut kinds: Vec<Self> = Vec::new();
         for error in errors {
@@ -93,6 +101,7 @@ impl Error {
         Some(others.iter().fold(first, |first, other| first.because(other.to_string())))
     }
 
+    /// Returns the target names, message and hint as one line, without the operation or the causes.
     pub fn short(&self) -> String {
         let names = self.target.split(", ").map(|target| target.split(" (").next().unwrap_or(target));
         let names = names.collect::<Vec<_>>().join(", ");
@@ -105,18 +114,21 @@ impl Error {
         format!("{names}{lead}{}{end}{hint}", self.message)
     }
 
+    /// Records why an SSH login was not possible.
     #[must_use]
     pub fn without_login(mut self, why: Option<NoLogin>) -> Self {
         self.no_login = why;
         self
     }
 
+    /// Sets the HTTP status or exit status.
     #[must_use]
     pub fn with_code(mut self, code: u16) -> Self {
         self.code = Some(code);
         self
     }
 
+    /// Converts the error into a user-facing failure.
     pub fn report(&self) -> Report {
         let what = if self.target.is_empty() {
             format!("could not {}", self.op)
@@ -170,7 +182,7 @@ impl From<Error> for Report {
     }
 }
 
-/// What pitstop itself refuses (a missing permit), as an error of the call that was refused.
+/// Converts a refusal by pitstop itself, such as a missing permit, into an error of the refused call.
 impl From<Report> for Error {
     fn from(report: Report) -> Self {
         let mut error = Error::new(report.kind, "go on", "", report.message);

@@ -1,4 +1,4 @@
-//! Programs on this machine: one list of words, never a shell; output line by line, with a deadline.
+//! Runs local commands without a shell, streaming their output line by line and enforcing a timeout.
 
 use super::error::Error;
 use super::process;
@@ -19,11 +19,15 @@ use zeroize::Zeroizing;
 
 const MOST_LINE: u64 = 4096;
 const MOST_SECRET: u64 = 4096;
+/// How long a command has to exit after SIGTERM before it is killed.
 const TO_END: Duration = Duration::from_secs(15);
+/// How long to keep reading output after a command has exited.
 const REST: Duration = Duration::from_secs(2);
 
-/// A template with the node's own words: `{node}` and `{address}` are replaced wherever they stand. Each word stays one word,
-/// and a name from the cluster that begins like an option, or that no host can have, is refused.
+/// Replaces `{node}` and `{address}` in each argument of a command template. Arguments are never split.
+///
+/// Fails if the template is empty or a substituted value is not a valid host name, which rules out values that look
+/// like options.
 pub fn fill(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>, Error> {
     let refuse = |what: &str| Error::new(FailureKind::Denied, "fill in the command for", node, what);
     if template.is_empty() {
@@ -42,10 +46,12 @@ pub fn fill(template: &[String], node: &str, address: Option<&str>) -> Result<Ve
     Ok(template.iter().map(fill).collect())
 }
 
-/// Runs a program to its end and tells its lines (output and errors, cleaned) as they come; its exit status. When the deadline
-/// passes, or nobody waits any more, it and what it has started are asked to end (SIGTERM), so that a provisioner can still write
-/// down what it has made; after the deadline they are killed when they do not. `limit` is read again when it has passed: it may
-/// have grown.
+/// Runs a command to completion and returns its exit code. Sanitized lines from stdout and stderr are sent to
+/// `output_tx` as they arrive.
+///
+/// If the timeout expires or the future is dropped, the process group receives SIGTERM, which lets a provisioner record
+/// what it has created. After a timeout, a command that still does not exit is killed. `limit` is called again when it
+/// expires, because it may have been extended.
 pub async fn run(
     argv: &[String],
     limit: impl Fn() -> Duration + Send,
@@ -76,7 +82,7 @@ pub async fn run(
     }
     group.forget();
     if !reading.is_terminated() {
-        // what it has left running may hold its output open
+        // A background process may still hold the output pipes open.
         let _ = timeout(REST, reading).await;
     }
     let Some(ended) = on_time else {
@@ -89,10 +95,10 @@ pub async fn run(
     })
 }
 
-/// So many of its last lines are kept of a program that is only asked.
+/// The number of trailing output lines that `run_check` keeps.
 const LINES: usize = 5;
 
-/// Runs a program that answers with its exit status and changes nothing: the status, and its last lines without secrets.
+/// Runs a read-only check command and returns its exit code and last non-empty lines, with secrets redacted.
 pub async fn ask(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>), Error> {
     let (tell, mut told) = mpsc::channel::<String>(64);
     let listen = async {
@@ -111,7 +117,7 @@ pub async fn ask(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>),
     status.map(|status| (status, lines))
 }
 
-/// Waits for the end of a program while its output is read: one that nobody reads would stand still.
+/// Waits for `child` to exit while reading its output, so that it cannot block on a full pipe.
 async fn end_of(
     child: &mut Child,
     mut reading: Pin<&mut (impl FusedFuture<Output = ()> + Send)>,
@@ -124,6 +130,7 @@ async fn end_of(
     }
 }
 
+/// Completes once `limit` has elapsed, re-reading it after each sleep in case it was extended.
 async fn passed(limit: impl Fn() -> Duration) {
     let began = Instant::now();
     loop {
@@ -143,13 +150,13 @@ async fn pass_on(out: impl AsyncRead + Unpin, err: impl AsyncRead + Unpin, tell:
             line = err.next(), if !err.is_over => line,
         };
         if let Some(line) = line {
-            // nobody listening is no reason to stop
+            // Keep reading even if the receiver was dropped.
             let _ = tell.send(line).await;
         }
     }
 }
 
-/// A program and all that it starts; asked to end when it is dropped.
+/// A guard that sends SIGTERM to a command's process group when dropped.
 struct ProcessGroup(Option<Pid>);
 
 impl ProcessGroup {
@@ -159,12 +166,12 @@ impl ProcessGroup {
 
     fn signal(&self, signal: Signal) {
         if let Some(id) = self.0 {
-            // an error means that nobody is left
+            // An error means that the group has no processes left.
             let _ = kill_process_group(id, signal);
         }
     }
 
-    /// It has ended: what it left running on purpose goes on.
+    /// Disarms the guard, so that background processes started by the command keep running.
     fn forget(&mut self) {
         self.0 = None;
     }
@@ -176,7 +183,7 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// Lines of a stream, cleaned; what comes without a line end is a line too.
+/// A reader of sanitized lines. Trailing output without a newline counts as a line.
 struct OutputLines<R> {
     from: BufReader<R>,
     held: Vec<u8>,
@@ -188,7 +195,9 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
         Self { from: BufReader::new(from), held: Vec::new(), is_over: false }
     }
 
-    /// Safe to be dropped in the middle: what was read is kept.
+    /// Returns the next line, or `None` at the end of the stream.
+    ///
+    /// This method is cancel safe: a partially read line stays buffered.
     async fn next(&mut self) -> Option<String> {
         loop {
             let room = MOST_LINE.saturating_sub(self.held.len() as u64).max(1);
@@ -207,7 +216,7 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
     }
 }
 
-/// The first line that a program prints: for secrets. Nothing of it is ever in an error.
+/// Runs a command and returns the first line of its output as a secret. The output never appears in an error.
 pub async fn secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>, Error> {
     let (program, mut command) = process::from_argv(argv)?;
     let fail = |kind, why: String| Error::new(kind, "get a password from", program, why);
@@ -277,7 +286,7 @@ mod tests {
         let late = run(&argv(&["sh", "-c", script]), || Duration::from_millis(300), tell.clone()).await;
         assert_eq!(late.expect_err("late").kind, FailureKind::Timeout);
         assert_eq!(told.recv().await.as_deref(), Some("saved"));
-        // a child that holds the output open does not hold its end
+        // A background child that holds the output open does not delay the result.
         let left = run(&argv(&["sh", "-c", "sleep 20 & exit 0"]), || Duration::from_secs(15), tell).await;
         assert_eq!(left.expect("ended"), 0);
     }

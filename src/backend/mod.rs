@@ -1,4 +1,4 @@
-//! Talks to the outside (Kubernetes, etcd, hosts, disks) and reports in domain types.
+//! Clients for external systems (Kubernetes, etcd, hosts and disks) that return domain types.
 
 pub mod account;
 pub mod backoff;

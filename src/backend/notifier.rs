@@ -1,14 +1,16 @@
-//! Who is told, and how: the terminal and a webhook. Console and command line share it.
+//! Sends notifications to the terminal and to a webhook, for both the console and the command line.
 
 use super::webhook::Webhook;
 use crate::domain::notice::{Cause, Desktop, Notice, escapes, title};
 use crate::domain::report::Report;
 use std::time::Duration;
 
-/// How people who look elsewhere are told. The default tells nobody.
+/// Notification settings. The default disables all notifications.
 #[derive(Debug, Clone, Default)]
 pub struct Notifier {
+    /// The causes that trigger a notification.
     pub on: Vec<Cause>,
+    /// The delay before a non-urgent notification is sent.
     pub after: Duration,
     pub bell: bool,
     pub title: bool,
@@ -17,19 +19,22 @@ pub struct Notifier {
 }
 
 impl Notifier {
+    /// Returns whether notifications with this cause are enabled.
     pub fn wants(&self, notice: &Notice) -> bool {
         self.on.contains(&notice.cause)
     }
 
+    /// Returns the terminal escape sequences for the configured bell and desktop notification.
     pub fn escapes(&self, notice: &Notice) -> String {
         escapes(notice, self.bell, self.desktop)
     }
 
-    /// What the terminal is to be sent for a title; `None` = titles are left alone.
+    /// Returns the escape sequence that sets the terminal title, or `None` if title updates are disabled.
     pub fn title(&self, text: &str) -> Option<String> {
         self.title.then(|| title(text))
     }
 
+    /// Posts the notification to the webhook, if one is configured.
     pub async fn post(&self, notice: &Notice) -> Result<(), Report> {
         match &self.webhook {
             Some(webhook) => webhook.post(&format!("pitstop: {}", notice.text)).await,

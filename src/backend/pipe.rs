@@ -1,4 +1,4 @@
-//! Connections that something else carries: a program's input and output, and the word that it leaves when it ends.
+//! Streams carried by another transport, such as a subprocess's stdin and stdout, that report why they closed.
 
 use super::dial::Stream;
 use super::error::Error;
@@ -20,14 +20,14 @@ use tokio::time::timeout;
 const WORD: Duration = Duration::from_millis(300);
 const MOST_LINE: u64 = 1024;
 
-/// What a carrier says when the connection ends; `None` = nothing.
+/// A future that resolves to the transport's reason for closing, if it gave one.
 type EndReason = BoxFuture<'static, Option<String>>;
 
-/// A stream whose carrier says why it ended: that becomes the error of the read or the write that met the end.
+/// A stream that returns its transport's close reason as the error of the read or write that encounters the end.
 pub(super) struct ExplainedStream<S> {
     inner: S,
     why: Option<EndReason>,
-    /// What must live as long as the stream.
+    /// Keeps the transport alive for as long as the stream exists.
     _carrier: Box<dyn Send>,
 }
 
@@ -82,9 +82,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
     }
 }
 
-/// Starts a program whose input and output are a connection: one list of words, never a shell. It is killed when the stream is
-/// dropped. It has a process group of its own, so that it cannot read the keys of the terminal. The last line that it
-/// printed as an error is the error of a read that meets the end.
+/// Spawns a command without a shell and returns its stdin and stdout as a stream.
+///
+/// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
+/// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
 pub(super) fn open(argv: &[String]) -> Result<Stream, Error> {
     let (program, mut command) = process::from_argv(argv)?;
     let (child, input, output, errors) = process::spawn_piped(command.process_group(0))
@@ -93,7 +94,7 @@ pub(super) fn open(argv: &[String]) -> Result<Stream, Error> {
     let last = Arc::new(Mutex::new(String::new()));
     let reading = tokio::spawn(keep_last(errors, Arc::clone(&last)));
     let why = async move {
-        // a child of its own may keep the other end open: what was said until then counts
+        // A grandchild may hold stderr open, so use whatever has arrived by the timeout.
         let _ = timeout(WORD / 2, reading).await;
         let line = last.lock().clone();
         Some(if line.is_empty() { format!("{name} ended") } else { format!("{name}: {line}") })
@@ -101,7 +102,7 @@ pub(super) fn open(argv: &[String]) -> Result<Stream, Error> {
     Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), why, child)))
 }
 
-/// Keeps the last line that is not empty, cleaned.
+/// Stores the most recent non-empty line of stderr, sanitized, in `last_line`.
 async fn keep_last(errors: ChildStderr, last: Arc<Mutex<String>>) {
     let mut errors = BufReader::new(errors);
     let mut line = Vec::new();

@@ -1,7 +1,6 @@
-//! Tells a chat room or a pager: a POST of `{"text": "…"}`, as Slack and those that follow it take it.
+//! Posts notifications to a Slack-compatible webhook as `{"text": "…"}`.
 //!
-//! The address is a secret, as whoever has it may post: it is never shown, logged or put into an error; errors name the
-//! host.
+//! Anyone who has the URL can post to it, so it is never displayed or logged. Errors include only the host.
 
 use crate::backend::http::tls::{NO_SYSTEM_ROOTS, client_config};
 use crate::backend::http::{PooledClient, USER_AGENT};
@@ -12,6 +11,7 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
+/// A client for one webhook URL.
 #[derive(Clone)]
 pub struct Webhook {
     url: Uri,
@@ -27,7 +27,7 @@ impl fmt::Debug for Webhook {
 }
 
 impl Webhook {
-    /// From its address. Nothing is contacted yet.
+    /// Creates a client for `address` without connecting. Fails unless it is an HTTP or HTTPS URL.
     pub fn new(address: &str) -> Result<Self, Report> {
         let wrong = || {
             Report::new(FailureKind::Local, "the address of the webhook is not one of http:// or https://")
@@ -46,6 +46,7 @@ impl Webhook {
         &self.host
     }
 
+    /// Posts `text`. Fails on a timeout, a connection error or a non-2xx response.
     pub async fn post(&self, text: &str) -> Result<(), Report> {
         let body = serde_json::json!({ "text": escaped(text) }).to_string();
         let request = Request::builder()
@@ -61,7 +62,7 @@ impl Webhook {
                 let words = format!("did not answer within {} s", self.deadline.as_secs());
                 Err(failed(FailureKind::Timeout, words))
             }
-            // hyper's own words may hold more than the host
+            // hyper's error message may reveal more of the URL than the host.
             Ok(Err(error)) if error.is_connect() => {
                 Err(failed(FailureKind::Unreachable, "cannot be connected to".to_owned()))
             }
@@ -74,7 +75,7 @@ impl Webhook {
     }
 }
 
-/// As Slack asks for it: `&`, `<` and `>` would be mentions and links.
+/// Escapes `&`, `<` and `>`, which Slack would otherwise interpret as mentions and links.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -85,7 +86,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// A server that reads one request, and answers with `answer`; the request comes back.
+    /// Starts a server that replies to one request with `response`. The returned task yields the request.
     async fn server(answer: &'static str) -> (String, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/services/T0/B0/topsecret", listener.local_addr().unwrap());

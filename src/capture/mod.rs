@@ -1,7 +1,7 @@
-//! `pitstop capture`: the state of a cluster as a file that is a scenario of the simulated one.
+//! Implements `pitstop capture`, which saves a cluster's state as a scenario for the simulator.
 //!
-//! Lists are read and nothing else is asked. What may not be read is named in the file, so that nobody takes a copy for more
-//! than it is.
+//! It only reads from the cluster. Resources that it may not list are recorded in the file, so that an incomplete
+//! capture is recognizable.
 
 mod pack;
 mod timing;
@@ -17,13 +17,16 @@ use crate::sim::scenario::captured::{FORMAT, Header, Unknown};
 use pack::Packer;
 use std::path::{Path, PathBuf};
 
+/// Options for `pitstop capture`.
 #[derive(Debug, Clone)]
 pub struct CaptureArgs {
-    /// The file; `None` = standard output.
+    /// The output file, or `None` for standard output.
     pub to: Option<PathBuf>,
+    /// Whether to anonymize names.
     pub anonymous: bool,
 }
 
+/// Captures the cluster and writes it to a file or standard output.
 pub async fn capture(
     cluster: &Cluster,
     args: &CaptureArgs,
@@ -49,7 +52,7 @@ pub async fn capture(
     Ok(Exit::Done)
 }
 
-/// Reads a copy of the cluster. `state_dir` = where earlier runs have their journals, which tell how long pods take to stop.
+/// Reads the cluster's state. If `state_dir` is given, its journals supply pod termination times.
 pub async fn read(cluster: &Cluster, anonymous: bool, state_dir: Option<&Path>) -> Result<Packer, Report> {
     let taken = clock::rfc3339(clock::now());
     let context = if anonymous { String::new() } else { cluster.context().to_owned() };
@@ -66,7 +69,7 @@ pub async fn read(cluster: &Cluster, anonymous: bool, state_dir: Option<&Path>) 
     gather(cluster, &OF_PODS, &mut packer).await?;
     for source in SOURCES.iter().chain([&OF_EVENTS]) {
         let Err(report) = gather(cluster, source, &mut packer).await else { continue };
-        // without nodes there is no copy; a connection that is gone would leave out all the rest
+        // Nodes are essential, and any error other than Forbidden would likely affect the remaining lists too.
         if source.kind == "Node" || report.kind != FailureKind::Forbidden {
             return Err(report);
         }
@@ -88,7 +91,7 @@ async fn gather(cluster: &Cluster, source: &ListSource, packer: &mut Packer) -> 
     cluster.extract(source, &mut take).await.map_err(Report::from)
 }
 
-/// A file that is whole or not there, and that only its owner reads: names tell much about a company.
+/// Writes the capture atomically with mode 0600, because its names can be sensitive.
 fn write(copy: &Packer, path: &Path) -> std::io::Result<()> {
     write_atomic(path, |out| copy.lines().try_for_each(|text| writeln!(out, "{text}")))
 }

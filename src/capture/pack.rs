@@ -1,4 +1,4 @@
-//! Objects as they are read become the lines of the file; what many have in common is kept once.
+//! Packs API objects into the capture format, storing identical pod specs and metadata only once.
 
 use super::timing::{PodMaker, Timings, owner_of};
 use crate::engine::journal::list_all;
@@ -12,16 +12,20 @@ use std::time::Duration;
 
 const TEMPLATES: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
 
+/// Accumulates and deduplicates the objects of a capture.
 pub struct Packer {
     pub header: Header,
     specs: Vec<Value>,
+    /// Maps each serialized pod spec to its index in `specs`.
     numbers: HashMap<String, usize>,
     objects: Vec<Value>,
     pods: Vec<Pods>,
+    /// Maps a spec index and metadata to the index of their group in `pods`.
     places: HashMap<String, usize>,
     timings: Timings,
 }
 
+/// A position to roll back to if a list has to be restarted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PackMark {
     objects: usize,
@@ -40,11 +44,13 @@ impl Packer {
         }
     }
 
+    /// Returns the current position for `rollback`.
     pub(super) fn mark(&self) -> PackMark {
         PackMark { objects: self.objects.len() }
     }
 
-    /// Forgets what came since then. Pods are read first: then all of them go.
+    /// Discards the objects added since `checkpoint`. Pods are read first, so rolling back to the start also discards
+    /// them.
     pub(super) fn back_to(&mut self, mark: PackMark) {
         self.objects.truncate(mark.objects);
         if mark.objects == 0 {
@@ -54,11 +60,12 @@ impl Packer {
         }
     }
 
+    /// Adds an API object. Events only contribute timings.
     pub(super) fn take(&mut self, mut object: Value) {
         match object["kind"].as_str().unwrap_or_default() {
             "Pod" => self.take_pod(object),
             "Event" => self.timings.end(&object),
-            // an old revision that runs nothing, and the lock of a run of this moment
+            // Skip old revisions without pods, and pitstop's own lock.
             "ReplicaSet" if object["spec"]["replicas"] == 0 && object["status"]["replicas"] == 0 => {}
             "Lease" if object["metadata"]["name"] == "pitstop" => {}
             _ => {
@@ -101,8 +108,7 @@ impl Packer {
         number
     }
 
-    /// Once everything was read: how long pods take is written where the simulated cluster looks for it.
-    /// What earlier runs on the cluster have seen of pods that stop.
+    /// Adds the pod termination times that earlier runs in `context` recorded.
     pub(super) fn recall(&mut self, state_dir: &Path, context: &str) {
         let records = list_all(state_dir).into_iter().flatten();
         for record in records.filter(|record| record.header.context == context) {
@@ -112,6 +118,7 @@ impl Packer {
         }
     }
 
+    /// Stores the measured timings as annotations for the simulator, and anonymizes names if requested.
     pub(super) fn finish(&mut self) {
         self.numbers = HashMap::new();
         self.places = HashMap::new();
@@ -157,10 +164,12 @@ impl Packer {
         self.objects.iter().filter(|object| object["kind"] == "Node").count()
     }
 
+    /// Returns the total number of pods in all groups.
     pub fn pods(&self) -> usize {
         self.pods.iter().map(|pods| pods.each.len()).sum()
     }
 
+    /// Converts the packed objects to an in-memory capture.
     pub fn capture(self) -> Capture {
         let mut capture = Capture { header: self.header, pods: self.pods, ..Capture::default() };
         capture.specs = self.specs.into_iter().map(Arc::new).collect();
@@ -171,6 +180,7 @@ impl Packer {
         capture
     }
 
+    /// Returns the JSON lines of the capture file, starting with the header.
     pub fn lines(&self) -> impl Iterator<Item = String> + '_ {
         let specs = self.specs.iter().enumerate();
         let lines = self.specs.len() + self.objects.len() + self.pods.len();
@@ -178,7 +188,7 @@ impl Packer {
             .chain(specs.map(|(number, is)| Line::Spec(Spec { number, is: is.clone() })))
             .chain(self.objects.iter().cloned().map(Line::Object))
             .chain(self.pods.iter().cloned().map(Line::Pods))
-            // plain maps and texts: cannot fail
+            // Serializing plain maps and strings cannot fail.
             .map(|line| serde_json::to_string(&line).unwrap_or_default())
     }
 }
@@ -188,7 +198,7 @@ fn annotate(metadata: &mut Value, annotations: &[(&'static str, String)]) {
         metadata["annotations"] = json!({});
     }
     for (key, value) in annotations {
-        // what a scenario says itself is better than what was seen
+        // Existing annotations take precedence over measurements.
         if metadata["annotations"][key].is_null() {
             metadata["annotations"][key] = value.clone().into();
         }

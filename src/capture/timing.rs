@@ -1,14 +1,14 @@
-//! How long pods take to start, to become Ready and to stop, as the cluster itself tells it.
+//! Estimates how long pods take to start, become Ready and terminate, from their status and events.
 
 use crate::domain::time::Stamp;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Longer than this no pod takes: it has lost its readiness since, and come back.
+/// Longer durations are discarded, because they mean that the pod lost and regained readiness later.
 const LONGEST: Duration = Duration::from_hours(1);
 
-/// Kind, namespace and name of what makes pods.
+/// Identifies a workload by kind, namespace and name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct PodMaker {
     kind: String,
@@ -22,11 +22,13 @@ impl PodMaker {
         Self { kind: text(kind), namespace: text(namespace), name: text(name) }
     }
 
+    /// Returns the key of `object` itself.
     pub(super) fn itself(object: &Value) -> Self {
         Self::new(&object["kind"], &object["metadata"]["namespace"], &object["metadata"]["name"])
     }
 }
 
+/// Returns the key of the controlling owner in `metadata`, if any.
 pub(super) fn owner_of(metadata: &Value) -> Option<PodMaker> {
     let all = metadata["ownerReferences"].as_array()?;
     let owner = all.iter().find(|owner| owner["controller"] == true)?;
@@ -40,10 +42,11 @@ struct PodTimings {
     stops: Vec<Duration>,
 }
 
+/// Timing samples grouped by workload.
 #[derive(Debug, Default)]
 pub(super) struct Timings {
     seen: HashMap<PodMaker, PodTimings>,
-    /// Pods of stateful sets by namespace and name: when they were made.
+    /// The creation time and owner of each `StatefulSet` pod, by namespace and name.
     successors: HashMap<(String, String), (Stamp, PodMaker)>,
 }
 
@@ -52,7 +55,7 @@ fn time(value: &Value) -> Option<Stamp> {
 }
 
 impl Timings {
-    /// Learns from a pod that has run since it was started first.
+    /// Records the startup times of a pod that has never restarted.
     pub(super) fn learn(&mut self, pod: &Value) {
         let Some(owner) = owner_of(&pod["metadata"]) else { return };
         if owner.kind == "StatefulSet"
@@ -67,7 +70,8 @@ impl Timings {
         seen.readies.push(ready);
     }
 
-    /// Learns from the end of a pod: a stateful set makes the next one of the name once it is gone.
+    /// Derives a termination time from a pod's event. A `StatefulSet` only recreates a pod once its predecessor is
+    /// gone.
     pub(super) fn end(&mut self, event: &Value) {
         let about = &event["involvedObject"];
         let told = ["lastTimestamp", "eventTime"].iter().find_map(|field| time(&event[*field]));
@@ -81,7 +85,7 @@ impl Timings {
         }
     }
 
-    /// Learns from what earlier runs have seen: `owner` is `ReplicaSet/shop/web-5d9`.
+    /// Records termination times from earlier runs. `owner` has the form `ReplicaSet/shop/web-5d9`.
     pub(super) fn stopped(&mut self, owner: &str, took: impl Iterator<Item = Duration>) {
         let mut parts = owner.splitn(3, '/').map(str::to_owned);
         if let (Some(kind), Some(namespace), Some(name)) = (parts.next(), parts.next(), parts.next()) {
@@ -89,7 +93,8 @@ impl Timings {
         }
     }
 
-    /// The medians as annotations for the simulated cluster, by the owner at the top: `owners` says who controls whom.
+    /// Returns the median timings as simulator annotations for each top-level workload. `owners` maps workloads to
+    /// their controllers.
     pub(super) fn by_top(
         self,
         owners: &HashMap<PodMaker, PodMaker>,
@@ -115,7 +120,9 @@ impl Timings {
     }
 }
 
-/// How long it took from the binding until the containers ran, and from then until Ready; `None` = it cannot be told any more.
+/// Returns the time from scheduling until the containers ran, and from then until Ready.
+///
+/// Returns `None` if the status no longer reflects the pod's first start.
 fn first_start(status: &Value) -> Option<(Duration, Duration)> {
     let at = |kind: &str| {
         let all = status["conditions"].as_array()?;
@@ -129,7 +136,7 @@ fn first_start(status: &Value) -> Option<(Duration, Duration)> {
     let ran = containers.iter().filter_map(|one| time(&one["state"]["running"]["startedAt"])).max()?;
     let (bound, ready) = (at("PodScheduled")?, at("Ready")?);
     let whole = ready.since(bound);
-    // all in one second is no pod's way: the times were written by something else than a start
+    // Identical timestamps cannot come from a real start, so something else wrote them.
     (bound <= ran && ran <= ready && whole > Duration::ZERO && whole < LONGEST)
         .then(|| (ran.since(bound), ready.since(ran)))
 }

@@ -1,20 +1,21 @@
-//! What the operator takes although it is not in order: by its name, with a reason.
+//! Flags that accept a failing check or finding by name, with a reason.
 
 use crate::domain::finding::{Weight, acceptable};
 use crate::domain::gate::GateId;
 use clap::Args;
 
-/// What is accepted beforehand.
+/// Failures to accept in advance
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct AcceptFlags {
-    /// Accept that the API is down until the node is back, as etcd cannot lose a member
+    /// Accept an API outage until the node is back, if etcd cannot lose a member
     #[arg(long)]
     pub accept_outage: bool,
-    /// Continue despite this finding or gate, with the reason for the journal; may be repeated
+    /// Continue despite this finding or check, and record the reason in the journal; can be repeated
     #[arg(long, value_name = "NAME=REASON", value_parser = named)]
     pub accept: Vec<(String, String)>,
 }
 
+/// Parses `NAME=REASON`. Fails if the name cannot be accepted or the reason is empty.
 pub(super) fn named(text: &str) -> Result<(String, String), String> {
     let text = &crate::domain::text::clean(text);
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));

@@ -1,7 +1,7 @@
-//! What a shell offers at the TAB key: contexts, nodes, runs, scenarios, read at that moment.
+//! Dynamic shell completion for contexts, nodes, runs and scenarios.
 //!
-//! A script of `pitstop completions SHELL` calls the program with [`VARIABLE`] set; it answers and ends. A cluster that
-//! does not answer at once offers nothing: nobody waits at a TAB.
+//! The script from `pitstop completions SHELL` calls pitstop with `COMPLETE_VAR` set, and pitstop prints the candidates
+//! and exits. A slow cluster yields no candidates rather than blocking the shell.
 
 use super::Cli;
 use crate::backend::kube::{Cluster, KubeOptions, names};
@@ -20,13 +20,13 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-/// Names the shell that asks.
+/// The environment variable that names the shell requesting completions.
 const VARIABLE: &str = "PITSTOP_COMPLETE";
-/// How long the API server may take.
+/// How long to wait for the API server.
 const PATIENCE: Duration = Duration::from_secs(3);
 const ALL: Shells = Shells(&[&Bash, &Elvish, &Fish, &Powershell, &Zsh, &Kubectl]);
 
-/// Where a script goes.
+/// Help text that lists where to install each script.
 pub(super) const PLACES: &str = "\
 Where the script goes:
   bash     ~/.local/share/bash-completion/completions/pitstop
@@ -34,7 +34,7 @@ Where the script goes:
   fish     ~/.config/fish/completions/pitstop.fish
   kubectl  a file kubectl_complete-pitstop in a directory of $PATH; make it executable";
 
-/// For whom completions are written.
+/// A shell to generate completions for
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Shell {
     /// Bash
@@ -47,15 +47,14 @@ pub enum Shell {
     Powershell,
     /// Zsh
     Zsh,
-    /// `kubectl pitstop`, in every shell that completes kubectl
+    /// The kubectl plugin, in any shell that completes kubectl
     Kubectl,
 }
 
 impl Shell {
-    /// The script that asks this program at each TAB.
+    /// Returns the registration script, which calls pitstop for each completion.
     ///
-    /// # Errors
-    /// It cannot be made.
+    /// Fails if no script can be generated for this shell.
     pub fn script(self) -> Result<String, Report> {
         let wrong = || Report::new(FailureKind::Unexpected, "no completions for this shell");
         let name = self.to_possible_value().ok_or_else(wrong)?;
@@ -68,10 +67,9 @@ impl Shell {
     }
 }
 
-/// Answers a shell that asks what may follow. `false` = this is no such question.
+/// Prints completions if the shell invoked pitstop for them, and returns whether it did.
 ///
-/// # Errors
-/// The shell is not known, or does not read the answer.
+/// Fails if the shell is unknown or the output cannot be written.
 pub fn answer() -> Result<bool, clap::Error> {
     let here = std::env::current_dir().ok();
     CompleteEnv::with_factory(Cli::definition)
@@ -80,8 +78,10 @@ pub fn answer() -> Result<bool, clap::Error> {
         .try_complete(std::env::args_os(), here.as_deref())
 }
 
-/// kubectl asks a program named `kubectl_complete-PLUGIN` with the words after the plugin's name. It wants one word a line, with
-/// its description after a tab, and at the end `:` and what the shell shall do: 4 = offer no files.
+/// Completes `kubectl pitstop`.
+///
+/// kubectl runs `kubectl_complete-PLUGIN` with the arguments after the plugin name. It expects one candidate per line,
+/// with a tab before its description, and a final `:N` directive, where 4 disables file completion.
 struct Kubectl;
 
 impl EnvCompleter for Kubectl {
@@ -124,7 +124,7 @@ impl EnvCompleter for Kubectl {
     }
 }
 
-/// Names with a word about each.
+/// Builds candidates from pairs of name and description.
 fn candidates(names: impl IntoIterator<Item = (String, String)>) -> Vec<CompletionCandidate> {
     let candidate = |(name, help): (String, String)| {
         CompletionCandidate::new(name).help((!help.is_empty()).then(|| help.into()))
@@ -132,7 +132,7 @@ fn candidates(names: impl IntoIterator<Item = (String, String)>) -> Vec<Completi
     names.into_iter().map(candidate).collect()
 }
 
-/// The value of a flag among the words before the TAB. Bash takes `--flag=value` apart at the equals sign.
+/// Returns the value of `flag` on the command line being completed. Bash splits `--flag=value` at the equals sign.
 fn given(flag: &str) -> Option<String> {
     let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let at = words.iter().rposition(|word| word.split('=').next() == Some(flag))?;
@@ -156,7 +156,7 @@ fn options() -> KubeOptions {
     }
 }
 
-/// The contexts of the kubeconfig.
+/// Completes the kubeconfig's context names.
 pub(super) fn contexts() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let options = KubeOptions { context: None, ..options() };
@@ -165,7 +165,7 @@ pub(super) fn contexts() -> ArgValueCandidates {
     })
 }
 
-/// Its clusters.
+/// Completes the kubeconfig's cluster names.
 pub(super) fn clusters() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let known = names(&options()).unwrap_or_default();
@@ -173,7 +173,7 @@ pub(super) fn clusters() -> ArgValueCandidates {
     })
 }
 
-/// Its users.
+/// Completes the kubeconfig's user names.
 pub(super) fn users() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let known = names(&options()).unwrap_or_default();
@@ -181,7 +181,7 @@ pub(super) fn users() -> ArgValueCandidates {
     })
 }
 
-/// The cluster's nodes.
+/// Completes node names from the cluster.
 pub(super) fn nodes() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
@@ -202,7 +202,7 @@ pub(super) fn nodes() -> ArgValueCandidates {
     })
 }
 
-/// The runs of this machine, the newest first.
+/// Completes the IDs of local runs, newest first.
 pub(super) fn runs() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let records = journal::list(&crate::config::state_dir()).into_iter().flatten();
@@ -214,14 +214,14 @@ pub(super) fn runs() -> ArgValueCandidates {
     })
 }
 
-/// Remedies by name.
+/// Completes remedy names.
 pub(super) fn remedies() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         candidates(Remedy::ALL.into_iter().map(|remedy| (remedy.name().to_owned(), String::new())))
     })
 }
 
-/// Built-in scenarios, and files.
+/// Completes built-in scenario names and file paths.
 pub(super) fn scenarios() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {
         let is_begun = |name: &&str| typed.to_str().is_some_and(|typed| name.starts_with(typed));

@@ -1,4 +1,4 @@
-//! Flags about moving pods, named as kubectl names them, and what cannot be meant.
+//! Drain flags, named after those of `kubectl drain`, and their validation.
 
 use crate::domain::config::DrainOptions;
 use crate::domain::report::{FailureKind, Report};
@@ -6,57 +6,57 @@ use crate::domain::selector;
 use clap::{ArgAction, Args, ValueEnum};
 use std::time::Duration;
 
-/// How pods are moved.
+/// Flags that control how pods are evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Drain (as kubectl)")]
 pub struct DrainFlags {
-    /// Leave pods of DaemonSets where they are
+    /// Ignore DaemonSet-managed pods
     #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = super::typed::boolean)]
     pub ignore_daemonsets: bool,
-    /// Move pods although their emptyDir data is lost
+    /// Evict pods that use emptyDir volumes, losing their data
     #[arg(long)]
     pub delete_emptydir_data: bool,
-    /// Move pods without a controller, which will not come back
+    /// Evict pods that have no controller; they will not be recreated
     #[arg(long)]
     pub force: bool,
-    /// Seconds of grace for each pod; -1 = its own
+    /// Grace period for each pod in seconds; -1 uses the pod's own
     #[arg(long, default_value_t = -1, value_name = "SECONDS", allow_negative_numbers = true)]
     pub grace_period: i64,
-    /// Deadline of one node's drain; 0 = none
+    /// Timeout for draining one node; 0 disables it
     #[arg(long, default_value = "30m", value_name = "TIME", value_parser = super::seconds_or_span, allow_hyphen_values = true)]
     pub timeout: Duration,
-    /// Only pods whose labels match
+    /// Evict only pods that match this label selector
     #[arg(long, default_value = "", hide_default_value = true, value_name = "SELECTOR")]
     pub pod_selector: String,
-    /// Delete pods instead of evicting them; ignores all budgets
+    /// Delete pods instead of evicting them, bypassing all PodDisruptionBudgets
     #[arg(long)]
     pub disable_eviction: bool,
-    /// Do not wait for pods that were deleted longer ago than this many seconds; 0 = wait for all
+    /// Do not wait for pods deleted more than this many seconds ago; 0 waits for all
     #[arg(long, default_value_t = 0, value_name = "SECONDS", allow_negative_numbers = true)]
     pub skip_wait_for_delete_timeout: i64,
-    /// Ignored: lists are read in pages of 500
+    /// Ignored; lists are always fetched in pages of 500
     #[arg(long, value_name = "N", hide_default_value = true)]
     pub chunk_size: Option<i64>,
-    /// For the reboot of a worker: do not drain it; its pods stop with it
+    /// When rebooting a worker, skip the drain; its pods stop with the node
     #[arg(long)]
     pub no_drain: bool,
-    /// Drain up to N nodes at the same time; budgets still hold
+    /// Drain up to N nodes concurrently; PodDisruptionBudgets still apply
     #[arg(long, default_value_t = 1, value_name = "N", allow_negative_numbers = true)]
     pub parallel: i64,
 }
 
-/// `--dry-run`.
+/// The value of `--dry-run`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
-    /// Carry it out
+    /// Apply the changes
     #[default]
     #[value(aliases = super::typed::FALSE)]
     None,
     /// Show the plan
     #[value(aliases = super::typed::TRUE)]
     Client,
-    /// The same: the plan is always made from what the server has
+    /// Same as client; the plan is always based on live server state
     Server,
 }
 
@@ -84,10 +84,10 @@ impl Default for DrainFlags {
 }
 
 impl DrainFlags {
-    /// The options.
+    /// Validates the flags and converts them to `DrainOptions`.
     ///
     /// # Errors
-    /// A number that cannot be meant, or a selector that cannot be read.
+    /// Fails if a number is out of range or the pod selector is invalid.
     pub fn options(&self) -> Result<DrainOptions, Report> {
         if self.grace_period < -1 {
             let words = format!("--grace-period {} is not a number of seconds", self.grace_period);

@@ -1,4 +1,4 @@
-//! Manual pages: one for the program, and one for each command.
+//! Generates man pages for the program and each subcommand.
 
 use super::Cli;
 use crate::domain::report::{FailureKind, Report};
@@ -11,10 +11,10 @@ fn definition() -> clap::Command {
     command
 }
 
-/// The page of a command; of the program itself without one.
+/// Renders the man page of the subcommand at `names`, or of the program if `names` is empty.
 ///
 /// # Errors
-/// There is no such command.
+/// Fails if the subcommand does not exist.
 pub fn page(names: &[String]) -> Result<String, Report> {
     let definition = definition();
     let mut command = &definition;
@@ -32,10 +32,10 @@ pub fn page(names: &[String]) -> Result<String, Report> {
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
 }
 
-/// Writes all pages into a directory, which is made when it is not there.
+/// Writes all man pages to `dir`, creating it if needed.
 ///
 /// # Errors
-/// It cannot be written.
+/// Fails if the directory or a page cannot be written.
 pub fn write(dir: &Path) -> Result<(), Report> {
     std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir)).map_err(
         |error| Report::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display())),

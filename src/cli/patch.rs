@@ -1,10 +1,10 @@
-//! What runs on a host before its reboot, named on the command line.
+//! Flags for the patch command that runs on a host before it reboots.
 
 use crate::domain::shell;
 use clap::Args;
 use std::time::Duration;
 
-/// What runs before the reboot.
+/// Flags that configure the patch command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Reboot")]
 pub struct PatchFlags {
@@ -18,13 +18,15 @@ pub struct PatchFlags {
     pub patch_timeout: Option<Duration>,
 }
 
-/// The words of a command.
+/// A command line split into its program and arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Words(pub Vec<String>);
 
 impl Words {
+    /// Splits `text` into arguments using shell quoting rules.
+    ///
     /// # Errors
-    /// As [`shell::split`].
+    /// Fails if `shell::split` rejects the text.
     pub fn parse(text: &str) -> Result<Self, String> {
         shell::split(text).map(Self)
     }

@@ -1,4 +1,4 @@
-//! Flags about rolls, and the pauses that runs of one node share with them.
+//! Flags for rolls and upgrades, and the intervals they share with single-node runs.
 
 use super::Action;
 use crate::domain::report::{FailureKind, Report};
@@ -8,23 +8,23 @@ use crate::domain::version::Version;
 use clap::Args;
 use std::time::Duration;
 
-/// The quiet time before the last look of a run, and the pause of a roll after each node, by the node's role.
+/// Per-role overrides for the settle time before a run's final check, or for the pause after each node of a roll.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Intervals {
-    /// Waiting time before the last check of a control-plane node [default: [cluster.X.timing] settle_control_plane];
-    /// for roll: the pause after each [default: 15s]
+    /// Settle time before the final check of a control-plane node [default: [cluster.X.timing] settle_control_plane];
+    /// for roll: the pause after each node [default: 15s]
     #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "TIME", value_parser = super::seconds_or_span)]
     pub control_plane: Option<Duration>,
-    /// The same for a worker [default: [cluster.X.timing] settle; for roll: 15s]
+    /// Settle time or roll pause for a worker [default: [cluster.X.timing] settle; for roll: 15s]
     #[arg(long = "node-interval", value_name = "TIME", value_parser = super::seconds_or_span)]
     pub node: Option<Duration>,
 }
 
-/// What an upgrade goes to.
+/// Flags that configure an upgrade.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Upgrade")]
 pub struct UpgradeFlags {
-    /// For upgrade: the new version, such as v1.36.3
+    /// For upgrade: the target version, such as v1.36.3
     #[arg(long, value_name = "VERSION")]
     pub to: Option<Version>,
     /// For upgrade: also reboot each node, which applies pending system updates
@@ -32,30 +32,30 @@ pub struct UpgradeFlags {
     pub reboot: bool,
 }
 
-/// How a roll goes.
+/// Flags that configure a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Roll")]
 pub struct RollFlags {
-    /// For roll: what is done to each node: reboot, drain-only, or command:NAME of [cluster.X.command.NAME]
+    /// For roll: the action for each node: reboot, drain-only, or command:NAME of [cluster.X.command.NAME]
     #[arg(long, default_value = "reboot", value_name = "ACTION")]
     pub action: RollAction,
-    /// For roll: how many workers may be down at a time, besides those that already were: a number, or a percentage
-    /// of the workers rolled
+    /// For roll: how many workers may be unavailable at once, excluding those already down, as a number or a percentage
+    /// of the rolled workers
     #[arg(long, default_value = "1", value_name = "N|P%")]
     pub max_unavailable: Quota,
-    /// For roll: do one worker first, then wait for your decision (the default)
+    /// For roll: update one worker first, then wait for confirmation (the default)
     #[arg(long, overrides_with = "no_canary")]
     pub canary: bool,
-    /// For roll: no canary, the first worker is like the others
+    /// For roll: do not pause after the first worker
     #[arg(long, overrides_with = "canary")]
     pub no_canary: bool,
-    /// For roll with --yes: the pause after that first worker
+    /// For roll with --yes: how long to pause after the canary
     #[arg(long, default_value = "1m", value_name = "TIME", value_parser = super::seconds_or_span)]
     pub canary_pause: Duration,
-    /// For roll: continue with other nodes after one has failed
+    /// For roll: continue with the remaining nodes after a failure
     #[arg(long)]
     pub keep_going: bool,
-    /// For roll: every node of the cluster
+    /// For roll: select every node in the cluster
     #[arg(long, conflicts_with_all = ["nodes", "selector"])]
     pub all: bool,
 }
@@ -76,10 +76,10 @@ impl Default for RollFlags {
 }
 
 impl RollFlags {
-    /// The same for what is asked for: an upgrade is a roll of its own.
+    /// Sets the roll action to an upgrade if `requested` is `Action::Upgrade`.
     ///
     /// # Errors
-    /// An upgrade without a version, or a version for something else.
+    /// Fails if an upgrade has no `--to`, or if `--to` is given for another action.
     pub fn upgrading(self, asked: Action, flags: UpgradeFlags) -> Result<Self, Report> {
         let wrong = |words: &str| {
             Err(Report::new(FailureKind::Local, words).hint(crate::cmd!("pitstop upgrade --to v1.36.3")))
@@ -95,7 +95,7 @@ impl RollFlags {
         }
     }
 
-    /// With the pauses.
+    /// Converts the flags to `RollOptions`, using the default for each unset interval.
     pub fn options(&self, intervals: Intervals) -> RollOptions {
         let usual = RollOptions::default();
         RollOptions {

@@ -1,47 +1,47 @@
-//! `pitstop runs`: earlier runs.
+//! Arguments of `pitstop runs`.
 
 use super::patch::Words;
 use super::{Output, complete};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
-/// What about earlier runs.
+/// Subcommands that operate on recorded runs.
 #[derive(Debug, Subcommand)]
 pub enum Runs {
-    /// List them, the newest first
+    /// List runs, newest first
     List {
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Show one: its steps, how they ended, what was left changed
+    /// Show a run's steps, their results and any leftover changes
     Show {
-        /// Its id, or the beginning of it [default: the newest]
+        /// Run ID or a prefix of it [default: the newest run]
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
         id: Option<String>,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Clear a maintenance lock that was left behind; does nothing else
+    /// Release a stale maintenance lock without changing anything else
     Unlock {
-        /// Confirm now; in a protected context add --context
+        /// Skip the confirmation prompt; a protected context also requires --context
         #[arg(short, long)]
         yes: bool,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Report on one: timeline, confirmations, gates, changes, what is left
+    /// Show a run's full report: timeline, confirmations, checks, changes and leftovers
     Report {
-        /// Its id, or the beginning of it [default: the newest]
+        /// Run ID or a prefix of it [default: the newest run]
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
         id: Option<String>,
-        /// Output format; text = Markdown
+        /// Output format; text is Markdown
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Resume an interrupted run; no reboot and no eviction is repeated
+    /// Resume an interrupted run without repeating reboots or evictions
     Resume {
         #[command(flatten)]
         run: EarlierRunArgs,
@@ -52,32 +52,32 @@ pub enum Runs {
         #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::named)]
         accept: Vec<(String, String)>,
     },
-    /// Hand a run over: it ends after the step under way, and a colleague can resume it from any machine
+    /// Stop a run after its current step so that a colleague can resume it from any machine
     Handover {
-        /// Its id, or the beginning of it
+        /// Run ID or a prefix of it
         #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
         id: String,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
-    /// Undo what a run left changed, step by step
+    /// Undo a run's leftover changes, step by step
     Abort(EarlierRunArgs),
 }
 
-/// Which earlier run, and how it is confirmed.
+/// Arguments of `pitstop runs resume` and `pitstop runs abort`.
 #[derive(Debug, Clone, Args)]
 pub struct EarlierRunArgs {
-    /// Its id, or the beginning of it
+    /// Run ID or a prefix of it
     #[arg(add = complete::runs(), value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
-    /// Confirm all steps now; in a protected context add --context
+    /// Run all steps without prompting; a protected context also requires --context
     #[arg(short, long)]
     pub yes: bool,
     /// Approve commands from the in-cluster copy, using the digest that was printed with them; --yes does not approve them
     #[arg(long, value_name = "DIGEST")]
     pub approve: Option<String>,
-    /// Output format; json = one event a line
+    /// Output format; json prints one event per line
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }

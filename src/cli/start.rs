@@ -1,6 +1,7 @@
-//! What begins a run: `pitstop run KIND`, `pitstop plan KIND`, and the commands that kubectl's users type (`pitstop drain NODE`).
+//! Arguments of the commands that plan or start a run: `pitstop run KIND`, `pitstop plan KIND` and kubectl-style
+//! shorthands such as `pitstop drain NODE`.
 //!
-//! Such a command takes the flags that it knows and stands for the `run` of its kind.
+//! Each shorthand accepts only the flags that apply to it and expands to the equivalent `run`.
 
 use super::{
     AcceptFlags, CliCommand, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags, UpgradeFlags,
@@ -17,27 +18,28 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// What a run is for, and on which nodes.
+/// The kind of run and the nodes that it targets.
 #[derive(Debug, Clone, Args)]
 pub struct RunTarget {
-    /// What to do
+    /// Action to perform
     #[arg(value_enum)]
     pub kind: Action,
-    /// Names of the nodes; reboot, replace, power-cycle and power-off take exactly one; restore: where to restore, instead of where a host answers. For resolve: the budget, as NAMESPACE/NAME
+    /// Node names; reboot, replace, power-cycle and power-off take exactly one. For restore: the nodes to restore on
+    /// [default: those with a reachable host]. For resolve: the PodDisruptionBudget, as NAMESPACE/NAME
     #[arg(value_name = "NODE", add = complete::nodes())]
     pub nodes: Vec<String>,
-    /// All nodes whose labels match
+    /// Select nodes by label
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
 }
 
-/// What a run may do: its kind, or what is written in its place.
+/// The `KIND` argument: a run kind, or an action that has no kind of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Run(Kind),
-    /// A roll with an upgrade.
+    /// A roll that upgrades each node.
     Upgrade,
-    /// Printed by plan, never run.
+    /// An etcd restore, which `plan` prints but pitstop never runs.
     Restore,
 }
 
@@ -61,7 +63,7 @@ impl ValueEnum for Action {
 }
 
 impl Action {
-    /// Whether it goes from node to node, with pauses of its own.
+    /// Returns `true` if the action proceeds node by node, pausing between nodes.
     pub fn is_roll(self) -> bool {
         self == Self::Run(Kind::Roll) || self == Self::Upgrade
     }
@@ -84,15 +86,15 @@ impl TryFrom<Action> for Kind {
     }
 }
 
-/// Which pods a resolution is for.
+/// Flags that select the pods to unblock with `resolve`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PodFlags {
-    /// For resolve: a pod that is to move, as NAMESPACE/NAME; may be repeated [default: the covered pods on cordoned nodes]
+    /// For resolve: a pod to evict, as NAMESPACE/NAME; may be repeated [default: the covered pods on cordoned nodes]
     #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve")]
     pub pods: Vec<String>,
 }
 
-/// A remedy by its name.
+/// Parses a remedy name. The error lists the valid names.
 fn remedy(text: &str) -> Result<Remedy, String> {
     Remedy::of_name(text).ok_or_else(|| {
         let names: Vec<&str> = Remedy::ALL.into_iter().map(Remedy::name).collect();
@@ -100,11 +102,11 @@ fn remedy(text: &str) -> Result<Remedy, String> {
     })
 }
 
-/// Which way back is printed.
+/// Flags for `pitstop plan restore`.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Restore")]
 pub struct RestoreFlags {
-    /// For restore: this snapshot, instead of the newest whole one
+    /// For restore: use this snapshot instead of the newest valid one
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
     /// For restore: omit the first command, which stops the recipe while etcd has quorum
@@ -115,13 +117,13 @@ pub struct RestoreFlags {
     pub require_quorum_lost: bool,
 }
 
-/// Flags of single kinds.
+/// Flags that apply only to specific run kinds.
 #[derive(Debug, Clone, Args)]
 pub struct KindFlags {
-    /// For move: so long the old cluster stays as the way back; it is not removed before
+    /// For move: how long to keep the old cluster for rollback before removing it
     #[arg(long, value_name = "TIME", default_value = "14d", value_parser = super::seconds_or_span, help_heading = "Move")]
     pub keep_old: Duration,
-    /// For power-off and power-cycle: what the machine boots from next, once: pxe, disk, cdrom or bios
+    /// For power-off and power-cycle: the device for the next boot only: pxe, disk, cdrom or bios
     #[arg(long, value_name = "DEVICE", value_parser = NextBoot::from_str, help_heading = "Power")]
     pub next_boot: Option<NextBoot>,
 }
@@ -132,7 +134,7 @@ impl Default for KindFlags {
     }
 }
 
-/// How it is done: the same for a run, its plan and its rehearsal.
+/// Flags shared by `run`, `plan` and `rehearse`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct HowFlags {
     #[command(flatten)]
@@ -149,7 +151,7 @@ pub struct HowFlags {
     pub drain: DrainFlags,
 }
 
-/// `pitstop plan`.
+/// Arguments of `pitstop plan`.
 #[derive(Debug, Clone, Args)]
 pub struct PlanArgs {
     #[command(flatten)]
@@ -157,7 +159,7 @@ pub struct PlanArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
-    /// A plan is a dry run: taken as `run` takes it, and changes nothing
+    /// Accepted for compatibility with run; a plan is always a dry run
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide = true)]
     pub dry_run: Option<DryRun>,
     #[command(flatten)]
@@ -170,27 +172,27 @@ pub struct PlanArgs {
     pub own: KindFlags,
 }
 
-/// How a run is confirmed, locked and told.
+/// Flags that control a run's confirmation, locking and output.
 #[derive(Debug, Clone, Args)]
 pub struct StartFlags {
-    /// Confirm all steps now; in a protected context add --context
+    /// Run all steps without prompting; a protected context also requires --context
     #[arg(short, long)]
     pub yes: bool,
-    /// Show the plan and change nothing, like the command plan
+    /// Print the plan without changing anything, like pitstop plan
     #[arg(long, value_enum, default_value_t, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide_default_value = true)]
     pub dry_run: DryRun,
-    /// Take over a maintenance lock that was left behind
+    /// Take over a stale maintenance lock
     #[arg(long, conflicts_with = "unlocked")]
     pub adopt_lock: bool,
     /// Run without the maintenance lock if it cannot be used
     #[arg(long)]
     pub unlocked: bool,
-    /// Output format; json = one event a line
+    /// Output format; json prints one event per line
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// `pitstop run`.
+/// Arguments of `pitstop run`.
 #[derive(Debug, Clone, Args)]
 pub struct RunArgs {
     #[command(flatten)]
@@ -201,25 +203,25 @@ pub struct RunArgs {
     pub how: HowFlags,
     #[command(flatten)]
     pub own: KindFlags,
-    /// For resolve: the way out, by its name in plan resolve
+    /// For resolve: the remedy to apply, as listed by plan resolve
     #[arg(long, value_name = "NAME", value_parser = remedy, add = complete::remedies(), help_heading = "Resolve")]
     pub remedy: Option<Remedy>,
     #[command(flatten)]
     pub pods: PodFlags,
 }
 
-/// `pitstop rehearse`: the flags of `run` that say what is done.
+/// Arguments of `pitstop rehearse`.
 #[derive(Debug, Clone, Args)]
 pub struct RehearseArgs {
     #[command(flatten)]
     pub target: RunTarget,
-    /// Rehearse on this file of capture, or on a scenario, instead of the current cluster
+    /// Simulate on this capture file or scenario instead of the current cluster
     #[arg(long, value_name = "NAME|FILE", add = complete::scenarios())]
     pub scenario: Option<String>,
-    /// Rehearse N times with other timings; shows the median and the slowest tenth
+    /// Simulate N times with varied timings; shows the median and the 90th percentile
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub times: u16,
-    /// Accepted as in `run`; a rehearsal asks nothing
+    /// Accepted for compatibility with run; a simulation never prompts
     #[arg(short, long, hide = true)]
     pub yes: bool,
     /// Output format
@@ -229,18 +231,18 @@ pub struct RehearseArgs {
     pub how: HowFlags,
 }
 
-/// On which nodes.
+/// Selects nodes by name or label.
 #[derive(Debug, Clone, Args)]
 pub struct Nodes {
-    /// Names of the nodes, as kubectl writes them: NAME or node/NAME
+    /// Node names, as NAME or node/NAME
     #[arg(value_name = "NODE", add = complete::nodes())]
     pub nodes: Vec<String>,
-    /// All nodes whose labels match
+    /// Select nodes by label
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
 }
 
-/// `pitstop cordon`, `pitstop uncordon`, `pitstop defrag`.
+/// Arguments of `pitstop cordon`, `pitstop uncordon` and `pitstop defrag`.
 #[derive(Debug, Clone, Args)]
 pub struct CordonArgs {
     #[command(flatten)]
@@ -249,7 +251,7 @@ pub struct CordonArgs {
     pub start: StartFlags,
 }
 
-/// `pitstop drain`.
+/// Arguments of `pitstop drain`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("accept_outage", |arg| arg.hide(true)), mut_arg("no_drain", |arg| arg.hide(true)))]
 pub struct DrainArgs {
@@ -263,7 +265,7 @@ pub struct DrainArgs {
     pub drain: DrainFlags,
 }
 
-/// `pitstop reboot`.
+/// Arguments of `pitstop reboot`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("parallel", |arg| arg.hide(true)))]
 pub struct RebootArgs {
@@ -281,7 +283,7 @@ pub struct RebootArgs {
     pub drain: DrainFlags,
 }
 
-/// `pitstop roll`.
+/// Arguments of `pitstop roll`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("parallel", |arg| arg.hide(true)))]
 pub struct RollArgs {
@@ -301,7 +303,7 @@ pub struct RollArgs {
     pub drain: DrainFlags,
 }
 
-/// `pitstop upgrade`.
+/// Arguments of `pitstop upgrade`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("parallel", |arg| arg.hide(true)), mut_arg("action", |arg| arg.hide(true)))]
 pub struct UpgradeArgs {
@@ -321,7 +323,7 @@ pub struct UpgradeArgs {
     pub drain: DrainFlags,
 }
 
-/// `pitstop replace`.
+/// Arguments of `pitstop replace`.
 #[derive(Debug, Clone, Args)]
 pub struct ReplaceArgs {
     #[command(flatten)]
@@ -346,7 +348,7 @@ impl RunArgs {
 }
 
 impl CliCommand {
-    /// The same, with a command for one kind of run written as the `run` that it stands for.
+    /// Expands a shorthand such as `drain` to the equivalent `run` command. Other commands are returned unchanged.
     #[must_use]
     pub fn spelled_out(self) -> Self {
         Self::Run(match self {

@@ -1,5 +1,4 @@
-//! The words as people type them: what kubectl takes is made into what this command line knows, and mistakes are told in
-//! one sentence that names what may have been meant.
+//! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
 
 use super::{Action, Cli};
 use crate::domain::version::Version;
@@ -11,7 +10,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 impl Cli {
-    /// The definition of the command line; a variable that is set and empty counts as not set.
+    /// Builds the clap command, treating empty environment variables as unset.
     pub fn definition() -> Command {
         let unset = |arg: clap::Arg| {
             let variable = arg.get_env().and_then(std::env::var_os);
@@ -24,10 +23,10 @@ impl Cli {
         Self::command().mut_args(unset)
     }
 
-    /// Reads the words, the program's name first.
+    /// Parses `args`, which start with the program name.
     ///
     /// # Errors
-    /// They cannot be meant, or ask for help.
+    /// Fails if the arguments are invalid or request help.
     pub fn read(words: &[OsString]) -> Result<Self, clap::Error> {
         let mut command = Self::definition();
         let program = words.first().and_then(|word| Path::new(word).file_name());
@@ -48,15 +47,17 @@ impl Cli {
     }
 }
 
-/// Names of the flags that are there or not.
+/// Returns the long names of all boolean flags of `command` and its subcommands.
 fn switches(command: &Command) -> BTreeSet<&str> {
     let is_switch = |arg: &&clap::Arg| matches!(arg.get_action(), ArgAction::SetTrue);
     let own = command.get_arguments().filter(is_switch).filter_map(clap::Arg::get_long);
     own.chain(command.get_subcommands().flat_map(switches)).collect()
 }
 
-/// `--flag=true` is `--flag`; `--flag=false` takes back what was said before, or is `--no-flag` where there is one. Old names
-/// get the new ones.
+/// Rewrites kubectl-style arguments into a form that clap accepts.
+///
+/// `--flag=true` becomes `--flag`. `--flag=false` removes any earlier `--flag` and adds `--no-flag` if that exists.
+/// Deprecated flags are replaced with their current names.
 fn known(words: &[OsString], command: &Command) -> Vec<OsString> {
     let switches = switches(command);
     let mut out: Vec<OsString> = Vec::with_capacity(words.len());
@@ -66,7 +67,7 @@ fn known(words: &[OsString], command: &Command) -> Vec<OsString> {
             out.push(word.clone());
             break;
         }
-        // `upgrade v1.35.1`, as the console takes it
+        // Accept `upgrade v1.35.1` without `--to`, as the console does.
         let is_version = |word: &OsString| {
             word.to_str().is_some_and(|word| word.starts_with('v') && word.parse::<Version>().is_ok())
         };
@@ -102,19 +103,21 @@ fn known(words: &[OsString], command: &Command) -> Vec<OsString> {
     out
 }
 
-/// Truth as kubectl's flags spell it.
+/// The spellings of `true` that kubectl accepts.
 pub(super) const TRUE: [&str; 6] = ["1", "t", "T", "true", "TRUE", "True"];
+/// The spellings of `false` that kubectl accepts.
 pub(super) const FALSE: [&str; 6] = ["0", "f", "F", "false", "FALSE", "False"];
 
 fn truth(value: &str) -> Option<bool> {
     TRUE.contains(&value).then_some(true).or(FALSE.contains(&value).then_some(false))
 }
 
+/// Parses a boolean flag value in any spelling that kubectl accepts.
 pub(super) fn boolean(value: &str) -> Result<bool, String> {
     truth(value).ok_or_else(|| "write true or false".to_owned())
 }
 
-/// What was typed wrong, in one sentence, with what may have been meant and where all flags are listed.
+/// Formats a clap error as one line, with a suggestion if there is one and a pointer to `--help`.
 pub fn sentence(error: &clap::Error, words: &[OsString]) -> String {
     let text = error.to_string();
     let first: Vec<&str> = text.split("\n\n").next().unwrap_or_default().split_whitespace().collect();
@@ -126,7 +129,7 @@ pub fn sentence(error: &clap::Error, words: &[OsString]) -> String {
     format!("{sentence} ({} --help lists what may be given)", called(words, error))
 }
 
-/// The commands among the words that were understood: `pitstop runs show`.
+/// Returns the program name and the recognized subcommands in `args`, such as `pitstop runs show`.
 fn called(words: &[OsString], error: &clap::Error) -> String {
     let unknown = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(word)) => word.as_str(),
@@ -143,10 +146,11 @@ fn called(words: &[OsString], error: &clap::Error) -> String {
     names.join(" ")
 }
 
+/// Suggests a fix for a usage error.
 fn advice(error: &clap::Error) -> Option<String> {
     let one = |kind| match error.get(kind) {
         Some(ContextValue::String(word)) => Some(word.clone()),
-        // the nearest comes last
+        // clap lists the closest match last.
         Some(ContextValue::Strings(words)) => words.last().cloned(),
         _ => None,
     };

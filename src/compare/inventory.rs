@@ -1,4 +1,6 @@
-//! What is in a cluster, from a copy of it. What differs anyway is left out: names of nodes and pods, ages, addresses.
+//! Builds a comparable inventory from a cluster capture.
+//!
+//! Values that always differ between clusters are omitted: node and pod names, ages and addresses.
 
 use crate::backend::kube::{node_row, pod_row};
 use crate::domain::comparison::{Area, Fields, Inventory};
@@ -9,6 +11,7 @@ use crate::sim::world::read::{items, name, namespace, text};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+/// Name fragments that identify a networking DaemonSet.
 const NETWORKS: [&str; 12] = [
     "calico",
     "cilium",
@@ -23,6 +26,7 @@ const NETWORKS: [&str; 12] = [
     "multus",
     "kube-proxy",
 ];
+/// Name fragments that identify a storage workload.
 const STORES: [&str; 10] = [
     "csi",
     "longhorn",
@@ -37,6 +41,7 @@ const STORES: [&str; 10] = [
 ];
 const WORKLOADS: [&str; 5] = ["Deployment", "StatefulSet", "DaemonSet", "CronJob", "ReplicaSet"];
 
+/// Builds the inventory of `capture`.
 pub(super) fn inventory(capture: &Capture) -> Inventory {
     let mut all = Inventory::new();
     let version = capture.header.version.clone();
@@ -63,6 +68,7 @@ pub(super) fn inventory(capture: &Capture) -> Inventory {
     all
 }
 
+/// Formats a JSON value as sanitized text, or returns `None` for null.
 fn shown(value: &Value) -> Option<String> {
     match value {
         Value::Null => None,
@@ -71,11 +77,13 @@ fn shown(value: &Value) -> Option<String> {
     }
 }
 
+/// Extracts the fields given as `(name, JSON pointer)` pairs, skipping those that are absent.
 fn read(object: &Value, wanted: &[(&'static str, &str)]) -> Fields {
     let one = |(field, pointer): &(&'static str, &str)| Some((*field, shown(object.pointer(pointer)?)?));
     wanted.iter().filter_map(one).collect()
 }
 
+/// Returns the area and fields of a non-workload object, or `None` if its kind is not compared.
 fn other(object: &Value) -> Option<(Area, Fields)> {
     Some(match text(object, "/kind") {
         "CustomResourceDefinition" => {
@@ -115,6 +123,7 @@ fn other(object: &Value) -> Option<(Area, Fields)> {
     })
 }
 
+/// Classifies a workload as networking, storage or ordinary, based on its name.
 fn area(object: &Value) -> Area {
     let has = |words: &[&str]| words.iter().any(|word| name(object).contains(word));
     let is_daemon = text(object, "/kind") == "DaemonSet";
@@ -132,7 +141,7 @@ fn workload(object: &Value, pods: &PodCounts, version: &str) -> Fields {
         .pointer("/spec/template/spec")
         .or_else(|| object.pointer("/spec/jobTemplate/spec/template/spec"));
     let images = items(spec.unwrap_or(&Value::Null), "/containers").iter();
-    // what is released with Kubernetes has its version, which is told once
+    // Mask the Kubernetes version in image tags so that a version difference is reported only once.
     let image = |container: &Value| clean(text(container, "/image")).replace(version, "as the control plane");
     let images: Vec<String> = images.map(image).collect();
     let mut fields = Fields::from([("images", images.join(", "))]);
@@ -140,7 +149,7 @@ fn workload(object: &Value, pods: &PodCounts, version: &str) -> Fields {
     let is_daemon = text(object, "/kind") == "DaemonSet";
     let (ready, all) = pods.of(object);
     if is_daemon {
-        // there are as many as there are nodes
+        // A DaemonSet's pod count depends on the node count, so do not compare it.
         let ready = if ready == all { "all".to_owned() } else { format!("{ready} of {all}") };
         fields.insert("ready", ready);
     } else if let Some(wanted) = object["spec"]["replicas"].as_u64() {
@@ -149,9 +158,10 @@ fn workload(object: &Value, pods: &PodCounts, version: &str) -> Fields {
     fields
 }
 
+/// The kind, namespace and name of a pod owner.
 type OwnerName = (String, String, String);
 
-/// How many pods owners have, and how many of them are Ready.
+/// The number of Ready and total pods per top-level owner.
 struct PodCounts {
     counts: HashMap<OwnerName, (usize, usize)>,
 }
@@ -186,12 +196,14 @@ impl PodCounts {
         Self { counts }
     }
 
+    /// Returns the Ready and total pod counts of `object`.
     fn of(&self, object: &Value) -> (usize, usize) {
         let key = (text(object, "/kind").to_owned(), namespace(object).to_owned(), name(object).to_owned());
         self.counts.get(&key).copied().unwrap_or_default()
     }
 }
 
+/// Returns the comma-separated images of the etcd pods, or `None` if there are none.
 fn etcd(capture: &Capture) -> Option<String> {
     let members = capture.pods.iter().filter(|pods| text(&pods.metadata, "/labels/component") == "etcd");
     let images: BTreeSet<String> =
@@ -199,10 +211,10 @@ fn etcd(capture: &Capture) -> Option<String> {
     (!images.is_empty()).then(|| Vec::from_iter(images).join(", "))
 }
 
-/// How many nodes a role has, and how many of them have which value of a field.
+/// A role's node count and, per field, the number of nodes that have each value.
 type RoleShapes = (usize, BTreeMap<&'static str, BTreeMap<String, usize>>);
 
-/// The shapes of the nodes by their roles: each value with how many have it, where they are not all alike.
+/// Summarizes the nodes by role. A field that varies within a role lists each value with its node count.
 fn nodes(capture: &Capture, version: &str) -> Inventory {
     let wanted = [
         ("cpu", "/status/allocatable/cpu"),

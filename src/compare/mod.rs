@@ -1,4 +1,4 @@
-//! `pitstop compare`: two clusters side by side, or one and how it was before.
+//! `pitstop compare`: compares two clusters, or a cluster with an earlier capture.
 
 mod inventory;
 
@@ -17,6 +17,7 @@ use inventory::inventory;
 use serde::Serialize;
 use std::path::Path;
 
+/// One side of a comparison: a live cluster or a capture file.
 pub struct Side {
     name: String,
     inventory: Inventory,
@@ -24,24 +25,25 @@ pub struct Side {
     cluster: Option<Cluster>,
 }
 
-/// What `-o json` writes.
+/// The JSON output of `pitstop compare`.
 #[derive(Serialize)]
 struct CompareJson<'a> {
     a: &'a str,
     b: &'a str,
     differences: &'a [Difference],
-    /// What could not be read, and so was not compared.
+    /// Resources that could not be read and were therefore not compared.
     unknown: Vec<String>,
 }
 
 impl Side {
+    /// Captures a live cluster.
     pub async fn cluster(cluster: Cluster) -> Result<Self, Report> {
         notice(&format!("reading {}", cluster.context()));
         let copy = capture::read(&cluster, false, None).await?.capture();
         Ok(Self { cluster: Some(cluster), ..Self::copy(copy, None) })
     }
 
-    /// What `pitstop capture` wrote.
+    /// Loads a file written by `pitstop capture`.
     pub fn file(path: &Path) -> Result<Self, Report> {
         let wrong = |why: String| {
             Report::new(FailureKind::Local, format!("{} cannot be compared: {why}", path.display()))
@@ -71,7 +73,9 @@ impl Side {
         Self { name, inventory: inventory(&copy), unknown, cluster: None }
     }
 
-    /// Asks the probes that go through the API server: the other ones have the same address from everywhere.
+    /// Runs the Service probes and adds their results to the inventory.
+    ///
+    /// Only these go through the API server. Other probes reach the same address from either side.
     async fn ask(&mut self, probes: &[ProbeSpec]) -> Result<(), Report> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         for spec in probes.iter().filter(|spec| matches!(spec.target, ProbeTarget::Service { .. })) {
@@ -83,7 +87,7 @@ impl Side {
     }
 }
 
-/// Holds one against the other. 2 = they differ.
+/// Compares `a` with `b` and prints the differences. Returns `Exit::Findings` if there are any.
 pub async fn side_by_side(
     mut a: Side,
     mut b: Side,
@@ -110,6 +114,7 @@ pub async fn side_by_side(
     Ok(if differences.is_empty() { Exit::Done } else { Exit::Findings })
 }
 
+/// Formats `differences` between the sides named `a` and `b` as lines of text.
 pub fn lines(a: &str, b: &str, differences: &[Difference]) -> Vec<String> {
     let mut lines = vec![format!("{a} and {b}: {}", count(differences.len(), "difference"))];
     for one in differences {

@@ -1,4 +1,4 @@
-//! The shape of the configuration file.
+//! The schema of the configuration file.
 
 use super::notify::{NotifyConfig, WindowConfig};
 use super::probe::{ComponentConfig, ProbeConfig};
@@ -17,44 +17,45 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The top-level configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// Globs of contexts that need their name typed before anything is changed.
+    /// Glob patterns of contexts whose name must be typed to confirm any change.
     pub protected: Vec<String>,
     pub theme: ThemeName,
     /// Key preset: `pitstop` or `k9s`.
     pub keys: KeyPreset,
     pub ascii: bool,
     pub read_only: bool,
-    /// Leave the mouse to the terminal.
+    /// Disables mouse capture.
     pub no_mouse: bool,
-    /// How people who look elsewhere are told.
+    /// Notification settings.
     pub notify: NotifyConfig,
-    /// What is asked all through a run; those of the context's table come on top.
+    /// Probes that run throughout a run, in addition to those in the context's table.
     pub probe: Vec<ProbeConfig>,
-    /// What the checklist of components holds beside what a cluster needs anyway; the same.
+    /// Components added to the built-in checklist, in addition to those in the context's table.
     pub component: Vec<ComponentConfig>,
-    /// Per context; `*` = every context without a table of its own.
+    /// Settings per context. The `*` table applies to every context that has none of its own.
     pub cluster: BTreeMap<String, ClusterConfig>,
-    /// The file it was read from.
+    /// The path of the file that was loaded, if any.
     #[serde(skip)]
     pub path: Option<PathBuf>,
 }
 
 impl Config {
-    /// What holds for a context: its own table, else `*`, else the defaults. Tables are not mixed.
+    /// Returns the settings for `context`: its own table, else `*`, else the defaults. Tables are not merged.
     pub fn cluster(&self, context: &str) -> ClusterConfig {
         self.table(context).and_then(|name| self.cluster.get(name)).cloned().unwrap_or_default()
     }
 
-    /// The X of the table `[cluster.X]` that holds for a context; `None` = the defaults hold.
+    /// Returns the name of the `[cluster.X]` table that applies to `context`, or `None` if the defaults apply.
     pub fn table(&self, context: &str) -> Option<&str> {
         let own = self.cluster.get_key_value(context).or_else(|| self.cluster.get_key_value("*"));
         own.map(|(name, _)| name.as_str())
     }
 
-    /// The X of each table that is for none of these contexts.
+    /// Returns the names of the `[cluster.X]` tables that match none of `contexts`.
     pub fn strangers<'a>(&'a self, contexts: &'a [String]) -> impl Iterator<Item = &'a str> {
         self.cluster
             .keys()
@@ -62,12 +63,14 @@ impl Config {
             .filter(|name| *name != "*" && !contexts.iter().any(|known| known == name))
     }
 
+    /// Returns the global and per-context probes that apply to `context`.
     pub fn probes(&self, context: &str) -> Vec<ProbeSpec> {
         let own = self.cluster(context).probe;
         let all = self.probe.iter().chain(&own).filter(|probe| probe.is_for(context));
         all.map(|probe| probe.spec.clone()).collect()
     }
 
+    /// Returns the global and per-context components that apply to `context`.
     pub fn components(&self, context: &str) -> Vec<ComponentSpec> {
         let own = self.cluster(context).component;
         let all = self.component.iter().chain(&own).filter(|component| component.is_for(context));
@@ -75,42 +78,45 @@ impl Config {
     }
 }
 
-/// Colours by name.
+/// A color theme.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum ThemeName {
-    /// By the terminal's background, when it tells; else dark.
+    /// Detect from the terminal background (default: dark)
     #[default]
     Auto,
-    /// Light on dark.
+    /// Light text on a dark background
     Dark,
-    /// Dark on light.
+    /// Dark text on a light background
     Light,
-    /// No colours at all.
+    /// No colors
     Mono,
 }
 
-/// Keys by name.
+/// A key binding preset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyPreset {
-    /// Our own.
+    /// The default bindings
     #[default]
     Pitstop,
-    /// As k9s has them.
+    /// Bindings that match k9s
     K9s,
 }
 
+/// Settings for one context (`[cluster.X]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
+    /// The namespace of the maintenance Lease.
     pub maintenance_namespace: String,
     pub etcd: EtcdConfig,
     pub ssh: SshConfig,
-    /// Who reboots nodes, and what runs before.
+    /// How nodes are rebooted and patched.
     pub reboot: RebootConfig,
-    /// Who makes a machine anew that is lost.
+    /// How a failed machine is replaced.
     pub replace: ReplaceConfig,
+    /// Hooks that run before and after a run.
     pub around: AroundConfig,
     pub upgrade: UpgradeConfig,
     /// Commands that a roll can run for each node, by name.
@@ -118,7 +124,7 @@ pub struct ClusterConfig {
     pub bmc: BTreeMap<NodeName, BmcConfig>,
     pub snapshot: SnapshotConfig,
     pub timing: TimingConfig,
-    /// Maintenance windows: when runs may change things by themselves; none = always.
+    /// Maintenance windows in which runs may make changes unattended. If empty, there is no restriction.
     pub window: Vec<WindowConfig>,
     pub probe: Vec<ProbeConfig>,
     pub component: Vec<ComponentConfig>,
@@ -146,12 +152,13 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
+    /// Returns the configured timing, including the maintenance windows.
     pub fn timing(&self) -> Timing {
         let windows = Windows(self.window.iter().map(|window| window.0.clone()).collect());
         Timing { windows, ..Timing::from(&self.timing) }
     }
 
-    /// Makes relative paths start at `base`, and `~/` at the home directory.
+    /// Resolves relative paths against `base` and expands `~/`.
     pub(super) fn resolve(&mut self, base: &Path) {
         let resolve = |path: &mut PathBuf| *path = super::places::resolve(path, base);
         for path in [&mut self.etcd.ca, &mut self.etcd.cert, &mut self.etcd.key, &mut self.snapshot.dir] {
@@ -169,36 +176,36 @@ impl ClusterConfig {
     }
 }
 
-/// `[cluster.X.etcd]`
+/// etcd connection settings (`[cluster.X.etcd]`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EtcdConfig {
     /// `auto`, `ssh`, `direct`, `port-forward`, `command` or `none`.
     pub access: Access,
-    /// Authority of the members' certificates (PEM).
+    /// The CA certificate that signed the members' certificates (PEM).
     pub ca: Option<PathBuf>,
-    /// Client certificate (PEM).
+    /// The client certificate (PEM).
     pub cert: Option<PathBuf>,
     pub key: Option<PathBuf>,
-    /// Name in the members' certificates, when it is not the address.
+    /// The server name in the members' certificates, if it differs from the address.
     pub server_name: Option<String>,
     pub endpoints: BTreeMap<NodeName, String>,
-    /// The program whose input and output lead to a member, and its arguments.
+    /// A command whose stdin and stdout connect to a member.
     pub command: Vec<String>,
-    /// What is demanded of backups that the cluster makes by itself.
+    /// Requirements for the cluster's own scheduled backups.
     pub backup: ScheduledConfig,
 }
 
-/// `[cluster.X.etcd.backup]`
+/// Requirements for scheduled etcd backups (`[cluster.X.etcd.backup]`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ScheduledConfig {
-    /// How old the newest one may be that succeeded; nothing is demanded when absent.
+    /// The maximum age of the newest successful backup. Not checked if unset.
     pub max_age: Option<Span>,
 }
 
 impl EtcdConfig {
-    /// For the back end; `None` = etcd is not to be reached.
+    /// Returns the options for the etcd client, or `None` if etcd access is disabled.
     pub fn options(&self) -> Option<EtcdOptions> {
         (self.access != Access::None).then(|| EtcdOptions {
             access: self.access,
@@ -212,24 +219,24 @@ impl EtcdConfig {
     }
 }
 
-/// `[cluster.X.snapshot]`
+/// Snapshot storage settings (`[cluster.X.snapshot]`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SnapshotConfig {
-    /// Directory; default: `snapshots/CONTEXT` in the state directory.
+    /// The snapshot directory. Defaults to `snapshots/CONTEXT` in the state directory.
     #[serde(deserialize_with = "directory")]
     pub dir: Option<PathBuf>,
-    /// Where copies go: a bucket, or another directory.
+    /// A bucket or another directory to upload copies to.
     pub upload: Option<Location>,
-    /// How many snapshots of a cluster, and archives of a node, stay in the directory; 0 = all.
+    /// How many snapshots per cluster and archives per node to keep in the directory. Zero keeps all.
     pub keep: usize,
-    /// Public keys of age: what is stored is sealed for their holders. None = it is not sealed.
+    /// The age public keys to encrypt stored files for. If empty, files are not encrypted.
     pub recipients: Vec<Recipient>,
-    /// How S3 is reached.
+    /// S3 connection settings.
     pub s3: S3Options,
 }
 
-/// A directory, and nothing that looks like a store.
+/// Deserializes a directory path, rejecting object storage URLs.
 fn directory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
     match Location::deserialize(deserializer)? {
         Location::Directory(dir) => Ok(Some(dir)),
@@ -237,7 +244,7 @@ fn directory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBu
     }
 }
 
-/// A duration as text: `10s`, `5m`.
+/// A duration written as text, such as `10s` or `5m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span(pub Duration);
 
@@ -248,7 +255,7 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
-/// `[cluster.X.timing]`; the meaning of each stands at [`Timing`].
+/// Intervals and timeouts (`[cluster.X.timing]`). See `Timing` for the meaning of each field.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimingConfig {

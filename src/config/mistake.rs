@@ -1,11 +1,11 @@
-//! What is wrong with a configuration, in the words of whoever wrote it.
+//! Turns TOML parse errors into actionable messages.
 
 use crate::domain::decode::stray;
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::typo::question;
 use std::path::Path;
 
-/// Tables below `[cluster.X]`.
+/// The names of the tables under `[cluster.X]`.
 const PARTS: [&str; 13] = [
     "etcd",
     "ssh",
@@ -22,7 +22,7 @@ const PARTS: [&str; 13] = [
     "component",
 ];
 
-/// What the reader's types are to people.
+/// User-facing replacements for the Rust type names in serde's messages.
 const TYPES: [(&str, &str); 5] = [
     ("expected a sequence", "expected a list: [ … ]"),
     ("expected u16", "expected a whole number"),
@@ -31,7 +31,7 @@ const TYPES: [(&str, &str); 5] = [
     ("expected struct", "expected a table:"),
 ];
 
-/// The report of an error that the TOML reader found: file, line, cause, and what to write instead.
+/// Converts a TOML error to a `Failure` with the file, line, cause and a suggested fix.
 pub(super) fn explain(text: &str, path: &Path, error: &toml::de::Error) -> Report {
     let start = error.span().map_or(0, |span| span.start.min(text.len()));
     let number = text.as_bytes()[..start].split(|byte| *byte == b'\n').count();
@@ -55,13 +55,15 @@ pub(super) fn explain(text: &str, path: &Path, error: &toml::de::Error) -> Repor
     report(&message).hint("the sample configuration lists every key: pitstop info --sample-config")
 }
 
-/// A key that is none, and the one that was meant: the message names both between backticks.
+/// Extracts the unknown key from a serde message, along with a suggestion based on the valid keys that the message
+/// lists.
 fn misspelt(message: &str) -> Option<(&str, String)> {
     let mut names = message.strip_prefix("unknown field")?.split('`').skip(1).step_by(2);
     let typed = names.next()?;
     Some((typed, question(typed, names)?))
 }
 
+/// Returns `line` with its dotted context or key name quoted, or `None` if it has no unquoted dotted name.
 fn dotted(line: &str) -> Option<String> {
     let line = line.trim();
     if let Some(path) = line.strip_prefix("[cluster.").and_then(|rest| rest.split(']').next()) {

@@ -1,4 +1,4 @@
-//! `[notify]` and `[[cluster.X.window]]`.
+//! Notification settings (`[notify]`) and maintenance windows (`[[cluster.X.window]]`).
 
 use crate::backend::webhook::Webhook;
 use crate::domain::decode::decode;
@@ -10,10 +10,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The environment's variable with the webhook's address; it wins over the file.
+/// The environment variable that overrides the configured webhook URL.
 const VARIABLE: &str = "PITSTOP_WEBHOOK";
 
-/// A text that is never shown.
+/// A string that is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
@@ -24,17 +24,20 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// How people who look elsewhere are told.
+/// Notification settings (`[notify]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NotifyConfig {
+    /// The events that trigger a notification.
     pub on: Vec<Cause>,
+    /// How long a prompt may go unanswered before a notification is sent.
     pub after: super::Span,
     pub bell: bool,
     pub title: bool,
     pub desktop: Desktop,
-    /// Address to which a text is posted (Slack-compatible).
+    /// The URL of a Slack-compatible webhook.
     pub webhook: Option<Secret>,
+    /// A file that contains the webhook URL.
     pub webhook_file: Option<PathBuf>,
 }
 
@@ -53,12 +56,12 @@ impl Default for NotifyConfig {
 }
 
 impl NotifyConfig {
-    /// Makes the path of the address's file start at `base`.
+    /// Resolves `webhook_file` against `base`.
     pub(super) fn resolve(&mut self, base: &Path) {
         self.webhook_file.iter_mut().for_each(|path| *path = super::places::resolve(path, base));
     }
 
-    /// The webhook, if there is one: from the environment, else from the file, else as configured.
+    /// Returns the webhook, if any. The URL comes from the environment, `webhook_file` or `webhook`, in that order.
     pub fn webhook(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<Webhook>, Report> {
         let address = match (env(VARIABLE).filter(|text| !text.trim().is_empty()), &self.webhook_file) {
             (Some(address), _) => Some(address),
@@ -76,6 +79,7 @@ impl NotifyConfig {
     }
 }
 
+/// A validated maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "WindowTexts")]
 pub struct WindowConfig(pub Window);

@@ -1,4 +1,4 @@
-//! Where things are: the configuration file, the state directory, and who is asking.
+//! Locates the configuration file and state directory, and identifies the current user.
 
 use crate::backend::account::account;
 use std::path::{Path, PathBuf};
@@ -7,25 +7,25 @@ fn from_env(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-/// `$HOME`, else the account's.
+/// Returns `$HOME`, falling back to the user's home directory in the system database.
 fn home() -> Option<PathBuf> {
     std::env::home_dir().filter(|path| !path.as_os_str().is_empty())
 }
 
-/// `$XDG_CONFIG_HOME/pitstop/config.toml`, else `~/.config/pitstop/config.toml`.
+/// Returns `$XDG_CONFIG_HOME/pitstop/config.toml`, falling back to `~/.config/pitstop/config.toml`.
 pub fn config_path() -> Option<PathBuf> {
     let base = from_env("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     Some(base.or_else(|| Some(home()?.join(".config")))?.join("pitstop/config.toml"))
 }
 
-/// `$XDG_STATE_HOME/pitstop`, else `~/.local/state/pitstop`, else `.pitstop` here.
+/// Returns `$XDG_STATE_HOME/pitstop`, falling back to `~/.local/state/pitstop` and then to `./.pitstop`.
 pub fn state_dir() -> PathBuf {
     let base = from_env("XDG_STATE_HOME").filter(|path| path.is_absolute());
     base.or_else(|| Some(home()?.join(".local/state")))
         .map_or_else(|| PathBuf::from(".pitstop"), |base| base.join("pitstop"))
 }
 
-/// `user@host`, as it is noted on nodes and in the maintenance lease.
+/// Returns the `user@host` identity that is recorded on nodes and in the maintenance Lease.
 pub fn holder() -> String {
     let user = ["PITSTOP_USER", "USER", "LOGNAME"]
         .iter()
@@ -42,7 +42,7 @@ pub fn holder() -> String {
     crate::domain::text::clean(&format!("{user}@{host}"))
 }
 
-/// `~/x` at home, relative paths at `base`.
+/// Expands a leading `~` in `path`, or resolves it against `base` if it is relative.
 pub fn resolve(path: &Path, base: &Path) -> PathBuf {
     match (path.strip_prefix("~"), home()) {
         (Ok(rest), Some(home)) => home.join(rest),

@@ -1,4 +1,4 @@
-//! `[[probe]]` and `[[component]]`: what is watched beside the steps of a run.
+//! Probes (`[[probe]]`) and components (`[[component]]`) that are monitored during a run.
 
 use super::Span;
 use crate::domain::checklist::{ComponentSpec, ExpectedCount};
@@ -8,7 +8,7 @@ use crate::domain::text::matches_glob;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
-/// One probe, and the contexts (globs) that it is for; none = all.
+/// A probe and the context globs that it applies to. An empty list matches every context.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "ProbeTexts")]
 pub struct ProbeConfig {
@@ -72,11 +72,12 @@ impl TryFrom<ProbeTexts> for ProbeConfig {
 }
 
 impl ProbeConfig {
-    /// Makes the path of its authorities start at `base`.
+    /// Resolves the CA path against `base`.
     pub(super) fn resolve(&mut self, base: &Path) {
         self.spec.ca.iter_mut().for_each(|path| *path = super::places::resolve(path, base));
     }
 
+    /// Returns `true` if the probe applies to `context`.
     pub(super) fn is_for(&self, context: &str) -> bool {
         is_for(&self.contexts, context)
     }
@@ -86,7 +87,7 @@ fn is_for(contexts: &[String], context: &str) -> bool {
     contexts.is_empty() || contexts.iter().any(|pattern| matches_glob(pattern, context))
 }
 
-/// One component of the checklist, and the contexts (globs) that it is for; none = all.
+/// A checklist component and the context globs that it applies to. An empty list matches every context.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "ComponentTexts")]
 pub struct ComponentConfig {
@@ -106,6 +107,7 @@ struct ComponentTexts {
     contexts: Vec<String>,
 }
 
+/// The `expected` key of a component: a number, `"nodes"` or `"control-plane"`.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Many {
@@ -136,6 +138,7 @@ impl TryFrom<ComponentTexts> for ComponentConfig {
 }
 
 impl ComponentConfig {
+    /// Returns `true` if the component applies to `context`.
     pub(super) fn is_for(&self, context: &str) -> bool {
         is_for(&self.contexts, context)
     }

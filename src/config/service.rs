@@ -1,5 +1,6 @@
-//! `[cluster.X.reboot]`, `[cluster.X.replace]`, `[cluster.X.upgrade]` and `[cluster.X.bmc.NODE]`: who reboots a node, who makes one anew,
-//! how kubeadm is called, and how a machine's power is reached.
+//! Settings for rebooting, replacing and upgrading nodes, and for controlling their power.
+//!
+//! Covers the `reboot`, `replace`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under `[cluster.X]`.
 
 use super::file::{ClusterConfig, Span};
 use crate::backend::power::{Bmc, PasswordFrom, Protocol};
@@ -9,25 +10,26 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// How a node is rebooted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum By {
-    /// `systemctl reboot` over SSH.
+    /// Runs `systemctl reboot` over SSH.
     #[default]
     Ssh,
     Command,
     Manual,
 }
 
-/// `[cluster.X.reboot]`
+/// Reboot settings (`[cluster.X.reboot]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RebootConfig {
     pub executor: By,
-    /// The program and its words, for `command`.
+    /// The program and arguments for the `command` executor.
     pub command: Vec<String>,
     pub command_timeout: Span,
-    /// What runs on the host before, over SSH; empty = nothing.
+    /// A command to run on the host over SSH before the reboot. Skipped if empty.
     pub patch: Vec<String>,
     pub patch_timeout: Span,
 }
@@ -44,14 +46,14 @@ impl Default for RebootConfig {
     }
 }
 
-/// `[cluster.X.replace]`
+/// Node replacement settings (`[cluster.X.replace]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ReplaceConfig {
-    /// The program that makes a new machine, and its words; empty = the operator does it by hand.
+    /// The command that provisions a new machine. If empty, the operator replaces it manually.
     pub command: Vec<String>,
     pub command_timeout: Span,
-    /// The program that ends with 0 when nothing else would be changed; empty = that is not asked.
+    /// A command that exits 0 if nothing else would be changed. Skipped if empty.
     pub check: Vec<String>,
 }
 
@@ -72,23 +74,23 @@ impl ReplaceConfig {
     }
 }
 
-/// `[cluster.X.upgrade]`
+/// Upgrade settings (`[cluster.X.upgrade]`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct UpgradeConfig {
-    /// Flags that kubeadm gets at every upgrade; it remembers none.
+    /// Flags passed to kubeadm on every upgrade, because it does not persist them.
     pub flags: Vec<String>,
-    /// An archive with the images of the version, at this path of every host, for clusters without internet; empty = they are pulled.
+    /// The path of an image archive on each host, for air-gapped clusters. If empty, images are pulled.
     pub images: String,
 }
 
-/// `[cluster.X.around]`
+/// Hooks that run before and after a run (`[cluster.X.around]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct AroundConfig {
-    /// Runs on this machine before the first node of a run is touched; empty = nothing.
+    /// A command to run locally before a run changes its first node. Skipped if empty.
     pub before: Vec<String>,
-    /// Runs there at its end, and when it is aborted; empty = nothing.
+    /// A command to run locally when a run ends or is aborted. Skipped if empty.
     pub after: Vec<String>,
     pub timeout: Span,
 }
@@ -105,7 +107,7 @@ impl AroundConfig {
     }
 }
 
-/// Which protocol a controller speaks.
+/// The protocol of a baseboard management controller (BMC).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BmcKind {
@@ -114,7 +116,7 @@ pub enum BmcKind {
     Redfish,
 }
 
-/// `[cluster.X.bmc.NODE]`
+/// BMC connection settings for one node (`[cluster.X.bmc.NODE]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BmcConfig {
@@ -123,32 +125,33 @@ pub struct BmcConfig {
     #[serde(default)]
     pub port: Option<u16>,
     pub user: String,
-    /// File whose first line is the password.
+    /// A file whose first line is the password.
     #[serde(default)]
     pub password_file: Option<PathBuf>,
-    /// Program whose first line of output is the password.
+    /// A command whose first line of output is the password.
     #[serde(default)]
     pub password_command: Vec<String>,
-    /// `lanplus` or `lan` (IPMI).
+    /// The IPMI interface: `lanplus` or `lan`.
     #[serde(default)]
     pub interface: Option<String>,
-    /// `ipmitool` (IPMI).
+    /// The path of `ipmitool` (IPMI only).
     #[serde(default)]
     pub ipmitool: Option<PathBuf>,
-    /// Authority of the certificate (Redfish).
+    /// The CA certificate (Redfish only).
     #[serde(default)]
     pub ca: Option<PathBuf>,
-    /// SHA-256 of the certificate (Redfish).
+    /// The SHA-256 fingerprint of the server certificate (Redfish only).
     #[serde(default)]
     pub fingerprint: Option<String>,
     #[serde(default)]
     pub system: Option<String>,
-    /// Log in with a session (Redfish).
+    /// Whether to use session authentication (Redfish only).
     #[serde(default)]
     pub session: bool,
 }
 
 impl BmcConfig {
+    /// Returns the paths that must be resolved against the configuration directory.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         self.password_file.iter_mut().chain(&mut self.ca)
     }
@@ -174,16 +177,16 @@ impl BmcConfig {
     }
 }
 
-/// `[cluster.X.command.NAME]`
+/// A command that a roll can run for each node (`[cluster.X.command.NAME]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CommandConfig {
-    /// The program and its words, with `{node}`, `{address}`, `{role}`, `{turn}` and `{first}` filled in.
+    /// The program and its arguments. `{node}`, `{address}`, `{role}`, `{turn}` and `{first}` are substituted.
     pub argv: Vec<String>,
-    /// The program that has to end with 0 before the command runs for a node, asked anew each time; empty = that is not asked.
+    /// A precondition that runs before the command for each node and must exit 0. Skipped if empty.
     #[serde(default)]
     pub before: Vec<String>,
-    /// The program that ends with 0 when the command would change nothing more; empty = that is not asked.
+    /// A command that exits 0 if running `argv` would change nothing further. Skipped if empty.
     #[serde(default)]
     pub check: Vec<String>,
     #[serde(default = "half_an_hour")]
@@ -195,12 +198,13 @@ fn half_an_hour() -> Span {
 }
 
 impl ClusterConfig {
-    /// One of the programs that are asked around the commands, where it is given.
+    /// Returns the hook that `select` picks from each named command, omitting empty ones.
     fn asked(&self, which: fn(&CommandConfig) -> &Vec<String>) -> BTreeMap<String, Vec<String>> {
         let all = self.command.iter().map(|(name, command)| (name.clone(), which(command).clone()));
         all.filter(|(_, argv)| !argv.is_empty()).collect()
     }
 
+    /// Collects the reboot, replace, upgrade, hook and BMC settings into `ServiceOptions`.
     pub fn service(&self) -> ServiceOptions {
         let reboot = &self.reboot;
         let executor = match reboot.executor {

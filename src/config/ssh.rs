@@ -1,4 +1,4 @@
-//! `[cluster.X.ssh]`: how hosts are reached.
+//! SSH connection settings.
 
 use crate::backend::host::{OpenSsh, SshOptions};
 use crate::domain::ids::NodeName;
@@ -6,7 +6,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// `[cluster.X.ssh]`. What it leaves out, the operator's own SSH configuration decides.
+/// SSH connection settings (`[cluster.X.ssh]`). Unset values fall back to the user's OpenSSH configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SshConfig {
@@ -14,17 +14,18 @@ pub struct SshConfig {
     pub user: Option<String>,
     pub port: Option<u16>,
     pub identity_files: Vec<PathBuf>,
-    /// User certificates, beside `KEY-cert.pub`.
+    /// User certificates to use in addition to `KEY-cert.pub`.
     pub certificates: Vec<PathBuf>,
     pub known_hosts: Vec<PathBuf>,
-    /// Where a host key is recorded that was answered for; default: `known_hosts` in the state directory.
+    /// The file in which accepted host keys are recorded. Defaults to `known_hosts` in the state directory.
     pub record: Option<PathBuf>,
     pub agent: bool,
-    /// Jump hosts, the outermost first.
+    /// Jump hosts, outermost first.
     pub jump: Option<Vec<String>>,
-    /// Ask `ssh -G` for the operator's own configuration.
+    /// Whether to read the user's OpenSSH configuration with `ssh -G`.
     pub use_ssh_config: bool,
     pub ssh_config: Option<PathBuf>,
+    /// Whether to query hosts for a pending reboot.
     pub ask_reboot_needed: bool,
     pub connect_timeout: Option<super::Span>,
     pub addresses: BTreeMap<NodeName, String>,
@@ -52,12 +53,13 @@ impl Default for SshConfig {
 }
 
 impl SshConfig {
+    /// Returns the paths that must be resolved against the configuration directory.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let lists = [&mut self.identity_files, &mut self.certificates, &mut self.known_hosts];
         lists.into_iter().flatten().chain(&mut self.record).chain(&mut self.ssh_config)
     }
 
-    /// For the back end; `None` = hosts are not to be reached.
+    /// Returns the options for the SSH client, or `None` if SSH is disabled.
     pub fn options(&self, state_dir: &Path) -> Option<SshOptions> {
         let openssh = || OpenSsh { program: PathBuf::from("ssh"), config: self.ssh_config.clone() };
         self.enabled.then(|| SshOptions {

@@ -1,6 +1,7 @@
-//! The worst thing that is wrong in the cluster, in one sentence, and the key that helps.
+//! Summarizes the cluster's most serious problem in one sentence, with a suggested key.
 //!
-//! It is the first of the findings that `pitstop check` lists, without those that only hinder maintenance: the panes count them.
+//! This is the first finding that `pitstop check` lists, ignoring findings that only block maintenance, which the panes
+//! already count.
 
 use super::model::{Model, Pane};
 use super::phase::{SourceState, pulse};
@@ -17,15 +18,17 @@ const NEW: Duration = Duration::from_mins(3);
 const CALM: [GateId; 5] =
     [GateId::Cordons, GateId::Budgets, GateId::Locks, GateId::EtcdBackup, GateId::Permissions];
 
+/// The cluster's most serious problem, formatted for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopProblem {
-    /// Something is down, and not only weakened.
+    /// Whether something is down rather than merely degraded.
     pub is_grave: bool,
     pub text: String,
-    /// `R reboot`; `None` = no key helps.
+    /// A key hint such as `R reboot`, or `None` if no key helps.
     pub key: Option<String>,
 }
 
+/// Returns the most serious problem in the cluster, if there is one.
 pub fn alarm(model: &Model) -> Option<TopProblem> {
     let known = &model.known;
     if let SourceState::Lost(Some(age)) = pulse(model, Source::Api) {
@@ -61,11 +64,11 @@ fn words(model: &Model, finding: &Finding) -> String {
     }
 }
 
-/// Gates before a node is touched of which the whole cluster tells already that they will not pass.
+/// The preflight checks whose failure can be predicted from the cluster-wide findings.
 const BEFORE: [GateId; 4] =
     [GateId::ControlPlanes, GateId::StaticPods, GateId::Leaders, GateId::ApiEndpoints];
 
-/// What the first step of a run on this node would refuse it for.
+/// Returns why the first step of a run on `node` would fail its checks, if it would.
 pub fn refusal(model: &Model, node: &NodeName) -> Option<String> {
     let hosts_etcd = model.known.cluster.hosts_control_plane_or_etcd(node);
     let is_read = |gate: &GateId| {
@@ -79,7 +82,7 @@ pub fn refusal(model: &Model, node: &NodeName) -> Option<String> {
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// Neither its kubelet nor its host answers.
+/// Returns whether the node is not Ready and its host is unreachable.
 pub fn is_silent(model: &Model, node: &NodeName) -> bool {
     model.known.away.contains_key(node) && is_down(model, node)
 }
@@ -88,18 +91,19 @@ fn is_down(model: &Model, node: &NodeName) -> bool {
     model.known.cluster.nodes.get(node).is_some_and(|row| !row.is_ready())
 }
 
-/// Whether it is news: not what only hinders maintenance, and not what a run or a rolling update does on purpose.
+/// Returns whether a finding is worth an alarm. Findings that only block maintenance, or that a run or rolling update
+/// causes on purpose, are not.
 fn counts(model: &Model, finding: &Finding) -> bool {
     let on = finding.offender.node.as_ref().map_or(finding.offender.name.as_str(), |node| node.as_str());
     let node = NodeName::from(on);
     let roll = &model.watch.rolling_update;
     let is_in_work =
         model.run_on(&node).is_some() || roll.track(&node).is_some_and(|track| track.phase.is_at_work());
-    // a control plane that is being replaced is missed by etcd too
+    // Replacing a control-plane node also takes down its etcd member.
     let is_replaced = finding.offender.kind.starts_with("Etcd")
         && quorum(model).is_none_or(|quorum| quorum.margin().is_some())
         && roll.at_work().iter().any(|track| model.known.cluster.hosts_control_plane_or_etcd(&track.name));
-    // one that has just joined is not Ready yet
+    // A node that has just joined is not Ready yet.
     let created = model.known.cluster.nodes.get(&node).and_then(|row| row.created);
     let is_new = created.is_some_and(|created| model.now.since(created) < NEW);
     !is_in_work && !is_replaced && !is_new && finding.gates.iter().any(|gate| !CALM.contains(gate))
@@ -126,7 +130,7 @@ fn key(model: &Model, node: Option<&NodeName>, is_down: bool) -> Option<String> 
     if list.selected.as_ref() != Some(node) || !list.marked.is_empty() {
         return list.marked.is_empty().then(|| "1 select".to_owned());
     }
-    // a host that does not answer cannot be asked to reboot
+    // An unreachable host cannot be rebooted over SSH.
     let is_silent = model.known.away.contains_key(node);
     let has_power = model.setup.powered.contains(node) && !model.known.power.contains_key(node);
     Some(
@@ -139,7 +143,7 @@ fn key(model: &Model, node: Option<&NodeName>, is_down: bool) -> Option<String> 
     )
 }
 
-/// The node that the sentence is about.
+/// Returns the node that the top finding concerns, if any.
 pub fn node(model: &Model) -> Option<NodeName> {
     let offender = &model.known.findings.iter().find(|finding| counts(model, finding))?.offender;
     if offender.kind == "Node" { Some(offender.name.as_str().into()) } else { offender.node.clone() }

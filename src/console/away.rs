@@ -1,11 +1,12 @@
-//! Runs that go on in clusters which the console has left for another.
+//! Runs that continue in a cluster after the console has switched to another.
 //!
-//! What a run meets is judged by what is known of its cluster, so its steps are confirmed only where that is: the header says how
-//! it stands, and `:ctx` leads back to it.
+//! A run's checks depend on the state of its own cluster, so its steps can be confirmed only there. The header shows
+//! its status, and `:ctx` switches back to it.
 
 use crate::domain::run::{RunState, RunView};
 use serde::{Deserialize, Serialize};
 
+/// A run in a context other than the current one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwayRun {
     pub context: String,
@@ -13,11 +14,12 @@ pub struct AwayRun {
 }
 
 impl AwayRun {
+    /// Returns whether the run has not finished yet.
     pub fn is_live(&self) -> bool {
         !self.run.state.is_over()
     }
 
-    /// Whether only a person can bring it on.
+    /// Returns whether the run cannot continue without user input.
     pub fn waits(&self) -> bool {
         matches!(self.run.state, RunState::Waiting | RunState::Failed | RunState::Paused)
     }

@@ -1,4 +1,4 @@
-//! The budgets that are in the way now: of a run of this console, else of anybody's rolling update.
+//! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
 
 use super::model::{Model, Pane};
 use super::panes;
@@ -7,6 +7,7 @@ use crate::domain::ids::{BudgetKey, NodeName};
 use crate::domain::remedy::on_dead_nodes;
 use std::collections::BTreeMap;
 
+/// Returns the PDBs that block this console's run or, if there are none, a rolling update.
 pub fn in_the_way(model: &Model) -> Vec<BudgetKey> {
     let of_run = of_run(model);
     if !of_run.is_empty() {
@@ -24,7 +25,8 @@ pub fn in_the_way(model: &Model) -> Vec<BudgetKey> {
     all
 }
 
-/// The budget that the key for blocks opens: the one that is told at the top of the screen, unless the selected row has a block of its own.
+/// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking PDB of its
+/// own.
 pub fn to_open(model: &Model) -> Option<BudgetKey> {
     let lists = &model.lists;
     let known = in_the_way(model).into_iter().next();
@@ -44,8 +46,8 @@ pub fn to_open(model: &Model) -> Option<BudgetKey> {
     }
 }
 
-/// The budgets without room that cover a pod which a run of this console still has to move: the open one, else one that is
-/// held up.
+/// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict. Uses the
+/// open run or, failing that, a blocked one.
 fn of_run(model: &Model) -> Vec<BudgetKey> {
     let held = || model.held.keys().next().and_then(|op| model.run(*op));
     let run = model.open_run().filter(|run| !run.state.is_over()).or_else(held);

@@ -1,5 +1,7 @@
-//! Pods as a list over the panes: those of a node, of a namespace, of a run. Which ones, and in which order, is worked out when
-//! the list is opened, typed at or sorted, and once a second, and not for each frame.
+//! The pod list overlay, which shows the pods of a node, a namespace or a run.
+//!
+//! The visible pods and their order are recomputed when the list is opened, filtered or sorted, and once per second,
+//! rather than on every frame.
 
 use super::filter::Filter;
 use super::list::ListState;
@@ -11,32 +13,38 @@ use crate::domain::text::natural;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// No more pods are looked at for one list; what is left out is said.
+/// The maximum number of pods in one list. The list indicates when it is truncated.
 pub const MOST: usize = 20_000;
 
+/// The set of pods to list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BrowseScope {
     Node(NodeName),
+    /// The pods that a run evicts, and their replacements.
     Run(OpId),
     Namespace(Text),
     All,
 }
 
+/// The state of the pod list overlay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Browse {
     pub scope: BrowseScope,
-    /// What is selected, filtered and sorted.
+    /// The selection, filter and sort order.
     pub list: ListState<PodKey>,
-    /// The visible ones, in their order.
+    /// The visible pods in display order.
     pub keys: Vec<PodKey>,
+    /// The number of pods before filtering.
     pub all: usize,
+    /// Whether the list was truncated to `MAX_PODS`.
     pub is_cut: bool,
+    /// Whether the filter is being edited.
     pub is_typing: bool,
 }
 
 impl Browse {
-    /// A fresh list, the worst first.
+    /// Creates a list with the least healthy pods first.
     pub fn new(model: &Model, scope: BrowseScope) -> Self {
         let mut browse = Self {
             scope,
@@ -50,14 +58,17 @@ impl Browse {
         browse
     }
 
+    /// Returns the selected pod, if any.
     pub fn selected(&self) -> Option<&PodKey> {
         self.list.current(&self.keys)
     }
 
+    /// Switches to the next sort order.
     pub fn sort(&mut self) {
         self.list.query.next(&orders(COLUMNS));
     }
 
+    /// Recomputes the visible pods from `model`.
     pub fn refresh(&mut self, model: &Model) {
         let (mut rows, gone) = self.rows(model);
         self.is_cut = rows.len() > MOST;
@@ -90,7 +101,7 @@ impl Browse {
                 let namespaces: BTreeSet<&Text> = all.map(|key| &key.namespace).collect();
                 let near = namespaces.into_iter().flat_map(|namespace| pods.within(namespace)).take(MOST);
                 let began = model.run(*op).map(|run| run.started);
-                // the others of the same owners were there before, and stay
+                // Other pods of the same owners predate the run and are not affected.
                 let is_owned = |pod: &&PodRow| {
                     let owned = pod.owner.as_ref().and_then(|owner| moved.owners.get(&owner.uid));
                     owned.is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= began)

@@ -1,46 +1,49 @@
-//! What a cell says: pieces of text with their meaning. What a meaning looks like only the view knows.
+//! Table cells as text spans with semantic tones. The view maps each tone to a style.
 
 use super::glyph::Glyphs;
 use crate::domain::time::{Stamp, age};
 use serde::{Deserialize, Serialize};
 
-/// What a piece of text means.
+/// The semantic style of a span of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tone {
     Text,
-    /// Emphasised ordinary text: names, what the eye looks for.
+    /// Emphasized text, such as names.
     Strong,
     Muted,
     Faint,
-    /// The one accent: focus, keys, what is selected.
+    /// The accent color, used for focus, keys and selection.
     Accent,
     Good,
     Busy,
     Warn,
     Bad,
-    /// Not known, or too old.
+    /// A value that is unknown or stale.
     Unknown,
+    /// A highlight for urgent banners, runs that await input, and the text cursor.
     Call,
 }
 
+/// The contents of a table cell, as a sequence of styled spans.
 pub type Cell = Vec<(Tone, String)>;
 
+/// Creates a cell with a single span.
 pub fn say(tone: Tone, text: impl Into<String>) -> Cell {
     vec![(tone, text.into())]
 }
 
-/// A text, or the sign for "nothing there" when it is empty.
+/// Creates a cell with `text`, or with the placeholder glyph if `text` is empty.
 pub fn or_none(glyphs: &Glyphs, tone: Tone, text: impl Into<String>) -> Cell {
     let text = text.into();
     if text.is_empty() { say(Tone::Muted, glyphs.none) } else { say(tone, text) }
 }
 
-/// The time since a stamp, as `kubectl` prints ages.
+/// Creates a cell with the time since `at`, formatted like a kubectl age.
 pub fn since(glyphs: &Glyphs, at: Option<Stamp>, now: Stamp) -> Cell {
     or_none(glyphs, Tone::Text, at.map(|at| age(now.since(at))).unwrap_or_default())
 }
 
-/// A state: sign, word and tone. Nothing is shown better than it is known.
+/// A status with its glyph, label and tone. It must never appear healthier than it is known to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     pub glyph: &'static str,
@@ -53,7 +56,7 @@ impl Shown {
         Self { glyph, word: word.into(), tone }
     }
 
-    /// What is in order has a coloured sign only: the eye is for the exceptions.
+    /// Renders the badge. A healthy status colors only its glyph, so that exceptions stand out.
     pub fn cell(&self) -> Cell {
         let tone = if self.tone == Tone::Good { Tone::Text } else { self.tone };
         vec![(self.tone, self.glyph.to_owned()), (tone, format!(" {}", self.word))]

@@ -1,4 +1,4 @@
-//! How a run has ended, by what the cluster says now: whether its nodes are fit, and what is not well.
+//! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems remain.
 
 use super::model::Model;
 use crate::domain::checklist::worse;
@@ -12,20 +12,22 @@ use crate::domain::text::count;
 
 const NAMED: usize = 3;
 
-/// What a run that is over has come to.
+/// The outcome of a finished run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ending {
     pub well: String,
-    /// What is not, the gravest first; empty = all is well.
+    /// The remaining problems, most serious first. Empty if there are none.
     pub ills: Vec<String>,
 }
 
 impl Ending {
+    /// Returns the problems on one line, or the success message if there are none.
     pub fn line(&self) -> String {
         if self.ills.is_empty() { self.well.clone() } else { self.ills.join(", ") }
     }
 }
 
+/// Evaluates the outcome of `run` against the current cluster state.
 pub fn ending(model: &Model, run: &RunView) -> Ending {
     let mut ills: Vec<String> = run.nodes.iter().filter_map(|node| condition(model, run, node)).collect();
     if run.state == RunState::Done {
@@ -77,8 +79,8 @@ fn still_there(model: &Model, run: &RunView) -> Option<String> {
     (!left.is_empty()).then(|| format!("{} {is} still on {place} ({names}{more})", count(left.len(), "pod")))
 }
 
-/// Steps that ended with something to look at. What the forecast saw is over, and what a drain left is looked at anew where
-/// the pods that it moved are known.
+/// Lists the steps that ended with a warning. Forecast warnings are obsolete by now, and drain warnings are skipped if
+/// the evicted pods are known, because those are re-evaluated.
 fn doubts(run: &RunView, is_drain_known: bool) -> Option<String> {
     let is_open = |kind: StepKind| match kind {
         StepKind::Predict => false,

@@ -1,8 +1,11 @@
-//! Filters as typed: words that must all be found, `!word` that must not, `^pattern$` for a whole word, `column:value` for what
-//! the row knows by name.
+//! Parses and applies row filters.
+//!
+//! All terms must match. `word` matches a substring, `!word` negates a term, `^pattern$` matches a whole word, and
+//! `column:value` matches a named column.
 
 use regex::{Regex, RegexBuilder};
 
+/// A parsed row filter. The default matches every row.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     terms: Vec<Term>,
@@ -22,7 +25,8 @@ enum Test {
 }
 
 impl Test {
-    /// What begins with `^` or ends with `$` is a pattern, as soon as it is one.
+    /// Parses a term as a regular expression if it starts with `^` or ends with `$` and is valid, and as a literal
+    /// otherwise.
     fn of(word: &str) -> Self {
         let pattern = (word.starts_with('^') || word.ends_with('$'))
             .then(|| RegexBuilder::new(word).case_insensitive(true).build().ok())
@@ -30,7 +34,7 @@ impl Test {
         pattern.map_or_else(|| Self::Word(word.to_lowercase()), Self::Pattern)
     }
 
-    /// Whether it is found in a text; a pattern in one of its words.
+    /// Returns whether `text` contains the literal, or has a word that matches the pattern.
     fn is_in(&self, text: &str) -> bool {
         match self {
             Self::Word(word) => text.to_lowercase().contains(word),
@@ -47,7 +51,7 @@ impl Test {
 }
 
 impl Filter {
-    /// Takes a text apart. `keys` are the names that may stand before a colon; any other colon is part of the word.
+    /// Parses a filter. `keys` lists the column names that may precede a colon; any other colon is part of the word.
     pub fn parse(text: &str, keys: &[&str]) -> Self {
         let terms = text.split_whitespace().filter_map(|raw| {
             let (negated, raw) = raw.strip_prefix('!').map_or((false, raw), |rest| (true, rest));
@@ -64,8 +68,8 @@ impl Filter {
         self.terms.is_empty()
     }
 
-    /// Whether a row passes: `text` is what free words are looked for in, `named` answers for a key (lower case not
-    /// needed).
+    /// Returns whether a row matches. `text` provides the text to search for plain terms, and `column_values` the
+    /// values of a named column. Matching ignores case.
     pub fn passes(&self, text: impl FnOnce() -> String, named: impl Fn(&str) -> Vec<String>) -> bool {
         if self.terms.is_empty() {
             return true;

@@ -1,6 +1,7 @@
-//! What a drain would do now, added up for a question: how many pods go, stay, wait or block, on what, and the verdict.
+//! Summarizes a drain forecast for a confirmation dialog: how many pods are evicted, stay, wait or are blocked, and
+//! why.
 //!
-//! It rests on the rows that the console has; the run's own prediction step looks anew and more closely.
+//! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
 use super::dialog::{Fact, FactTone, Toggle, VERDICT};
 use super::model::Model;
@@ -18,42 +19,48 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAMES: usize = 4;
 
+/// The aggregated forecast for draining a set of nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DrainTally {
-    /// The pods were not listed yet: nothing below is known.
+    /// Whether the pods have not been listed yet, in which case the other fields are meaningless.
     pub is_unknown: bool,
     pub verdict: DrainVerdict,
+    /// Whether a known obstacle would stop the drain.
     pub stops: bool,
+    /// The number of pods that can be evicted immediately.
     pub moves: usize,
-    /// Stay (`DaemonSet` and static pods, not selected).
+    /// The number of pods that stay: `DaemonSet` pods, static pods and unselected pods.
     pub stays: usize,
+    /// The number of pods that must wait for each PDB, with the reason.
     pub waits: BTreeMap<BudgetKey, (usize, String)>,
-    /// Will not be allowed, per budget, and whether waiting helps.
+    /// The number of pods that each PDB blocks, with the reason and whether waiting helps.
     pub blocked: BTreeMap<BudgetKey, (usize, String)>,
-    /// Waiting does not help all of them.
+    /// Whether some blocked pod stays blocked however long the drain waits.
     pub is_hopeless: bool,
-    /// Refused by an option, or held by something else than a budget: each with its reason.
+    /// Pods that a drain option refuses or that something other than a PDB blocks, with the reason.
     pub refused: Vec<(PodKey, String)>,
-    /// Of which it cannot be told whether they go.
+    /// Pods whose eviction cannot be predicted, with the reason.
     pub unclear: Vec<(PodKey, String)>,
+    /// The number of pods whose replacement would be unschedulable, by reason.
     pub homeless: BTreeMap<String, usize>,
     pub warnings: Vec<String>,
-    /// Pods with `emptyDir` data.
+    /// The number of pods with `emptyDir` data.
     pub local_data: usize,
+    /// The number of pods without a controller.
     pub bare: usize,
-    /// `DaemonSet` pods.
+    /// The number of `DaemonSet` pods.
     pub daemons: usize,
-    /// Options that are off and without which a pod is refused: the run would end before it touched anything.
+    /// Disabled options that some pod requires. Without them, the run would fail before making any change.
     pub needed: Vec<Toggle>,
 }
 
 impl DrainTally {
-    /// Whether something is known to stand in the way: a pod that is held or refused, or one that could not run again.
+    /// Returns whether a pod is blocked or refused, or could not be rescheduled.
     pub fn is_blocked(&self) -> bool {
         self.stops
     }
 
-    /// How many go, stay and block: a line of a question.
+    /// Returns the dialog line with the numbers of evicted, remaining and blocked pods.
     pub fn count(&self) -> Fact {
         if self.is_unknown {
             return Fact::toned(
@@ -72,7 +79,7 @@ impl DrainTally {
         Fact::plain("impact", words)
     }
 
-    /// Whether the drain will finish: the first line after the count.
+    /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not loaded.
     pub fn verdict(&self) -> Option<Fact> {
         let tone = match (&self.verdict, self.is_unknown) {
             (_, true) => return None,
@@ -94,7 +101,7 @@ impl DrainTally {
         Some(Fact::toned(tone, VERDICT, words))
     }
 
-    /// The obstacles, as lines of a question, the gravest first.
+    /// Returns a dialog line for each obstacle, most serious first.
     pub fn obstacles(&self) -> Vec<Fact> {
         let mut facts = Vec::new();
         for (budget, (pods, why)) in &self.blocked {
@@ -119,6 +126,7 @@ impl DrainTally {
         facts
     }
 
+    /// Describes the effect of `toggle` on this drain.
     pub fn words_for(&self, toggle: Toggle) -> String {
         match toggle {
             Toggle::IgnoreDaemonsets => {
@@ -198,6 +206,7 @@ fn some(tone: FactTone, label: &str, lines: &[String]) -> Vec<Fact> {
     facts
 }
 
+/// Forecasts a drain of `nodes` and aggregates the result.
 pub fn tally(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainTally {
     let known = &model.known;
     if !known.cluster.has(KeptTable::Pods)
@@ -206,7 +215,7 @@ pub fn tally(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> Drain
     {
         return DrainTally { is_unknown: true, ..DrainTally::default() };
     }
-    // whether a DaemonSet still exists, and what serves webhooks, is asked by the run's prediction step
+    // The run's forecast step checks whether DaemonSets still exist and which pods serve webhooks.
     let (lost_daemonsets, admission) = (BTreeSet::new(), Admission::default());
     let scene = ForecastInput { cluster: &known.cluster, lost_daemonsets, admission, now: model.now };
     let told = forecast(&scene, nodes, options);

@@ -1,9 +1,9 @@
-//! Signs, each with an ASCII twin. A sign never stands without its word.
+//! Status glyphs in Unicode and ASCII. A glyph is always accompanied by a text label.
 
-/// A complete set of signs, each one column wide.
+/// A complete set of glyphs, each one column wide.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Glyphs {
-    /// As it should be: ready, healthy, done, live.
+    /// Ready, healthy, done or live.
     pub good: &'static str,
     pub cordoned: &'static str,
     pub draining: &'static str,
@@ -13,11 +13,11 @@ pub struct Glyphs {
     pub pending: &'static str,
     pub running: &'static str,
     pub waiting: &'static str,
-    /// Done, with something to look at; attention.
+    /// Finished with a warning, or in need of attention.
     pub warn: &'static str,
     pub skipped: &'static str,
     pub stopped: &'static str,
-    /// Delayed: an answer older than it should be.
+    /// A response that is older than expected.
     pub delayed: &'static str,
     pub none: &'static str,
     pub selected: &'static str,
@@ -32,11 +32,11 @@ pub struct Glyphs {
     pub up: &'static str,
     pub down: &'static str,
     pub dot: &'static str,
-    /// Corners of a dialog: top left, top right, bottom left, bottom right.
+    /// The corners of a dialog: top left, top right, bottom left and bottom right.
     pub corners: [&'static str; 4],
 }
 
-/// For terminals that show UTF-8.
+/// The glyphs for terminals that support UTF-8.
 pub const UNICODE: Glyphs = Glyphs {
     good: "●",
     cordoned: "◐",
@@ -66,6 +66,7 @@ pub const UNICODE: Glyphs = Glyphs {
     corners: ["╭", "╮", "╰", "╯"],
 };
 
+/// The glyphs for ASCII-only terminals.
 pub const ASCII: Glyphs = Glyphs {
     good: "o",
     cordoned: "c",
@@ -95,6 +96,7 @@ pub const ASCII: Glyphs = Glyphs {
     corners: ["+", "+", "+", "+"],
 };
 
+/// Returns the ASCII replacement for a symbol, or `?` if there is none.
 pub fn twin(symbol: &str) -> &'static str {
     match symbol {
         "–" | "—" | "−" | "─" => "-",

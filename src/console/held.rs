@@ -1,5 +1,5 @@
-//! Runs that only a person can bring on although a step of theirs is under way: no pod that a drain still has to move can go
-//! now, and waiting does not help all of them.
+//! Detects runs that need user intervention while a step is still running: none of the drain's remaining pods can be
+//! evicted, and waiting will not unblock all of them.
 
 use super::model::Model;
 use super::panes;
@@ -14,20 +14,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A pod whose grace ended so long ago does not end by itself.
+/// How long after its grace period a terminating pod is considered stuck.
 const OVERDUE: Duration = Duration::from_secs(10);
 
+/// A drain that cannot progress without user intervention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
+    /// The number of pods that remain.
     pub pods: usize,
-    /// The budgets that hold them; empty = something else does.
+    /// The PDBs that block the pods. Empty if the pods are stuck terminating instead.
     pub budgets: Vec<BudgetKey>,
     pub since: Stamp,
+    /// Whether the stall has been reported to the user.
     pub is_told: bool,
 }
 
 impl Held {
-    /// `8 pods blocked by budgets`.
+    /// Describes the stall, as in `8 pods blocked by budgets`.
     pub fn words(&self) -> String {
         let pods = crate::domain::text::count(self.pods, "pod");
         if self.budgets.is_empty() {
@@ -38,7 +41,7 @@ impl Held {
     }
 }
 
-/// The runs that are held up now. Those that were so before keep their time.
+/// Returns the runs that are currently stalled. Runs that were already stalled keep their start time.
 pub fn look(model: &Model) -> BTreeMap<OpId, Held> {
     let mut found = BTreeMap::new();
     for run in model.live_runs() {
@@ -51,9 +54,9 @@ pub fn look(model: &Model) -> BTreeMap<OpId, Held> {
     found
 }
 
-/// The pods that hold a run up, and their budgets; `None` = something still moves, or may.
+/// Returns the number of pods that stall a run and their PDBs, or `None` if the drain can still progress.
 fn of_run(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)> {
-    // what waiting does for those that a budget holds now
+    // For each PDB that currently blocks eviction, whether waiting helps.
     let mut budgets: BTreeMap<&BudgetKey, Option<Waiting>> = BTreeMap::new();
     let (mut pods, mut needs_person) = (0, false);
     for pod in drained(run).into_iter().flat_map(|node| left(model, run, node)) {
@@ -80,7 +83,7 @@ fn of_run(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)> {
             return None;
         }
     }
-    // those that waiting helps come last
+    // PDBs for which waiting helps come last.
     let holds = |helps: bool| {
         let is_it =
             move |waiting: &Option<Waiting>| waiting.is_some_and(|one| (one == Waiting::Helps) == helps);
@@ -89,7 +92,7 @@ fn of_run(model: &Model, run: &RunView) -> Option<(usize, Vec<BudgetKey>)> {
     needs_person.then(|| (pods, holds(false).chain(holds(true)).collect()))
 }
 
-/// The nodes that a run drains now; those of a roll have runs of their own.
+/// Returns the nodes that a run is currently draining, including those in a roll's child runs.
 fn drained(run: &RunView) -> Vec<&NodeName> {
     let is_drain =
         |kind: StepKind, state: &StepState| kind == StepKind::Drain && matches!(state, StepState::Running(_));
@@ -103,7 +106,7 @@ fn drained(run: &RunView) -> Vec<&NodeName> {
     own.chain(children.flat_map(drained)).collect()
 }
 
-/// The pods that a drain goes on without, as the engineer chose.
+/// Returns the pods that the user chose to leave on their node.
 fn skipped(model: &Model) -> impl Iterator<Item = &PodToMove> {
     let done = model.runs.iter().filter(|run| run.state == RunState::Done);
     let chosen =

@@ -1,35 +1,42 @@
-//! Where everything stands: the regions of the screen for a size, an open run and a focus.
+//! Computes the screen layout from the terminal size, the open run and the focus.
 //!
-//! Things keep their place between sizes. From 120x30 four panes: nodes across the top, etcd and budgets beside each
-//! other, the log across the bottom; an open run takes two thirds at the left and the others stack at its right. From
-//! 80x24 the same, narrower. The rolling update gets the whole room while it has the focus: it answers a question of its own. Below
-//! 80x24, one pane with tabs; below 60x15 only a sentence. Between panes is an empty line. Below the header up to two
-//! lines, the calls, say what is wrong and what is waited for. The line of the status below them is often empty.
+//! Panes keep their relative positions at every size. From 120x30 there are four: nodes at the top, etcd and PDBs side
+//! by side, and the log at the bottom. An open run takes the left two thirds, and the other panes stack to its right.
+//! From 80x24 the layout is the same but narrower. Below that, one pane is shown with tabs, and below 60x15 only a
+//! message. The rolling update pane fills the screen while it has the focus.
 //!
-//! It belongs to the core because keys depend on it: nothing is confirmed that is not drawn, and a page is what is seen.
+//! Panes are separated by a blank line. Below the header, up to two banner lines report problems and pending input,
+//! followed by a status line that is often empty.
+//!
+//! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is drawn, and
+//! paging moves by the visible rows.
 
 use super::model::{Model, Pane};
 use ratatui::layout::Rect;
 
-/// The smallest size that anything but a sentence is drawn at.
+/// The smallest terminal size, in columns and rows, at which the console is drawn.
 pub const LEAST: (u16, u16) = (60, 15);
-/// At most so many lines say what is wrong and what is waited for.
+/// The maximum number of banner lines.
 pub const CALLS: u16 = 2;
-/// Columns between two panes.
+/// The number of columns between adjacent panes.
 const GUTTER: u16 = 3;
-/// Columns of the run in a terminal of 80.
+/// The width of the run pane in an 80-column terminal.
 const RUN: u16 = 45;
 
+/// The layout class for a terminal size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// Not enough room for anything.
+    /// Too small to draw any pane.
     TooSmall,
+    /// One pane with tabs.
     One,
-    /// Two columns with a header of two lines.
+    /// Two columns of panes, from 80x24.
     Two,
+    /// The full layout, from 120x30.
     Four,
 }
 
+/// Returns the layout class for `area`.
 pub fn shape(area: Rect) -> Shape {
     match (area.width, area.height) {
         (width, height) if width < LEAST.0 || height < LEAST.1 => Shape::TooSmall,
@@ -39,12 +46,12 @@ pub fn shape(area: Rect) -> Shape {
     }
 }
 
-/// Whether anything but a sentence is drawn at this size.
+/// Returns whether the terminal is large enough to draw the console.
 pub fn is_drawn((width, height): (u16, u16)) -> bool {
     shape(Rect::new(0, 0, width, height)) != Shape::TooSmall
 }
 
-/// What the layout has to know of the model.
+/// The parts of the model that determine the layout.
 #[derive(Debug, Clone, Copy)]
 pub struct Wants {
     pub nodes: usize,
@@ -52,14 +59,15 @@ pub struct Wants {
     pub budgets: usize,
     pub blocks: bool,
     pub run: bool,
+    /// The number of banner lines.
     pub calls: u16,
     pub focus: Pane,
-    /// Only the pane with the focus.
+    /// Whether only the focused pane is shown.
     pub alone: bool,
 }
 
 impl Wants {
-    /// By the model alone; `calls` is what the view makes of it.
+    /// Extracts the layout input from `model`. The view supplies the number of `banners`.
     pub fn of(model: &Model, calls: u16) -> Self {
         Self {
             nodes: model.known.cluster.nodes.len(),
@@ -80,38 +88,41 @@ fn height_of(model: &Model, pane: Pane, calls: u16) -> usize {
     panes.iter().find(|(known, _)| *known == pane).map_or(0, |(_, place)| place.height.into())
 }
 
-/// How many rows of the focused list are surely seen at once: a page. The summary above a list of its own counts as its rows.
+/// Returns the number of rows of the focused list that are always visible, for paging. A summary above the list counts
+/// toward its rows.
 pub fn page(model: &Model) -> usize {
     let height = (0..=CALLS).map(|calls| height_of(model, model.focus, calls)).min().unwrap_or(0);
-    // the title, and the heading of a table
+    // Subtract the title and the table header.
     let rows = match model.focus {
         Pane::Log => height.saturating_sub(1),
         Pane::Nodes | Pane::Etcd | Pane::Budgets => height.saturating_sub(2),
-        // what stands above and below their lists leaves a third at least
+        // The content around these lists leaves them at least a third of the pane.
         Pane::Run | Pane::RollingUpdate => height / 3,
     };
     rows.max(1)
 }
 
-/// How many nodes have their row on the screen at most.
+/// Returns the maximum number of node rows on screen.
 pub fn shown_nodes(model: &Model) -> usize {
     height_of(model, Pane::Nodes, 0).saturating_sub(2)
 }
 
+/// The screen area of each part of the console.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Regions {
     pub header: Rect,
     pub calls: Rect,
-    /// What is known beyond the panes.
+    /// The status line, for information that no pane shows.
     pub status: Rect,
-    /// The tabs, where only one pane fits.
+    /// The tab bar, if only one pane fits.
     pub tabs: Option<Rect>,
     pub panes: Vec<(Pane, Rect)>,
-    /// What was just said; over the last row of a pane where there is no room for a row of its own.
+    /// The latest flash message. It covers the last row of a pane if there is no spare row.
     pub message: Rect,
     pub footer: Rect,
 }
 
+/// Divides `area` into the console's regions.
 pub fn regions(area: Rect, wants: &Wants) -> Regions {
     let shape = shape(area);
     let (header, rest) = first_row(area);
@@ -144,13 +155,13 @@ fn height(count: usize, least: u16, most: u16) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX).saturating_add(2).clamp(least, most.max(least))
 }
 
-/// A pane at the top, an empty line, and the rest.
+/// Splits off a pane at the top, followed by a blank line, and returns it with the remaining area.
 fn stack(area: Rect, height: u16) -> (Rect, Rect) {
     let (pane, rest) = split_top(area, height);
     (pane, split_top(rest, 1).1)
 }
 
-/// Two columns with a gutter between them.
+/// Splits `area` into two columns separated by a gutter.
 fn beside(area: Rect, width: u16) -> (Rect, Rect) {
     let (left, rest) = split_left(area, width);
     (left, split_left(rest, GUTTER).1)
@@ -165,8 +176,8 @@ fn grid(regions: &mut Regions, body: Rect, wants: &Wants) {
     regions.panes.extend(panes);
 }
 
-/// With the focus, the budgets and the log get the whole width where half of it is too little for their sentences: above them
-/// are the run and the nodes.
+/// Gives the focused PDB or log pane the full width, because half is too narrow for its text. The run and the nodes are
+/// placed above it.
 fn below_run(regions: &mut Regions, body: Rect, wants: &Wants) {
     let most = body.height * 3 / 5;
     let lower = if wants.focus == Pane::Log { most } else { height(wants.budgets, 6, most) };
@@ -175,12 +186,12 @@ fn below_run(regions: &mut Regions, body: Rect, wants: &Wants) {
     regions.panes.extend([(Pane::Run, run), (Pane::Nodes, nodes), (wants.focus, wide)]);
 }
 
-/// The same without a run: the nodes are above.
+/// Gives the focused PDB pane the full width when no run is open. The nodes are placed above it.
 fn wide_budgets(regions: &mut Regions, body: Rect, wants: &Wants) {
     let tall = body.height;
     let (nodes, rest) = stack(body, height(wants.nodes, 5, tall * 2 / 5));
     let wanted = height(wants.budgets, 6, tall * 3 / 5);
-    // the log gets what is left, where that shows a line or two
+    // The log gets the remaining space if that fits a line or two.
     let has_log = rest.height >= wanted + 5;
     let (budgets, log) = if has_log { stack(rest, wanted) } else { (rest, rest) };
     regions.panes.extend([(Pane::Nodes, nodes), (Pane::Budgets, budgets)]);
@@ -196,7 +207,7 @@ fn beside_run(regions: &mut Regions, body: Rect, wants: &Wants, shape: Shape) {
         stack(right, height(wants.nodes, 5, if shape == Shape::Four { tall / 3 } else { tall * 2 / 5 }));
     regions.panes.push((Pane::Nodes, nodes));
     let has_budgets = wants.blocks || wants.focus == Pane::Budgets;
-    // where three do not fit below the nodes, the budgets are shown in etcd's place while they have the focus
+    // If three panes do not fit below the nodes, the PDB pane replaces the etcd pane while it has the focus.
     let mut below = Vec::new();
     if shape == Shape::Four || wants.focus != Pane::Budgets {
         below.push((Pane::Etcd, height(wants.members, 4, tall / 5)));
@@ -212,10 +223,12 @@ fn beside_run(regions: &mut Regions, body: Rect, wants: &Wants, shape: Shape) {
     regions.panes.push((Pane::Log, log));
 }
 
+/// Iterates over the rows of `area`, each one line high.
 pub fn rows(area: Rect) -> impl Iterator<Item = Rect> {
     (area.y..area.bottom()).map(move |y| Rect { y, height: 1, ..area })
 }
 
+/// Splits off the first row and returns it with the remaining area.
 pub fn first_row(area: Rect) -> (Rect, Rect) {
     split_top(area, 1)
 }
@@ -226,7 +239,7 @@ pub fn split_top(area: Rect, height: u16) -> (Rect, Rect) {
     (Rect { height, ..area }, Rect { y: area.y + height, height: area.height - height, ..area })
 }
 
-/// Splits off `height` rows at the bottom: the upper rest, then the bottom.
+/// Splits off `height` rows at the bottom. Returns the upper area first.
 pub fn split_bottom(area: Rect, height: u16) -> (Rect, Rect) {
     let height = height.min(area.height);
     split_top(area, area.height - height)
@@ -238,7 +251,7 @@ pub fn split_left(area: Rect, width: u16) -> (Rect, Rect) {
     (Rect { width, ..area }, Rect { x: area.x + width, width: area.width - width, ..area })
 }
 
-/// Without `columns` at the left and at the right.
+/// Removes `columns` columns from both the left and the right.
 pub fn inset(area: Rect, columns: u16) -> Rect {
     let columns = columns.min(area.width / 2);
     Rect { x: area.x + columns, width: area.width - 2 * columns, ..area }

@@ -1,49 +1,54 @@
-//! A list in a pane: what is selected (by key, so that it stays when rows move), filtered, sorted and marked.
+//! The selection, filter, sort order and marks of a list. The selection is stored by key, so it follows a row that
+//! moves.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// What of a list is shown, and in which order.
+/// The filter and sort order of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// Filter as typed; empty = all rows.
+    /// The filter text. If empty, all rows are shown.
     pub filter: String,
     pub sort: String,
     pub descending: bool,
 }
 
 impl Default for Query {
-    /// The worst first.
+    /// Sorts by state, with the least healthy rows first.
     fn default() -> Self {
         Self { filter: String::new(), sort: "state".to_owned(), descending: false }
     }
 }
 
 impl Query {
-    /// Whether the order is the usual one.
+    /// Returns whether the default sort order is in use.
     pub fn is_default(&self) -> bool {
         self.sort == "state" && !self.descending
     }
 
+    /// Switches to the next of `columns`, wrapping around.
     pub fn next(&mut self, orders: &[&str]) {
         let at = orders.iter().position(|word| *word == self.sort).map_or(0, |at| at + 1);
         self.sort_by(orders.get(at).or(orders.first()).copied().unwrap_or("name"));
     }
 
+    /// Sorts by `column` in ascending order.
     pub fn sort_by(&mut self, word: &str) {
         word.clone_into(&mut self.sort);
         self.descending = false;
     }
 }
 
-/// One list's state. Keys are of the rows in the pane.
+/// The state of one list, whose rows are identified by keys of type `K`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListState<K: Ord> {
-    /// The selected row; `None` = none, in the log = follow the end. It changes by a key only: one that goes away is not
-    /// replaced by its neighbour, on which the next key would act.
+    /// The selected row. In the log, `None` follows the end.
+    ///
+    /// Only user input changes the selection. If the row disappears, its neighbor is not selected, because the next key
+    /// press would then act on the wrong row.
     pub selected: Option<K>,
-    /// Where the selected row was when it was last moved to: from there the keys go on when it has gone.
+    /// The index of the row when it was last selected. Navigation resumes there if the row disappears.
     pub place: usize,
     #[serde(flatten)]
     pub query: Query,
@@ -57,15 +62,18 @@ impl<K: Ord> Default for ListState<K> {
 }
 
 impl<K: Ord + Clone> ListState<K> {
+    /// Returns the index of the selected row in `keys`.
     pub fn position(&self, keys: &[K]) -> Option<usize> {
         let selected = self.selected.as_ref()?;
         keys.iter().position(|key| key == selected)
     }
 
+    /// Returns the selected key, if it is in `keys`.
     pub fn current<'k>(&self, keys: &'k [K]) -> Option<&'k K> {
         keys.get(self.position(keys)?)
     }
 
+    /// Selects the row at `index`, clamped to the last row.
     pub fn select(&mut self, keys: &[K], place: usize) {
         if let Some(last) = keys.len().checked_sub(1) {
             self.place = place.min(last);
@@ -73,6 +81,7 @@ impl<K: Ord + Clone> ListState<K> {
         }
     }
 
+    /// Moves the selection by `delta` rows, or reselects its last position if the row is gone.
     pub fn step(&mut self, keys: &[K], by: isize) {
         match self.position(keys) {
             Some(place) => self.select(keys, place.saturating_add_signed(by)),
@@ -80,13 +89,14 @@ impl<K: Ord + Clone> ListState<K> {
         }
     }
 
-    /// Selects a row where none of the visible ones is selected.
+    /// Selects the first row unless a visible row is selected.
     pub fn settle(&mut self, keys: &[K]) {
         if self.position(keys).is_none() {
             self.select(keys, 0);
         }
     }
 
+    /// Marks or unmarks the row `key`.
     pub fn toggle_mark(&mut self, key: K) {
         if !self.marked.remove(&key) {
             self.marked.insert(key);
@@ -94,8 +104,8 @@ impl<K: Ord + Clone> ListState<K> {
     }
 }
 
-/// Which of `len` rows to draw in `height` lines: the selected one is kept in the middle as far as the ends allow;
-/// without a selection the last rows (a log that follows).
+/// Returns which of `len` rows to draw in `height` lines. The selected row is centered as far as possible. Without a
+/// selection, the last rows are shown, as when following a log.
 pub fn window(selected: Option<usize>, len: usize, height: usize) -> Range<usize> {
     let spare = len.saturating_sub(height);
     let start = selected.map_or(spare, |place| place.saturating_sub(height / 2).min(spare));

@@ -1,8 +1,8 @@
-//! The terminal console: a pure core (model, messages, `update`, keys, dialogs, lists), drawn by `view` and fed by
-//! `shell`.
+//! The terminal console. A pure core (model, messages, `update`, keys, dialogs and lists) is rendered by `view` and
+//! driven by `shell`.
 //!
-//! The core knows no task, no clock and no terminal: what happens comes in as a [`msg::Msg`], what shall happen goes
-//! out as [`msg::Effect`]s, and time is the [`Stamp`](crate::domain::time::Stamp) that messages carry.
+//! The core has no access to tasks, the clock or the terminal. It receives events as `Msg` values, returns actions as
+//! `Effect` values, and takes the time from the timestamps in messages.
 
 pub mod alarm;
 pub mod away;

@@ -1,4 +1,4 @@
-//! Everything the console knows and shows. Changed only by `update`, read by the view.
+//! The console's state. Only `update` changes it, and the view reads it.
 
 use super::away::AwayRun;
 use super::dialog::Dialog;
@@ -36,9 +36,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+/// The number of lines that the log pane retains.
 pub const LOG_LINES: usize = 5_000;
 
-/// A pane, in the order of the keys `1` to `6`.
+/// A pane, listed in the order of the keys `1` to `6`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Pane {
@@ -52,9 +53,11 @@ pub enum Pane {
 }
 
 impl Pane {
+    /// All panes, in key order.
     pub const ALL: [Self; 6] =
         [Self::Nodes, Self::Etcd, Self::Budgets, Self::Log, Self::Run, Self::RollingUpdate];
 
+    /// Returns the pane's display name.
     pub fn word(self) -> &'static str {
         match self {
             Self::Nodes => "nodes",
@@ -67,77 +70,86 @@ impl Pane {
     }
 }
 
+/// The color theme.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Theme {
     #[default]
     Dark,
     Light,
-    /// No colour at all: bold, dim and reverse only.
+    /// No color; only bold, dim and reverse video.
     Mono,
 }
 
+/// The color theme and glyph set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Appearance {
     pub theme: Theme,
     pub ascii: bool,
 }
 
-/// A host that does not answer over SSH.
+/// A host that is unreachable over SSH.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostAway {
     pub since: Stamp,
     pub report: Report,
 }
 
+/// The data observed from the current cluster and its hosts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterData {
-    /// Which connection the tables are from; messages of an older one are dropped.
+    /// The connection that the data belongs to. Messages from older connections are dropped.
     pub generation: Generation,
-    /// A kubeconfig could be read: there is a cluster to speak to (whether it answers is its liveness).
+    /// Whether a kubeconfig was loaded. Whether the cluster responds is tracked in `sources`.
     pub is_joined: bool,
     #[serde(flatten)]
     pub cluster: ClusterState,
     #[serde(default)]
     pub rollouts: Rollouts,
+    /// The last known etcd quorum, and when it was observed.
     pub heard: Option<(Quorum, Stamp)>,
     pub hosts: BTreeMap<NodeName, HostFacts>,
+    /// The boot ID for which each host was last probed.
     #[serde(default)]
     pub asked: BTreeMap<NodeName, String>,
-    /// Hosts that do not answer over SSH.
+    /// The hosts that are unreachable over SSH.
     pub away: BTreeMap<NodeName, HostAway>,
+    /// Whether each checked host needs a reboot.
     pub needs: BTreeMap<NodeName, RebootNeed>,
+    /// The hosts whose reboot check is in progress.
     pub asked_need: BTreeSet<NodeName>,
     pub power: BTreeMap<NodeName, PowerReading>,
+    /// The SSH prompts that await an answer.
     pub questions: Vec<HostQuestion>,
     pub version: Option<String>,
-    /// What the API server said to each right; empty = not asked yet.
+    /// The result of the access review for each permission. Empty until the reviews have run.
     pub access: Vec<AccessReview>,
     pub sources: BTreeMap<Source, Liveness>,
     #[serde(default)]
     pub past: Past,
-    /// What is wrong, the gravest first, as `pitstop check` lists it.
+    /// The cluster's problems, most serious first, as `pitstop check` lists them.
     #[serde(default)]
     pub findings: Vec<Finding>,
-    /// The run of another console or machine that holds, or held last, the maintenance lock.
+    /// The run of another console or machine that holds, or last held, the maintenance lock.
     #[serde(default)]
     pub theirs: Option<Box<RunView>>,
-    /// Runs of earlier processes that did not end.
+    /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     pub unfinished: Vec<UnfinishedRun>,
 }
 
-/// The lines of the log pane: a ring with a number for each line.
+/// A ring buffer of log lines, each with a sequence number.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct LogRing {
     lines: VecDeque<LogLine>,
+    /// The sequence number of the oldest line.
     first: u64,
-    /// Lines that came too fast to be shown (they are in the log file).
+    /// The number of lines that arrived too fast to display. They are still in the log file.
     pub dropped: u64,
 }
 
 impl LogRing {
-    /// Adds a line; the oldest one goes when there are [`LOG_LINES`].
+    /// Appends a line, dropping the oldest one if there are already `MAX_LOG_LINES`.
     pub fn push(&mut self, line: LogLine) {
         if self.lines.len() >= LOG_LINES {
             self.lines.pop_front();
@@ -146,34 +158,37 @@ impl LogRing {
         self.lines.push_back(line);
     }
 
-    /// The lines with their numbers, oldest first.
+    /// Iterates over the lines and their sequence numbers, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, &LogLine)> {
         self.lines.iter().enumerate().map(|(at, line)| (self.first + at as u64, line))
     }
 
+    /// Iterates over the retained lines starting at sequence number `number`.
     pub fn since(&self, number: u64) -> impl Iterator<Item = &LogLine> {
         let skip = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         self.lines.iter().skip(skip)
     }
 
-    /// The number of the next line.
+    /// Returns the sequence number of the next line.
     pub fn end(&self) -> u64 {
         self.first + self.lines.len() as u64
     }
 
+    /// Returns the line with sequence number `number`, if it is still retained.
     pub fn get(&self, number: u64) -> Option<&LogLine> {
         self.lines.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 }
 
+/// The list state of each pane.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lists {
     pub nodes: ListState<NodeName>,
     pub etcd: ListState<u64>,
     pub budgets: ListState<BudgetKey>,
-    /// Log lines by number; nothing selected = follow.
+    /// Log lines by sequence number. Without a selection, the pane follows the log.
     pub log: ListState<u64>,
-    /// Steps of the open run by index; nothing selected = the current one.
+    /// The open run's steps by index. Without a selection, the current step is shown.
     pub run: ListState<usize>,
     #[serde(default)]
     #[serde(rename = "rollout")]
@@ -181,6 +196,7 @@ pub struct Lists {
 }
 
 impl Lists {
+    /// Returns the filter and sort order of `pane`.
     pub fn query(&self, pane: Pane) -> &Query {
         match pane {
             Pane::Nodes => &self.nodes.query,
@@ -192,6 +208,7 @@ impl Lists {
         }
     }
 
+    /// Returns the filter and sort order of `pane` mutably.
     pub fn query_mut(&mut self, pane: Pane) -> &mut Query {
         match pane {
             Pane::Nodes => &mut self.nodes.query,
@@ -204,115 +221,126 @@ impl Lists {
     }
 }
 
-/// A short message in the footer; goes away after some seconds or with the next key.
+/// A short footer message that disappears after a few seconds or on the next key press.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flash {
     pub level: Level,
     pub text: String,
     pub at: Stamp,
-    /// The command that it refuses: it goes as soon as that would be obeyed.
+    /// The command that the message rejects. The message is cleared as soon as that command becomes available.
     #[serde(default)]
     pub refuses: Option<Command>,
 }
 
-/// The pod that was looked at last.
+/// The most recently inspected pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspected {
     pub pod: PodKey,
     pub at: Stamp,
-    /// What it told; `None` = nothing yet.
+    /// The result of the inspection, or `None` while it is pending.
     pub found: Option<Result<PodDetail, Report>>,
 }
 
-/// A run that waits for somebody.
+/// A notification about a run that awaits user input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitsForSomebody {
     pub since: Stamp,
     pub notice: Notice,
 }
 
+/// The console's settings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Setup {
     pub look: Appearance,
     pub preset: Preset,
-    /// What may be changed. Its context is filled in when a kubeconfig has been read.
+    /// The policy that limits changes. Its context is set once a kubeconfig is loaded.
     pub policy: Policy,
     pub drain: DrainOptions,
-    /// Who we are, as noted in the maintenance lock: `user@host`.
+    /// This console's identity in the maintenance lock, as `user@host`.
     pub holder: String,
+    /// The causes that trigger a notification.
     pub tells: Vec<Cause>,
+    /// The delay before a non-urgent notification is sent.
     pub tells_after: Duration,
+    /// Whether the theme follows the terminal's background.
     #[serde(default)]
     pub asks_background: bool,
     #[serde(default)]
     pub has_mouse: bool,
-    /// Nodes whose management controller (BMC) is configured.
+    /// The nodes that have a BMC configured.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub powered: BTreeSet<NodeName>,
-    /// The contexts of the kubeconfig; of no interest to whoever plays a recording.
+    /// The contexts in the kubeconfig. They are not saved in recordings.
     #[serde(skip)]
     pub contexts: Vec<String>,
-    /// Words for the header when the cluster is a simulated one (`demo: default, speed 10`).
+    /// The header text for a simulated cluster, such as `demo: default, speed 10`.
     pub demo: Option<String>,
 }
 
-/// The words of a rehearsal, and what came of it.
+/// The arguments of a simulation and its result, which is `None` while it runs.
 pub type Rehearsed = (Vec<String>, Option<Result<Rehearsal, Report>>);
 
+/// The complete state of the console.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Model {
-    /// How it began; `look` and `policy.context` change later.
+    /// The settings at startup. Only `appearance` and `policy.context` change later.
     pub setup: Setup,
-    /// The time, as the last tick or key said.
+    /// The time of the last tick or key press.
     pub now: Stamp,
-    /// Columns and lines of the terminal.
+    /// The terminal size in columns and rows.
     pub size: (u16, u16),
     pub known: ClusterData,
     pub log: LogRing,
-    /// Which pane has the focus; where only one pane fits, it is the one shown.
+    /// The focused pane. If only one pane fits, this is the one shown.
     pub focus: Pane,
     #[serde(default)]
     pub is_zoomed: bool,
     pub lists: Lists,
+    /// The pane whose filter is being edited.
     pub editing: Option<Pane>,
-    /// Dialogs, the topmost last; it has the keys.
+    /// The open dialogs. The last one is on top and receives key presses.
     pub dialogs: Vec<Dialog>,
-    /// Runs of this process, oldest first.
+    /// The runs of this process, oldest first.
     pub runs: Vec<RunView>,
+    /// Runs in other contexts.
     #[serde(default)]
     pub away: Vec<AwayRun>,
-    /// Runs that were asked for and have not told their plan yet.
+    /// Runs that were requested but have not reported their plan yet.
     pub starting: BTreeMap<OpId, Request>,
-    /// The run that the run pane shows and that `N A P T K X` speak to.
+    /// The run that the run pane shows and that the run keys (`N A P T K X`) control.
     pub open: Option<OpId>,
-    /// A run that is over and whose steps were closed: one line still tells of it.
+    /// A finished run whose steps were dismissed. It is still summarized in one line.
     #[serde(default)]
     pub closed: Option<OpId>,
-    /// What earlier processes left was told and was not dismissed or opened yet.
+    /// Whether the banner about unfinished runs is showing, because it has not been dismissed or opened yet.
     pub is_calling: bool,
     pub calling: BTreeMap<OpId, WaitsForSomebody>,
-    /// Runs that only a person can bring on, although a step of theirs is under way.
+    /// Runs that need user intervention although a step is still running.
     #[serde(default)]
     pub held: BTreeMap<OpId, Held>,
+    /// The pods that each drain evicts.
     #[serde(default)]
     pub moved: BTreeMap<OpId, Moved>,
-    /// Blocks that were looked into: the last diagnosis of each budget, or why there is none.
+    /// The latest diagnosis of each blocking PDB, or why it failed.
     #[serde(with = "super::record::pairs")]
     pub analyses: BTreeMap<BudgetKey, Result<Analysis, Report>>,
+    /// The PDBs that currently block a drain.
     #[serde(default)]
     pub in_the_way: Vec<BudgetKey>,
+    /// When each pending diagnosis was requested.
     #[serde(with = "super::record::pairs")]
     pub diagnosing: BTreeMap<BudgetKey, Stamp>,
+    /// The index of the unfinished run that is shown.
     #[serde(default)]
     #[serde(rename = "orphan_at")]
     pub unfinished_at: usize,
     #[serde(default)]
     pub watch: Watch,
     pub lock_choice: LockChoice,
-    /// A letter has just cancelled a question: those that follow at once were meant for it too.
+    /// When a letter key last cancelled a dialog. Keys that follow immediately were meant for that dialog too.
     #[serde(default)]
     pub said_no: Option<Stamp>,
-    /// The run that was rehearsed last, by its words, and what came of it; `None` = it is being played.
+    /// The most recent simulation, if any.
     #[serde(default)]
     pub rehearsed: Option<Rehearsed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -321,19 +349,21 @@ pub struct Model {
     pub inspected: Option<Inspected>,
     #[serde(default)]
     pub tail: LogTail,
+    /// The search text being typed, if any.
     #[serde(default)]
     pub searching: Option<String>,
+    /// The target and time of the last click, for detecting double clicks.
     #[serde(default)]
     pub clicked: Option<(Spot, Stamp)>,
     pub flash: Option<Flash>,
-    /// The number of the next operation.
+    /// The ID of the next operation.
     pub next_op: u64,
-    /// Quitting was confirmed; the shell ends what runs.
+    /// Whether the user confirmed quitting. The shell then stops active runs.
     pub is_quitting: bool,
 }
 
 impl Model {
-    /// The state at the start: nothing known.
+    /// Creates the initial state, with no cluster data.
     pub fn new(setup: Setup, size: (u16, u16), now: Stamp) -> Self {
         let sources = [Source::Api, Source::Etcd, Source::Ssh].map(|source| (source, Liveness::Connecting));
         Self {
@@ -375,42 +405,50 @@ impl Model {
         }
     }
 
+    /// Returns the configured glyph set.
     pub fn glyphs(&self) -> &'static Glyphs {
         if self.setup.look.ascii { &glyph::ASCII } else { &glyph::UNICODE }
     }
 
+    /// Returns the run that the run pane shows.
     pub fn open_run(&self) -> Option<&RunView> {
         self.runs.iter().find(|run| Some(run.op) == self.open)
     }
 
-    /// Whether the key of the run pane shows what earlier runs left: while it is called out, and as long as no run is open.
+    /// Returns whether the run pane's key opens the unfinished runs, which it does while their banner is showing or no
+    /// run is open.
     pub fn shows_unfinished(&self) -> bool {
         self.is_calling || self.open_run().is_none() && !self.known.unfinished.is_empty()
     }
 
+    /// Returns the run with the given ID.
     pub fn run(&self, op: OpId) -> Option<&RunView> {
         self.runs.iter().find(|run| run.op == op)
     }
 
-    /// Runs that are not over, oldest first.
+    /// Iterates over the runs that have not finished, oldest first.
     pub fn live_runs(&self) -> impl Iterator<Item = &RunView> {
         self.runs.iter().filter(|run| !run.state.is_over())
     }
 
+    /// Returns whether any run is starting or active, in any context.
     pub fn is_at_work(&self) -> bool {
         self.live_runs().next().is_some()
             || !self.starting.is_empty()
             || self.away.iter().any(AwayRun::is_live)
     }
 
+    /// Returns the active run that involves `node`, if any.
     pub fn run_on(&self, node: &NodeName) -> Option<&RunView> {
         self.live_runs().find(|run| run.nodes.contains(node))
     }
 
+    /// Returns the latest diagnosis of `budget`, if it succeeded.
     pub fn analysis(&self, budget: &BudgetKey) -> Option<&Analysis> {
         self.analyses.get(budget)?.as_ref().ok()
     }
 
+    /// Returns the topmost dialog.
     pub fn dialog(&self) -> Option<&Dialog> {
         self.dialogs.last()
     }

@@ -1,16 +1,16 @@
-//! What the mouse does, told by what was under it: the core knows no columns and lines.
+//! Mouse events, described by the element under the pointer so that the core needs no screen coordinates.
 
 use super::keymap::Key;
 use super::model::Pane;
 use serde::{Deserialize, Serialize};
 
-/// What is drawn at a place.
+/// The element drawn at a screen position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Spot {
     Pane(Pane),
     Row(Pane, usize),
-    /// The words of a key: a click is a press of it.
+    /// A key hint. Clicking it presses the key.
     Key(Key),
     Choice(usize),
     Way(usize),
@@ -18,6 +18,7 @@ pub enum Spot {
     Dialog,
 }
 
+/// A mouse action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Gesture {

@@ -1,4 +1,4 @@
-//! The pods that a drain of this console moves: whether others have taken their places, by what the cluster says now.
+//! Tracks the pods that this console's drains evict, and whether they have been replaced.
 
 use super::model::Model;
 use crate::domain::cluster::ClusterState;
@@ -9,21 +9,27 @@ use crate::domain::run::RunView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The pods that one drain evicts, and the state of their replacements.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
+    /// The evicted pods, grouped by owner UID.
     pub owners: BTreeMap<Text, Owned>,
+    /// The number of evicted pods without a serving replacement.
     pub lacking: usize,
-    /// Those that were created in their place and do not serve, one without a node first; not more than [`NAMED`].
+    /// Up to `MAX_LISTED_PODS` replacements that are not serving yet, with unscheduled ones first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<PodKey>,
+    /// Whether `lacking` and `waiting` need to be recomputed.
     pub is_old: bool,
 }
 
 const NAMED: usize = 5;
 
+/// The evicted pods of one owner.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owned {
     pub pods: Vec<PodKey>,
+    /// The number of the owner's other pods that were serving before the drain.
     pub elsewhere: usize,
 }
 
@@ -33,7 +39,8 @@ fn serves(pod: &PodRow) -> bool {
 }
 
 impl Moved {
-    /// Before the first pod of these nodes is moved. Pods that nothing creates again are not missed: that was confirmed.
+    /// Records the pods on `nodes` before the first eviction. Pods without a controller are not tracked, because their
+    /// loss was confirmed.
     pub fn begin(model: &Model, run: &RunView, nodes: &[NodeName]) -> Self {
         let mut moved = Self { is_old: true, ..Self::default() };
         for pod in nodes.iter().flat_map(|node| model.known.cluster.pods().on(node)) {
@@ -62,6 +69,7 @@ impl Moved {
         found
     }
 
+    /// Recomputes the missing and pending replacements if they are out of date.
     pub fn look(&mut self, cluster: &ClusterState) {
         if !std::mem::take(&mut self.is_old) {
             return;
@@ -69,7 +77,7 @@ impl Moved {
         let others = self.others(cluster);
         let lacks = |uid: &Text| {
             let Some(owned) = self.owners.get(uid) else { return 0 };
-            // one that stayed, or came back with the node, needs no other in its place
+            // A pod that stayed, or came back with its node, needs no replacement.
             let gone = owned.pods.iter().filter(|key| !cluster.pods().rows().contains_key(*key)).count();
             let came = others.get(uid).copied().unwrap_or_default().saturating_sub(owned.elsewhere);
             gone.saturating_sub(came)
@@ -79,7 +87,7 @@ impl Moved {
         let rows = cluster.pods().rows().values();
         let mut waiting: Vec<_> = rows.filter(|pod| !serves(pod)).collect();
         waiting.sort_by_key(|pod| (pod.node.is_some(), &pod.key));
-        // as many of each as are counted
+        // Keep only as many pods per owner as are missing.
         waiting.retain(|pod| {
             let left =
                 pod.owner.as_ref().and_then(|owner| missing.get_mut(&owner.uid)).filter(|left| **left > 0);

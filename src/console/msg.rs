@@ -1,4 +1,4 @@
-//! The whole protocol of the console: what comes in and what goes out, as plain data.
+//! The messages that the console core receives and the effects that it returns, as plain data.
 
 use super::keymap::Key;
 use super::mouse::{Gesture, Spot};
@@ -27,25 +27,26 @@ use crate::domain::run::{RunCommand, RunEvent, RunView};
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 
-/// A run of an earlier process that did not end.
+/// A run that a previous process left unfinished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedRun {
     pub run: RunId,
-    /// What it left changed, in few words, the node first; empty when only its journal's requests tell.
+    /// A short summary of its leftover changes, starting with the node. Empty if they are known only from requests in
+    /// the journal.
     pub brief: String,
     pub words: String,
     pub left: Vec<String>,
-    /// How that is now, by the cluster's own word; empty = not looked up yet.
+    /// The current state of the leftover changes in the cluster. Empty until it has been checked.
     #[serde(default)]
     pub now: Vec<OpenChange>,
     pub at: Stamp,
     pub context: String,
-    /// Who drove it last: `user@host`.
+    /// The `user@host` that last executed the run.
     pub holder: String,
     pub request: Request,
     pub has_asked: bool,
     pub undo: Vec<String>,
-    /// Why it cannot be gone on with; `None` = it can.
+    /// Why the run cannot be resumed, or `None` if it can.
     pub obstacle: Option<String>,
     /// What the user must see before taking over a run that comes from the in-cluster copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,13 +54,14 @@ pub struct UnfinishedRun {
 }
 
 impl UnfinishedRun {
+    /// Returns whether at least one leftover change was checked and all checked changes have been reverted.
     pub fn is_put_back(&self) -> bool {
         let mut known = self.now.iter().filter_map(|one| one.now.as_ref()).peekable();
         known.peek().is_some() && known.all(|now| *now == OpenState::PutBack)
     }
 
-    /// `Reboot of cp-2 was interrupted; cp-2 is cordoned`; a run of another context than `here` says so, as nodes of both may bear
-    /// the same names.
+    /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is included if
+    /// it differs from `current_context`, because node names can repeat across clusters.
     pub fn line(&self, here: &str) -> String {
         let mut kind = self.request.kind.to_string();
         if let Some(first) = kind.get_mut(..1) {
@@ -80,6 +82,7 @@ impl UnfinishedRun {
     }
 }
 
+/// An event delivered to the console core.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "a message is moved once, out of its channel")]
@@ -87,60 +90,64 @@ pub enum Msg {
     Key(Key, Stamp),
     Paste(String),
     Mouse(Gesture, Spot, Stamp),
-    /// The terminal has another size: columns, lines.
+    /// The terminal was resized to the given columns and rows.
     Resize(u16, u16),
-    /// The terminal said what its background is: light, or dark.
+    /// The terminal reported its background: `true` for light, `false` for dark.
     Background(bool),
     Tick(Stamp),
-    /// A kubeconfig was read: a new connection begins, for this context.
+    /// A kubeconfig was loaded, starting a new connection to the given context.
     Joined(Generation, String),
     Seen(Generation, Observation),
     Etcd(Generation, EtcdView),
     Source(Generation, Source, Liveness),
     Access(Generation, Vec<AccessReview>),
     Host(Generation, NodeName, HostFacts),
-    /// A host did not answer, or not as it should.
+    /// A host was unreachable or responded unexpectedly.
     HostAway(Generation, NodeName, Report),
+    /// The result of checking whether a host needs a reboot.
     Need(Generation, NodeName, RebootNeed),
     Power(Generation, NodeName, PowerReading),
     Past(Past),
     Rehearsed(Vec<String>, Box<Result<Rehearsal, Report>>),
-    /// What is wrong in the cluster, the gravest first.
+    /// The cluster's problems, most serious first.
     Findings(Generation, Vec<Finding>),
     Questions(Generation, Vec<HostQuestion>),
-    /// Something was typed into a masked field: so many dots stand for it. The text itself is never told.
+    /// A masked field was edited. Carries the number of mask characters, never the text.
     Masked(u8),
-    /// The SSH key in this file was opened, or not.
+    /// The result of decrypting the SSH key in the given file.
     Unlocked(String, Result<(), Report>),
-    /// The key of this host was recorded, or not.
+    /// The result of recording the given host's key.
     Trusted(String, Result<(), Report>),
     Run(RunEvent),
-    /// A run could not be started, or its task ended without a last event.
+    /// A run failed to start, or its task ended without a final event.
     RunLost(OpId, Report),
-    /// Runs of earlier processes that did not end.
+    /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     Unfinished(Vec<UnfinishedRun>),
+    /// The current state of an unfinished run's leftover changes.
     Stands(RunId, Vec<OpenChange>),
-    /// The run of another console or machine that holds the maintenance lock, as its copy in the cluster has it.
+    /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
     Theirs(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Report>>),
     /// The preflight of a request has finished.
     Prepared(Generation, Box<Request>, PreflightResult),
     Inspected(Generation, PodKey, Box<Result<PodDetail, Report>>),
-    /// Something came of the log that is read; the number is that of the reading.
+    /// An update from a container log stream, identified by its stream number.
     Heard(u64, News),
-    /// What other tools work on by their own objects, and why that cannot be told in full.
+    /// The maintenance that other tools report in their own objects, and the error if the list is incomplete.
     Actors(Generation, Vec<Actor>, Option<Report>),
+    /// The saved rolling update for the given context was loaded.
     Recalled(String, Box<RollingUpdate>),
     Log(LogLine),
     LogDropped(u64),
     ShellEnded(NodeName, Result<(), Report>),
-    /// What the console was told was written to a file (its path, and how many messages), or could not be.
+    /// The result of saving a recording: its path and number of messages.
     Recorded(Result<(String, usize), Report>),
-    /// The process was asked to end (SIGINT, SIGTERM, SIGHUP); `true` = without asking back.
+    /// The process received SIGINT, SIGTERM or SIGHUP. `true` means exit without confirmation.
     EndAsked(bool),
 }
 
+/// An action that the core requests from the shell.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "a key press has one or two, and nobody keeps them")]
@@ -155,7 +162,7 @@ pub enum Effect {
         op: OpId,
         run: RunId,
         permit: Permit,
-        /// Whether it is only to put things back.
+        /// Whether to undo the run instead of resuming it.
         aborts: bool,
         /// The digest of the review that the confirmation dialog showed.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -165,7 +172,7 @@ pub enum Effect {
         op: OpId,
         command: RunCommand,
     },
-    /// Read the steps of a run that another console or machine drives.
+    /// Reads the steps of a run that another console or machine is executing.
     Follow(RunId),
     Copy(String),
     Tell(Notice),
@@ -179,7 +186,7 @@ pub enum Effect {
     /// Run the read-only preflight for the request in the confirmation dialog.
     Prepare(Box<Request>),
     Inspect(PodKey),
-    /// Read the log of a container, instead of the one that is read now.
+    /// Streams a container's log, replacing the current stream.
     ReadLog {
         reading: u64,
         pod: PodKey,
@@ -193,10 +200,10 @@ pub enum Effect {
     Unlock(String),
     Trust(UnknownHost),
     AskNeed(Vec<NodeName>),
-    /// Open a shell on this node; the terminal is its own until it ends.
+    /// Opens a shell on the node, which takes over the terminal until it exits.
     Shell(NodeName),
     Rehearse(Vec<String>),
     AskPower(NodeName),
-    /// End the console; runs that live are cancelled and waited for.
+    /// Exits the console after cancelling active runs and waiting for them.
     Quit,
 }

@@ -1,4 +1,4 @@
-//! The words of the command line: what a line means, and what may be meant by its beginning.
+//! Parses and completes input in the command palette.
 
 use super::browse::BrowseScope;
 use super::keymap::Command;
@@ -8,6 +8,7 @@ use crate::domain::ids::{BudgetKey, NodeName, OpId};
 use crate::domain::kinds::Kind;
 use crate::domain::version::Version;
 
+/// A parsed line of palette input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PaletteLine {
     Command(Command),
@@ -21,7 +22,7 @@ pub enum PaletteLine {
     Open(OpId),
     Pods(BrowseScope),
     Context(String),
-    /// The line is to be gone on with: what it may be followed by is shown.
+    /// The command needs an argument. The palette stays open with this text and shows completions.
     More(String),
 }
 
@@ -128,6 +129,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("namespaces", "ns"),
 ];
 
+/// A completion for the palette input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PaletteSuggestion {
     pub text: String,
@@ -139,7 +141,8 @@ fn unalias(word: &str) -> &str {
     ALIASES.iter().find(|(alias, _)| *alias == word).map_or(word, |(_, word)| *word)
 }
 
-/// How well a text is meant by some of its letters, 0 = best: it begins with them, has them in one piece, or in this order.
+/// Ranks how well `typed` matches `text`: 0 for a prefix, 1 for a substring and 2 for a subsequence. Returns `None` if
+/// it does not match.
 fn nearness(text: &str, typed: &str) -> Option<u8> {
     let (text, typed) = (text.to_lowercase(), typed.to_lowercase());
     let mut letters = text.chars();
@@ -150,6 +153,7 @@ fn nearness(text: &str, typed: &str) -> Option<u8> {
     }
 }
 
+/// Parses a line of input. The error is a message for the user.
 pub fn parse(model: &Model, text: &str) -> Result<PaletteLine, String> {
     let text = text.trim().trim_start_matches(':');
     let (first, rest) = text.split_once(char::is_whitespace).map_or((text, ""), |(a, b)| (a, b.trim()));
@@ -230,7 +234,7 @@ fn theme(text: &str) -> Result<Theme, String> {
     }
 }
 
-/// The first patch of the minor after the oldest kubelet's: a beginning, to be changed to the latest patch.
+/// Suggests patch 0 of the minor version after the oldest kubelet's. The user should change it to the latest patch.
 fn next_versions(model: &Model) -> Vec<String> {
     let all = model.known.cluster.nodes.values().filter_map(|row| Version::read(&row.version));
     all.min().map(|oldest| Version { minor: oldest.minor + 1, patch: 0 }.to_string()).into_iter().collect()
@@ -238,6 +242,7 @@ fn next_versions(model: &Model) -> Vec<String> {
 
 const MOST: usize = 200;
 
+/// Returns completions for a command name or its argument.
 pub fn suggestions(model: &Model, text: &str) -> Vec<PaletteSuggestion> {
     let text = text.trim_start().trim_start_matches(':');
     let offers = match text.split_once(char::is_whitespace) {

@@ -1,4 +1,4 @@
-//! What the journals of earlier runs tell: which there were, and how long their steps usually take.
+//! Run history read from the journals, and the typical step durations derived from it.
 
 use super::model::Model;
 use crate::domain::ids::RunId;
@@ -9,29 +9,35 @@ use crate::domain::upgrade::PastUpgrade;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// A step counts as slow once it has run this many times its typical duration.
 const LATE: u64 = 3;
-/// Where no reboot was measured yet.
+/// How long a boot may take before it counts as slow, if no typical duration is known.
 const BOOT: Duration = Duration::from_mins(3);
-/// What is over sooner is not worth a word.
+/// Typical durations shorter than this are ignored.
 const LEAST: Duration = Duration::from_secs(5);
 
+/// A summary of the journals of earlier runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past {
+    /// The median duration of each kind of step in the current context.
     pub usual: Vec<(StepKind, Duration)>,
-    /// The newest first.
+    /// Recent runs, newest first.
     pub runs: Vec<PastRun>,
     #[serde(default)]
     pub upgrades: Vec<PastUpgrade>,
 }
 
+/// An entry in the run history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastRun {
     pub run: RunId,
-    /// `reboot cp-2`.
+    /// The display title, such as `reboot cp-2`.
     pub title: String,
     pub context: String,
     pub state: RunState,
+    /// When the run started.
     pub at: Stamp,
+    /// The total duration, or `None` if the run has not ended.
     pub took: Option<Duration>,
 }
 
@@ -40,12 +46,12 @@ fn usual(model: &Model, view: &StepView) -> Option<Duration> {
     known.map(|(_, usual)| *usual).filter(|usual| *usual >= LEAST)
 }
 
-/// `usually 30 s`, beside a step that runs.
+/// Returns the typical duration of a step as a label, such as `usually 30 s`.
 pub fn usually(model: &Model, view: &StepView) -> Option<String> {
     Some(format!("usually {}", spoken(usual(model, view)?)))
 }
 
-/// `takes 4 times as long as usual`: somebody may have to help.
+/// Returns a warning if a running step is taking much longer than usual and may need attention.
 pub fn lateness(model: &Model, view: &StepView) -> Option<String> {
     let StepState::Running(since) = view.state else { return None };
     let took = model.now.since(since);

@@ -1,4 +1,6 @@
-//! What a node, a source or a run is just now, as one word each: shared by table, header, sorting and filter.
+//! Derives the display state of nodes, data sources and the etcd quorum.
+//!
+//! The table, header, sorting and filtering all share these states.
 
 use super::cell::Tone;
 use super::model::Model;
@@ -11,28 +13,33 @@ use crate::domain::run::{RunState, RunView, StepState, StepView};
 use crate::domain::time::{Stamp, brief};
 use std::time::Duration;
 
-/// The kubelet renews its lease every 10 s; after 40 s the node controller calls the node Unknown
-/// (`--node-monitor-grace-period`, 50 s since v1.32).
+/// The age at which a node's heartbeat is shown as overdue.
+///
+/// The kubelet renews its lease every 10s. The node controller marks the node Unknown after 40s
+/// (`--node-monitor-grace-period`, 50s since v1.32).
 const SILENT_AFTER: Duration = Duration::from_secs(25);
 
-/// What a node is. In the order of urgency, the worst first.
+/// The display state of a node, ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodePhase {
+    /// The node has been NotReady since the given time, if known.
     NotReady(Option<Stamp>),
-    /// The kubelet does not tell; its last sign of life.
+    /// The kubelet has stopped reporting. Holds the time of its last heartbeat, if known.
     Unknown(Option<Stamp>),
+    /// A run has been rebooting the node since the given time.
     Rebooting(Stamp),
-    /// A run of ours moves its pods: how many are gone, of how many (0 = not known yet).
+    /// One of this console's runs has evicted `done` of `total` pods. `total` is 0 until it is known.
     Draining {
         done: u64,
         total: u64,
     },
-    /// Ready, and out of scheduling: in work, not broken.
+    /// The node is Ready but unschedulable.
     Cordoned,
     Ready,
 }
 
 impl NodePhase {
+    /// Returns the text shown in the node table.
     pub fn word(self) -> &'static str {
         match self {
             Self::NotReady(_) => "NotReady",
@@ -44,11 +51,12 @@ impl NodePhase {
         }
     }
 
+    /// Returns `true` if the node is NotReady or Unknown.
     pub fn is_down(self) -> bool {
         matches!(self, Self::NotReady(_) | Self::Unknown(_))
     }
 
-    /// The order when sorted by state: the worst first.
+    /// Returns the key for sorting by state, where 0 is the most severe.
     pub fn urgency(self) -> u8 {
         match self {
             Self::NotReady(_) => 0,
@@ -61,6 +69,7 @@ impl NodePhase {
     }
 }
 
+/// Returns the display state of a node. A drain or reboot in progress takes precedence over the node's status.
 pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
     if let Some(phase) = model.run_on(&row.name).and_then(|run| phase_by_run(run, &row.name)) {
         return phase;
@@ -73,6 +82,7 @@ pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
     }
 }
 
+/// Returns the phase implied by the step that `run` is executing on `node`, if any.
 fn phase_by_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     if let Some(roll) = &run.roll {
         let turn = roll.turns.iter().find(|turn| turn.node == *node)?;
@@ -112,6 +122,7 @@ fn phase_by_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     }
 }
 
+/// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to extend.
 pub fn extensible(model: &Model) -> Option<(crate::domain::ids::OpId, usize)> {
     let run = model.open_run()?;
     let at = run.current()?;
@@ -119,14 +130,14 @@ pub fn extensible(model: &Model) -> Option<(crate::domain::ids::OpId, usize)> {
     (matches!(view.state, StepState::Running(_)) && !view.step.timeout.is_zero()).then_some((run.op, at))
 }
 
-/// When a node started: by its host's word when that is of the present boot, else by what the row knows.
+/// Returns when a node booted, preferring the time reported by its host if that is for the current boot ID.
 pub fn booted(model: &Model, row: &NodeRow) -> Option<Stamp> {
     let facts = model.known.hosts.get(&row.name);
     let by_host = facts.filter(|facts| row.boot_id.is_empty() || facts.boot_id == row.boot_id);
     by_host.map(crate::domain::host::HostFacts::booted).or(row.booted)
 }
 
-/// What is known of etcd's quorum, in words; when no member answers, with what was known last.
+/// Summarizes the etcd quorum. If no member responds, the summary includes the last known quorum.
 pub fn quorum_words(model: &Model) -> Option<String> {
     quorum_summary(model, true)
 }
@@ -153,6 +164,7 @@ fn behind(etcd: &EtcdView) -> usize {
     etcd.all_members().filter(|member| member.health.is_healthy() && member.is_behind()).count()
 }
 
+/// Returns the tone for the quorum summary, based on how many more members etcd can lose.
 pub fn quorum_tone(model: &Model) -> Tone {
     let Some(etcd) = &model.known.cluster.etcd else { return Tone::Unknown };
     let margins = || etcd.clusters().map(|cluster| cluster.quorum().map(Quorum::margin));
@@ -166,25 +178,29 @@ pub fn quorum_tone(model: &Model) -> Tone {
     }
 }
 
+/// Returns the age of a Ready node's heartbeat if it is overdue.
+///
+/// Returns `None` unless the API connection is live, because the heartbeat may otherwise just not have been observed.
 pub fn late(model: &Model, row: &NodeRow) -> Option<Duration> {
     let SourceState::Live(_) = pulse(model, Source::Api) else { return None };
     let age = model.now.since(row.heartbeat?);
     (row.is_ready() && age >= SILENT_AFTER).then_some(age)
 }
 
-/// How a source is, by the age of its last answer.
+/// The health of a data source, based on the age of its last response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceState {
-    /// Not configured or not usable here.
+    /// The source is not configured or cannot be used.
     Absent,
     Connecting,
     Live(Duration),
-    /// Still trusted, but its last answer is of some time ago.
+    /// The last response is getting old but is still trusted.
     Delayed(Duration),
-    /// No answer for long, or failing; the age of the last answer, if there ever was one.
+    /// The source is failing or has not responded for too long. Holds the age of the last response, if there was one.
     Lost(Option<Duration>),
 }
 
+/// Returns the current health of `source`.
 pub fn pulse(model: &Model, source: Source) -> SourceState {
     match model.known.sources.get(&source) {
         None | Some(Liveness::Connecting) => SourceState::Connecting,

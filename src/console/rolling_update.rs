@@ -1,24 +1,26 @@
-//! The rolling update as the console keeps it: what is known of it, what was announced, what was kept for a later process.
+//! Tracks the console's view of a rolling update, including what has been announced and persisted.
 
 use crate::domain::report::Report;
 use crate::domain::rolling_update::{Aim, RollPace, RollStage, RollingUpdate};
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 
-/// What the console knows of a rolling update.
+/// The console's state for the rolling update it is watching.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Watch {
     #[serde(rename = "rollout")]
     pub rolling_update: RollingUpdate,
+    /// The previous rolling update, if any.
     pub earlier: Option<Box<RollingUpdate>>,
-    /// Why that cannot be told in full.
+    /// The error that makes the observed state incomplete, if any.
     pub trouble: Option<Report>,
-    /// It was found (or ended, or got stuck), and nobody has looked at it or dismissed it since.
+    /// Whether the update was detected, stalled or ended since the user last viewed or dismissed it.
     pub is_called: bool,
+    /// The most recent announcement.
     pub announced: RollAnnounced,
-    /// The number of the last line of the timeline that was written to the log.
+    /// The number of the last timeline entry written to the log.
     pub logged: u64,
-    /// The number of the last line that was kept for a later process, and when.
+    /// The number of the last timeline entry that was persisted, and when it was saved.
     pub kept: (u64, Stamp),
     #[serde(default)]
     pub looked: Stamp,
@@ -26,6 +28,7 @@ pub struct Watch {
     pub is_news: bool,
 }
 
+/// A state of a rolling update that the console announces to the user.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RollAnnounced {
@@ -37,6 +40,7 @@ pub enum RollAnnounced {
 }
 
 impl Watch {
+    /// Returns the announcement that matches the state of the rolling update at `now`.
     pub fn due(&self, now: Stamp) -> RollAnnounced {
         if !self.rolling_update.is_roll() {
             return RollAnnounced::Nothing;
@@ -49,6 +53,7 @@ impl Watch {
         }
     }
 
+    /// Returns the text announcing the rolling update, or `None` if there is nothing new to show.
     pub fn announced(&self, now: Stamp) -> Option<String> {
         if !self.is_called {
             return None;

@@ -1,4 +1,4 @@
-//! Rows and models for tests of the core and the view.
+//! Sample rows and models for the console's tests.
 
 use super::model::{Model, Setup};
 use super::msg::Msg;
@@ -14,10 +14,10 @@ use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
 use std::time::Duration;
 
-/// When the samples are: 2025-11-20 09:00:00 UTC.
+/// The current time in all samples: 2025-11-20 09:00:00 UTC.
 pub const NOW: Stamp = Stamp(1_763_629_200_000);
 
-/// A node that is Ready and schedulable; `cp-*` are control planes.
+/// Returns a Ready, schedulable node. Names starting with `cp-` get the control-plane role.
 pub fn node(name: &str) -> NodeRow {
     let is_control_plane = name.starts_with("cp-");
     NodeRow {
@@ -39,18 +39,18 @@ pub fn node(name: &str) -> NodeRow {
     }
 }
 
-/// A Ready pod of a `ReplicaSet`, labelled `app=APP`.
+/// Returns a Ready pod owned by a `ReplicaSet` and labeled `app=APP`.
 pub fn pod(namespace: &str, app: &str, number: usize, on: &str) -> PodRow {
     let created = Some(Stamp(NOW.0 - 3_600_000));
     PodRow { node: Some(on.into()), created, ..sample_of(namespace, app, &format!("{app}-{number}")) }
 }
 
-/// A budget over `app=NAME`.
+/// Returns a PDB that selects `app=NAME`.
 pub fn budget(namespace: &str, name: &str, min: i32, healthy: i32) -> BudgetRow {
     budget::sample_of(namespace, name, Demand::MinAvailable(Amount::Pods(min)), [healthy, min, healthy])
 }
 
-/// A healthy member on a node; the first one leads.
+/// Returns a healthy etcd member. The member with ID 1 is the leader.
 pub fn member(id: u64, on: &str) -> MemberRow {
     MemberRow {
         id,
@@ -78,6 +78,7 @@ pub fn member(id: u64, on: &str) -> MemberRow {
     }
 }
 
+/// Returns a healthy etcd cluster with members on `cp-1`, `cp-2` and `cp-3`.
 pub fn etcd() -> EtcdView {
     EtcdView {
         at: NOW,
@@ -88,6 +89,7 @@ pub fn etcd() -> EtcdView {
     }
 }
 
+/// Returns a system log line. Any `level` other than `error` or `warn` means info.
 pub fn line(level: &str, on: &str, text: &str) -> LogLine {
     let level = match level {
         "error" => Level::Error,
@@ -104,7 +106,8 @@ pub fn line(level: &str, on: &str, text: &str) -> LogLine {
     }
 }
 
-/// A joined console on three control planes and two workers (one cordoned, one not Ready), two budgets, some pods.
+/// Returns a connected model with three control-plane nodes, two workers (one cordoned, one NotReady), two PDBs and
+/// four pods.
 pub fn model() -> Model {
     let mut model = Model::new(Setup::default(), (120, 40), NOW);
     let cordoned = NodeRow { cordoned: true, ..node("worker-1") };
@@ -131,6 +134,7 @@ pub fn model() -> Model {
     model
 }
 
+/// Returns a reboot of `node` that was interrupted during the drain.
 pub fn earlier_run(node: &str) -> crate::console::msg::UnfinishedRun {
     crate::console::msg::UnfinishedRun {
         run: format!("reboot-{node}").into(),

@@ -1,4 +1,4 @@
-//! The log of one container as it is read: a bounded part of it, and where the reader stands in it.
+//! A bounded buffer for a container's log, and the state of the viewer that shows it.
 
 use super::filter::Filter;
 use crate::domain::ids::PodKey;
@@ -6,10 +6,11 @@ use crate::domain::report::Report;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// So many lines are kept, and no more bytes than this.
+/// The most lines to keep. `MAX_BYTES` also limits their total size.
 const LINES: usize = 5_000;
 const BYTES: usize = 4 << 20;
 
+/// The state of a log stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TailState {
@@ -20,20 +21,24 @@ pub enum TailState {
     Failed(Report),
 }
 
+/// An item from a log stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum News {
     Lines(Vec<String>),
+    /// The stream ended, with an error if it failed.
     End(Option<Report>),
 }
 
+/// The most recent lines of a container's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogTail {
-    /// Which reading they are of: lines of an older one are dropped.
+    /// The ID of the current stream. Lines from older streams are dropped.
     pub reading: u64,
     pub state: TailState,
     #[serde(skip)]
     kept: VecDeque<String>,
+    /// The number of the oldest buffered line.
     #[serde(skip)]
     first: u64,
     #[serde(skip)]
@@ -41,12 +46,13 @@ pub struct LogTail {
 }
 
 impl LogTail {
-    /// Begins anew; the number of the reading.
+    /// Clears the buffer and returns the ID for a new stream.
     pub fn begin(&mut self) -> u64 {
         *self = Self { reading: self.reading + 1, ..Self::default() };
         self.reading
     }
 
+    /// Applies an update, dropping the oldest lines if the buffer is full.
     pub fn take(&mut self, news: News) {
         match news {
             News::Lines(lines) => {
@@ -66,6 +72,7 @@ impl LogTail {
         }
     }
 
+    /// Returns the lines that match `filter`, with their line numbers.
     pub fn visible(&self, filter: &str) -> Vec<(u64, &str)> {
         let filter = Filter::parse(filter, &[]);
         let numbered = self.kept.iter().zip(self.first..).map(|(line, number)| (number, line.as_str()));
@@ -73,15 +80,18 @@ impl LogTail {
     }
 }
 
+/// The state of the container log dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
     pub pod: PodKey,
-    /// Which container; `None` = it is not known yet which ones there are.
+    /// The selected container, or `None` until the pod's containers are known.
     pub container: Option<String>,
+    /// Whether to show the log of the previous container instance.
     pub previous: bool,
-    /// The last line that is shown; `None` = it follows.
+    /// The number of the last visible line, or `None` to follow the log.
     pub last: Option<u64>,
     pub filter: String,
+    /// Whether the filter is being edited.
     pub is_typing: bool,
 }
 
@@ -90,7 +100,7 @@ impl Tail {
         Self { pod, container, previous: false, last: None, filter: String::new(), is_typing: false }
     }
 
-    /// Moves by lines, down when positive; past the end it follows.
+    /// Scrolls by `delta` lines, down if positive. Reaching the end resumes following.
     pub fn go(&mut self, lines: &LogTail, by: isize) {
         let shown = lines.visible(&self.filter);
         let Some(end) = shown.len().checked_sub(1) else { return };

@@ -1,9 +1,10 @@
-//! The terminal's title: how the run that matters most stands, and in which cluster.
+//! Builds the terminal's window title.
 
 use super::model::Model;
 use crate::domain::notice::headline;
 use crate::domain::run::{RunState, RunView};
 
+/// Returns a title with the status of the most urgent run, or else of the rolling update, followed by the context.
 pub fn title(model: &Model) -> String {
     let context = &model.setup.policy.context;
     let place = if context.is_empty() { "pitstop".to_owned() } else { format!("pitstop {context}") };
@@ -15,7 +16,7 @@ pub fn title(model: &Model) -> String {
         _ => 3,
     };
     let live = model.live_runs().min_by_key(urgency);
-    // a run that has ended stays in the title while it is open
+    // A finished run stays in the title while it is open.
     let Some(run) = live.or_else(|| model.open_run()) else {
         return model
             .watch

@@ -1,6 +1,6 @@
-//! Gates that the engineer accepted, with a reason, for the run that is under way.
+//! Tracks the checks that the user has overridden, with a reason, for the current run.
 //!
-//! An acceptance is for one gate on one side of the reboot: what was accepted before it says nothing about the return.
+//! An override applies to one check either before or after the reboot, not both.
 
 use crate::domain::gate::{Gate, GateId, Unacceptable, Verdict};
 use crate::domain::plan::StepKind;
@@ -14,12 +14,15 @@ struct AcceptedGate {
     reason: String,
 }
 
+/// The check overrides of a run.
 #[derive(Debug, Default)]
 pub struct Accepted {
     list: Mutex<Vec<AcceptedGate>>,
 }
 
 impl Accepted {
+    /// Creates overrides from a map of check IDs to reasons. Each applies before and after the reboot, as far as that
+    /// is allowed.
     pub fn beforehand(names: &BTreeMap<String, String>) -> Self {
         let accepted = Self::default();
         accepted.add_all(names);
@@ -30,12 +33,15 @@ impl Accepted {
     pub fn add_all(&self, names: &BTreeMap<String, String>) {
         for (gate, reason) in names {
             for kind in [StepKind::Preflight, StepKind::Verify] {
-                // what has to be open on one side of the reboot may be accepted on the other
+                // A check that is mandatory on one side of the reboot may be overridable on the other, so ignore
+                // errors.
                 let _ = self.add(&gate.into(), kind, reason);
             }
         }
     }
 
+    /// Overrides a check on the same side of the reboot as the step `kind`, replacing any earlier reason. Fails if the
+    /// check cannot be overridden there.
     pub fn add(&self, gate: &GateId, kind: StepKind, reason: &str) -> Result<(), Unacceptable> {
         let is_after_reboot = kind.is_after_reboot();
         if let Some(why) = gate.unacceptable(is_after_reboot) {
@@ -48,11 +54,13 @@ impl Accepted {
         Ok(())
     }
 
+    /// Returns whether the check is overridden for steps of this kind.
     pub fn has(&self, gate: &GateId, kind: StepKind) -> bool {
         let list = self.list.lock();
         list.iter().any(|one| one.gate == *gate && one.is_after_reboot == kind.is_after_reboot())
     }
 
+    /// Marks a check that has not passed as accepted if it is overridden and its result is not final.
     #[must_use]
     pub fn weigh(&self, mut gate: Gate, kind: StepKind) -> Gate {
         let list = self.list.lock();

@@ -1,4 +1,4 @@
-//! Goes through the checklist of components: from a reading that was made anyway, or by asking.
+//! Counts the expected cluster components, either from data already fetched or by querying the API server.
 
 use super::gate::GateInput;
 use super::settings::Backends;
@@ -10,14 +10,17 @@ use crate::domain::report::Report;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long to wait for missing components to recover.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Counts the components in the data fetched for the checks.
 pub fn of(scene: &GateInput) -> Result<Vec<ExpectedComponent>, Report> {
     let (pods, nodes): (Vec<&PodRow>, _) = (scene.pods()?.all().collect(), scene.nodes()?);
     let daemons = scene.daemons.as_ref().map_err(Clone::clone)?;
     Ok(checklist::count(&scene.settings.components, nodes, &pods, daemons))
 }
 
+/// Fetches nodes, system pods and DaemonSets, and counts the components.
 pub async fn count(backends: &Backends) -> Result<Vec<ExpectedComponent>, Report> {
     let cluster = &backends.cluster;
     let (nodes, pods, daemons) =
@@ -28,14 +31,15 @@ pub async fn count(backends: &Backends) -> Result<Vec<ExpectedComponent>, Report
     Ok(checklist::count(&backends.settings.components, &nodes, &pods, &daemons?.0))
 }
 
-/// From what a forecast has read; only the DaemonSets are asked for.
+/// Counts the components in a cached cluster state, fetching only the DaemonSets.
 pub async fn count_in(backends: &Backends, cluster: &ClusterState) -> Result<Vec<ExpectedComponent>, Report> {
     let daemons = backends.cluster.daemons().await?.0;
     let pods: Vec<_> = cluster.pods().rows().values().collect();
     Ok(checklist::count(&backends.settings.components, &cluster.nodes, &pods, &daemons))
 }
 
-/// Counts again and holds it against what was counted before; waits a while for what is short.
+/// Recounts the components and compares them with `before`, polling for up to `RECOVERY_TIMEOUT` while any is worse
+/// off.
 pub async fn count_after(
     backends: &Backends,
     before: &[ExpectedComponent],

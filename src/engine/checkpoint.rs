@@ -1,4 +1,4 @@
-//! What a run saves from one step for a later one; kept in the journal with every change.
+//! State that a run carries from one step to the next. Every update is written to the journal.
 
 use super::step::defragment::ControlPlanePart;
 use crate::domain::apps::AppBefore;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// The etcd member of the node before it was touched.
+/// The node's etcd member as it was before the run changed anything.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberBefore {
     pub id: u64,
@@ -26,11 +26,11 @@ pub struct MemberBefore {
     pub cluster: String,
 }
 
-/// A node that is being replaced, as it was before anything of it was removed.
+/// A node that is being replaced, as it was before any part of it was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostNode {
     pub row: NodeRow,
-    /// Its etcd members, one for each cluster; empty = it had none.
+    /// The node's etcd members, one per etcd cluster. Empty if it had none.
     pub members: Vec<MemberBefore>,
     #[serde(default)]
     pub is_asked: bool,
@@ -39,14 +39,14 @@ pub struct LostNode {
 }
 
 impl Checkpoint {
-    /// Whether this is another machine under the name of the node that the run began with: it was replaced, by this run or by the
-    /// command of a roll.
+    /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
+    /// this run or by a roll's command.
     pub fn is_new(&self, row: &NodeRow) -> bool {
         let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
         before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
     }
 
-    /// For earlier versions, which read the same format and know of cordons by these two fields.
+    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track cordons.
     pub fn note_cordons(&mut self, changes: &RecordedChanges) {
         let sure = changes.last_first().filter(|change| changes.is_sure(change));
         let node =
@@ -56,19 +56,20 @@ impl Checkpoint {
     }
 }
 
+/// The state that later steps, or a resumed run, need from earlier steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     #[serde(default)]
     pub found: Option<FoundState>,
-    /// The node's uid: another one is another node.
+    /// The node's UID. A different UID means a different node.
     pub node_uid: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostNode>,
-    /// The node as it was last seen before the reboot: its address is needed while the API is away.
+    /// The node as last seen before the reboot. Its address is needed while the API server is unavailable.
     pub node: Option<NodeRow>,
     #[serde(default)]
     pub took_over: Option<RunId>,
-    /// When the process that wrote this took the maintenance lock.
+    /// When the process that wrote this checkpoint acquired the maintenance lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locked: Option<Stamp>,
     pub(super) has_cordoned: bool,
@@ -76,31 +77,32 @@ pub struct Checkpoint {
     pub(super) cordoned: BTreeSet<NodeName>,
     #[serde(default)]
     pub rechecked: Option<Stamp>,
-    /// The boot id at the beginning of the run, or when the patch command had ended: another one before we asked is a reboot
-    /// by somebody else.
+    /// The boot ID at the start of the run, or after the patch command finished. If it changes before the run requests
+    /// a reboot, someone else rebooted the node.
     #[serde(default)]
     pub boot_at_start: Option<String>,
     pub boot_before: Option<String>,
     pub heartbeat_before: Option<Stamp>,
-    /// The host was asked to reboot (or may have been: written before asking).
+    /// When the reboot was requested. This is saved first, so the request may never have been sent.
     pub reboot_requested: Option<Stamp>,
-    /// The command of a roll was started for the node, and how it ended is not known yet.
+    /// When a roll's command was started for the node, if its result is not yet known.
     #[serde(default)]
     pub command_started: Option<Stamp>,
-    /// The command of a roll that was run for the node instead of a reboot.
+    /// The roll's command that ran for the node instead of a reboot.
     #[serde(default)]
     pub serviced: Option<String>,
     #[serde(default)]
     pub changed: Option<String>,
     pub member_before: Option<MemberBefore>,
-    /// The step that moves the etcd leadership away was carried out: it must not be on the node when that goes down.
+    /// Whether the step that transfers etcd leadership has run. If so, the node must not be the leader when it goes
+    /// down.
     #[serde(default)]
     pub leads_elsewhere: bool,
     #[serde(default)]
     pub snapshot_taken: Option<Stamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members_beside: Vec<MemberBefore>,
-    /// Since when the node is Ready, as it was found on its return: another time tells that it went once more.
+    /// The node's Ready transition time when it came back. A different time means that it went down again.
     #[serde(default)]
     pub returned: Option<Stamp>,
     /// When the containers on the node started, as read before the reboot.
@@ -112,20 +114,20 @@ pub struct Checkpoint {
     pub baseline: Baseline,
     #[serde(default)]
     pub manifests: BTreeMap<String, String>,
-    /// The components before anything was touched; `None` = they were not counted.
+    /// The components before any change, or `None` if they were not counted.
     #[serde(default)]
     pub components: Option<Vec<ExpectedComponent>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppBefore>,
-    /// How many ready endpoints their Services had, by `namespace/name`.
+    /// Ready endpoint counts of the affected Services before the drain, keyed by `namespace/name`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub endpoints: BTreeMap<String, usize>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub excused: BTreeSet<PodKey>,
-    /// Pods (uid) that were let go or went, by the drain's step: read again from the answers in the journal.
+    /// UIDs of pods that were evicted or disappeared, keyed by drain step. Rebuilt from the results in the journal.
     #[serde(skip)]
     pub moved: BTreeMap<usize, BTreeSet<String>>,
-    /// How many milliseconds pods took to stop, by whose they were: `ReplicaSet/shop/web-5d9`.
+    /// Pod termination times in milliseconds, keyed by owner, such as `ReplicaSet/shop/web-5d9`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stops: BTreeMap<String, Vec<u64>>,
     /// The API servers and leader leases that were healthy before a defragmentation; `None` if not recorded yet.
@@ -135,18 +137,18 @@ pub struct Checkpoint {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub snapshots_beside: BTreeMap<String, PathBuf>,
     pub archive: Option<PathBuf>,
-    /// What was changed on the way and is to be put back, in the order of the changes.
+    /// Temporary changes that still have to be reverted, in the order they were made.
     #[serde(default)]
     #[serde(rename = "debts")]
     pub borrowed: Vec<TemporaryChange>,
-    /// Everything that was ever borrowed, each with what was there before the first change: also what was given back.
+    /// Every temporary change, including reverted ones, each with the value from before the first change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "borrowed")]
     pub ever_borrowed: Vec<TemporaryChange>,
 }
 
 impl Checkpoint {
-    /// Notes something that is borrowed. What was there before us is what the first change found.
+    /// Records a temporary change. Only the first change to an object is kept, since it holds the original value.
     pub fn borrow(&mut self, change: TemporaryChange) {
         for list in [&mut self.ever_borrowed, &mut self.borrowed] {
             if !list.iter().any(|known| known.has_the_same_object(&change)) {
@@ -155,6 +157,7 @@ impl Checkpoint {
         }
     }
 
+    /// Returns every temporary change, reverted or not, once per object.
     pub fn all_borrowed(&self) -> Vec<TemporaryChange> {
         let mut all = self.ever_borrowed.clone();
         for change in &self.borrowed {

@@ -1,7 +1,7 @@
-//! Keeps a copy of a run's journal in the cluster, beside its lock, so that a colleague can go on with it.
+//! Keeps a copy of a run's journal in the cluster, next to its lock, so that another user can resume the run.
 //!
-//! It is written after each step, and before anything that cannot be taken back. A run never depends on it: where it cannot be
-//! written, the run goes on and says once that it can be resumed only here.
+//! The copy is written after each step and before anything irreversible. A run never depends on it. If it cannot be
+//! written, the run continues and warns once that it can only be resumed on this machine.
 
 use super::journal::{self, JournalCopy, JournalPacker, directory};
 use super::lock::LeaseRenewer;
@@ -18,43 +18,45 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The version of the format; it is the end of each copy's name.
+/// Format version, which is part of the suffix of each copy's name.
 const FORMAT: u32 = 1;
-/// What a ConfigMap may hold (1 MiB), less a little.
+/// Usable size of the ConfigMap, slightly below its 1 MiB limit.
 const ROOM: usize = 1_000_000;
-/// So much of it is left to runs that are over.
+/// The share of `MAX_BYTES` reserved for copies of finished runs.
 const ROOM_OF_OTHERS: usize = 300_000;
-/// The copy of a run is kept for so long after its last sign of life.
+/// How long a copy is kept after the run's last activity.
 const KEPT: Duration = Duration::from_hours(7 * 24);
 
+/// Uploads one run's journal to the cluster.
 pub struct Copier {
     cluster: Cluster,
     permit: Permit,
     name: String,
-    /// The journal itself.
+    /// Path of the local journal.
     path: PathBuf,
     state: Mutex<CopierState>,
 }
 
 struct CopierState {
     packer: JournalPacker,
-    /// What lay there when it was last read; `None` = it was not read yet.
+    /// The ConfigMap as last read, or `None` if it has to be fetched.
     found: Option<Copies>,
-    /// Entries that are to go.
+    /// Entries to delete with the next write.
     old: BTreeMap<String, Option<Vec<u8>>>,
     written: Vec<u8>,
     has_told: bool,
-    /// It will not be allowed in this run any more.
+    /// Set after a permanent error. No further writes are attempted in this run.
     is_given_up: bool,
 }
 
-/// The name of a run's copy. Names of entries are no longer than 253 characters; the end of a run's id is what is its own.
+/// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to its end,
+/// which is the unique part.
 fn name(run: &RunId) -> String {
     let id = run.as_str();
     format!("{}.v{FORMAT}.gz", &id[id.ceil_char_boundary(id.len().saturating_sub(230))..])
 }
 
-/// Reads a copy, by its name and its bytes.
+/// Decodes the copy stored under `name`. Fails if the format is unknown or newer than this version supports.
 pub(super) fn read(name: &str, bytes: &[u8], context: &str) -> Result<Arc<JournalCopy>, Report> {
     let place = format!("the copy {name} in the cluster");
     let version = name.strip_suffix(".gz").and_then(|name| name.rsplit_once(".v")?.1.parse::<u32>().ok());
@@ -70,7 +72,8 @@ pub(super) fn read(name: &str, bytes: &[u8], context: &str) -> Result<Arc<Journa
     }
 }
 
-/// What goes to make room: what is old or damaged, and the oldest where the others take too much.
+/// Returns deletions for entries that are expired or corrupt, and for the oldest ones if other runs exceed their share
+/// of the space.
 fn old(found: &Copies, own: &str) -> BTreeMap<String, Option<Vec<u8>>> {
     let mut others: Vec<_> = found
         .entries
@@ -78,7 +81,7 @@ fn old(found: &Copies, own: &str) -> BTreeMap<String, Option<Vec<u8>>> {
         .filter(|(name, _)| *name != own)
         .map(|(name, bytes)| {
             let last = read(name, bytes, "").and_then(|copy| copy.record()).map(|record| record.last_sign());
-            // what a newer version wrote is not ours to judge
+            // Treat a copy written by a newer version as recent, since it cannot be decoded.
             let last = last.or_else(|report| (report.kind == FailureKind::Local).then(now).ok_or(()));
             (last.ok(), name, bytes.len())
         })
@@ -112,7 +115,7 @@ impl Copier {
         }
     }
 
-    /// Who went on with the run after us, as the cluster's copy has it.
+    /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
     pub async fn heir(&self) -> Option<String> {
         let copies = self.cluster.copies().await.ok()?;
         let there = read(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
@@ -123,10 +126,12 @@ impl Copier {
         })
     }
 
-    /// Writes what is new. Returns why that is not possible, once; while the API is merely away only when it `is_due`.
+    /// Uploads the journal if it has changed.
+    ///
+    /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is set.
     pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_due: bool) -> Option<String> {
         let mut state = self.state.lock().await;
-        // when the lock is another's, so is the copy
+        // Whoever holds the lock also owns the copy.
         if state.is_given_up || renewer.is_some_and(|renewer| renewer.gone().is_some()) {
             return None;
         }
@@ -145,7 +150,7 @@ impl Copier {
         if bytes == state.written {
             return Ok(());
         }
-        // one who has slept may have lost the run to somebody who keeps the copy now
+        // After a suspend, another process may have taken over the run and its copy.
         if let Some(renewer) = renewer {
             renewer.assure().await?;
         }
@@ -155,7 +160,7 @@ impl Copier {
                 Some(found) => found,
                 none => {
                     let found = self.cluster.copies().await?;
-                    // the lock is not ours any more, and somebody went on with the run
+                    // The lock is no longer held, and someone else has resumed the run.
                     if renewer.is_none() && self.heir().await.is_some() {
                         return Ok(());
                     }
@@ -172,7 +177,7 @@ impl Copier {
                     state.written = bytes;
                     return Ok(());
                 }
-                // somebody else wrote: about a run of theirs, or about this one
+                // Another process wrote to the ConfigMap, for its own run or for this one.
                 Err(error)
                     if !is_second && matches!(error.kind, FailureKind::Conflict | FailureKind::NotFound) =>
                 {

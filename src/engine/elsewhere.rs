@@ -1,4 +1,4 @@
-//! Runs of other machines, as the cluster has them: read from the copies of their journals beside the maintenance lock.
+//! Reads runs from other machines, using the journal copies stored in the cluster next to the maintenance lock.
 
 use super::copier::read;
 use super::journal::Record;
@@ -12,7 +12,8 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::time::brief;
 use tokio_util::sync::CancellationToken;
 
-/// The runs whose journals the cluster has, those of this machine among them; one that cannot be read is given as an error.
+/// Lists the runs that have a journal copy in the cluster, including this machine's. An unreadable copy yields an error
+/// entry.
 pub async fn runs(backends: &Backends) -> Result<Vec<Result<Record, Report>>, Error> {
     let (cluster, settings) = (&backends.cluster, &backends.settings);
     let (copies, lock) = futures::join!(cluster.copies(), cluster.lease_read(&settings.lease_namespace));
@@ -46,12 +47,12 @@ pub async fn watch_holder(backends: &Backends, record: &mut Record, notify: impl
     }
 }
 
-/// Whether a process holds it for this run, or did until it fell silent.
+/// Returns whether a process holds the lock for this run, or held it until it stopped renewing.
 pub(super) fn is_held(lock: &LeaseRow, record: &Record) -> bool {
     lock.run.as_ref() == Some(&record.header.run) && lock.failure_note.is_none()
 }
 
-/// The newest word about a run: that of this machine, unless somebody went on with it elsewhere since.
+/// Returns the more recent record of a run: the local one, unless the run has since been resumed elsewhere.
 pub fn newest(here: Option<Record>, there: Option<Record>) -> Option<Record> {
     match (here, there) {
         (Some(here), Some(there)) if here.is_alive || !there.goes_beyond(&here) => Some(here),
@@ -59,7 +60,7 @@ pub fn newest(here: Option<Record>, there: Option<Record>) -> Option<Record> {
     }
 }
 
-/// The runs of this machine and those that the cluster has, the newest first, each as it was heard of last.
+/// Merges local and remote runs, newest first, keeping the most recent record of each.
 pub fn merged(
     here: Vec<Result<Record, Report>>,
     there: Vec<Result<Record, Report>>,
@@ -84,7 +85,7 @@ pub fn merged(
     all
 }
 
-/// The run whose id is, or begins with, `id`, as the cluster has it; `None` = it has none of that name.
+/// Finds the run in the cluster whose ID equals or starts with `id`. Fails if the prefix is ambiguous.
 pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Report> {
     let mut unread = None;
     let mut found = Vec::new();
@@ -107,8 +108,10 @@ pub async fn find(backends: &Backends, id: &str) -> Result<Option<Record>, Repor
     }
 }
 
-/// The run as it can be resumed or aborted from here. One that went on elsewhere is taken over only after it was seen that nobody
-/// renews its lock; `tell` hears of that wait.
+/// Returns the record from which a run can be resumed or aborted on this machine.
+///
+/// A run that was active elsewhere is returned only after its lock was observed not to be renewed. `on_wait` receives a
+/// message before that wait.
 pub async fn to_take_over(
     backends: &Backends,
     id: &str,
@@ -133,7 +136,7 @@ async fn find_stopped(
     }
     let there = match find(backends, id).await {
         Ok(there) => there,
-        // what is here has to do
+        // Fall back to the local record.
         Err(report) if here.is_ok() => {
             tracing::warn!("{report}");
             None
@@ -183,7 +186,7 @@ async fn wait_until_idle(
         }
         _ => error.into(),
     })?;
-    // what its process wrote last
+    // Fetch the copy again to get the last thing that its process wrote.
     let mut last = find(backends, record.header.run.as_str()).await?.unwrap_or(record);
     last.is_alive = false;
     last.lock = watched.map(Box::new);

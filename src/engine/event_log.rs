@@ -1,4 +1,4 @@
-//! What a run tells: each event goes into the journal, into the run's own view, and to whoever listens.
+//! Publishes a run's events to its journal, its own view and its listener.
 
 use super::journal::{Journal, JournalLine};
 use crate::backend::clock::now;
@@ -8,6 +8,7 @@ use crate::domain::run::{Progress, RunChange, RunEvent, RunView};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+/// The sink for all events of one run.
 pub struct EventLog {
     op: OpId,
     run: RunId,
@@ -17,11 +18,12 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    /// An event log; without a journal nothing may be changed.
+    /// Creates an event log. Without a journal, the run cannot make any changes.
     pub fn new(op: OpId, run: RunId, events: mpsc::Sender<RunEvent>, journal: Option<Journal>) -> Self {
         Self { op, run, events, view: Mutex::new(None), journal }
     }
 
+    /// Creates the event log of a resumed run, starting from the view replayed from its journal.
     pub fn resumed(op: OpId, view: RunView, events: mpsc::Sender<RunEvent>, journal: Journal) -> Self {
         let run = view.id.clone();
         Self { op, run, events, view: Mutex::new(Some(view)), journal: Some(journal) }
@@ -43,18 +45,18 @@ impl EventLog {
         event
     }
 
-    /// Tells something that must not get lost; waits while the listener is busy. Nobody listening is no obstacle.
+    /// Emits an event that must not be dropped, waiting while the channel is full. A closed channel is ignored.
     pub async fn emit(&self, change: RunChange) {
         let event = self.note(change);
         drop(self.events.send(event).await);
     }
 
-    /// Tells how far a step is; dropped when the listener is busy, as the next one says more.
+    /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes it.
     pub fn progress(&self, step: usize, progress: Progress) {
         self.pass(RunChange::Progressed { step, progress });
     }
 
-    /// Passes on something that a newer word replaces; dropped when the listener is busy.
+    /// Emits an event that a later one will supersede. The listener misses it if the channel is full.
     pub fn pass(&self, change: RunChange) {
         let event = self.note(change);
         drop(self.events.try_send(event));
@@ -64,20 +66,22 @@ impl EventLog {
         self.op
     }
 
-    /// Looks at the run as it is now; `None` = it was not planned yet.
+    /// Calls `f` with the current view. Returns `None` if the run has not been planned yet.
     pub fn look<T>(&self, at: impl FnOnce(&RunView) -> T) -> Option<T> {
         self.view.lock().as_ref().map(at)
     }
 
+    /// Returns a copy of the current view, or `None` if the run has not been planned yet.
     pub fn view(&self) -> Option<RunView> {
         self.view.lock().clone()
     }
 
+    /// Returns the most recent progress of a step.
     pub fn last_progress(&self, step: usize) -> Option<Progress> {
         self.view.lock().as_ref()?.steps.get(step)?.progress.clone()
     }
 
-    /// Writes a line about something that has happened; when there is no room for it, it is kept for later.
+    /// Journals something that has already happened. If the disk is full, the line is buffered and written later.
     pub fn record_or_keep(&self, line: &JournalLine, is_durable: bool) {
         if let Some(journal) = &self.journal
             && let Err(report) = journal.write_or_keep(line, is_durable)
@@ -86,7 +90,8 @@ impl EventLog {
         }
     }
 
-    /// Writes a line that is no event; `is_durable` = it is on the disk when this returns.
+    /// Writes a line that is not an event to the journal, syncing it to disk if `is_durable` is set. Fails if there is
+    /// no journal.
     pub fn record(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         match &self.journal {
             Some(journal) => journal.write(line, is_durable),

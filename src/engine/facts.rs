@@ -1,4 +1,4 @@
-//! What plans are made from.
+//! Gathers the cluster state and settings that plans are built from.
 
 use super::job::pause;
 use super::known;
@@ -13,11 +13,11 @@ use crate::domain::report::Report;
 use crate::domain::table::Table;
 use tokio::time::Instant;
 
-/// What a plan is made from.
+/// The cluster state and settings that a plan is built from.
 #[derive(Debug, Clone)]
 pub struct PlanInput {
     pub cluster: ClusterState,
-    /// Who set the control plane up; `None` = not found out.
+    /// The distribution that set up the control plane, or `None` if it was not detected.
     pub distribution: Option<Distribution>,
     pub place: Option<EtcdLocation>,
     pub has_ssh: bool,
@@ -25,7 +25,7 @@ pub struct PlanInput {
     pub settings: Settings,
 }
 
-/// How etcd's own client is called on this cluster: on a host that is up, and on one that is wanted if there is any.
+/// Returns the command that runs the etcd client on a Ready host, preferring one that matches `is_wanted`.
 pub(in crate::engine) fn client(
     place: &EtcdLocation,
     nodes: &Table<NodeRow>,
@@ -36,7 +36,7 @@ pub(in crate::engine) fn client(
 }
 
 impl PlanInput {
-    /// From what is known anyway (the console).
+    /// Builds the input from an already known cluster state, as the console does.
     pub fn new(backends: &Backends, mut cluster: ClusterState) -> Self {
         cluster.etcd_hosts = backends.etcd.as_ref().map(Etcd::hosts).unwrap_or_default();
         Self {
@@ -49,7 +49,8 @@ impl PlanInput {
         }
     }
 
-    /// By asking now (the command line). etcd that does not answer is left unknown: the gates will say so.
+    /// Fetches the input from the cluster, as the command line does. An unreachable etcd is left unknown for the checks
+    /// to report.
     pub async fn read(backends: &Backends) -> Result<Self, Report> {
         let rows = match backends.cluster.node_objects().await {
             Ok(rows) => rows,
@@ -62,14 +63,15 @@ impl PlanInput {
             }
             None => None,
         };
-        // who may not read them is told so by the gates
+        // The checks report missing permission to read the endpoints.
         let mut cluster = ClusterState::of_nodes(rows);
         cluster.served_at(backends.cluster.learn_endpoints().await.unwrap_or_default());
         cluster.etcd = etcd;
         Ok(Self::new(backends, cluster))
     }
 
-    /// The same for a run that is under way: the API may be away for a while, most of all while one of its servers is upgraded.
+    /// Fetches the input during a run, retrying transient errors. The API may be unavailable for a while, especially
+    /// while an API server is upgraded.
     pub async fn read_patiently(backends: Backends) -> Result<Self, Report> {
         let end = Instant::now() + backends.settings.timing.ready;
         let mut tries = 0;
@@ -83,10 +85,12 @@ impl PlanInput {
         }
     }
 
+    /// Formats the command that a user would type to run `argv` on `node`.
     pub fn typed(&self, argv: &[String], node: &NodeName) -> String {
         typed(argv, node, self.address(node))
     }
 
+    /// Returns the node's address, if it is known.
     pub fn address(&self, node: &NodeName) -> Option<&str> {
         self.cluster.nodes.get(node)?.address.as_deref()
     }

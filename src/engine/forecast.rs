@@ -1,4 +1,4 @@
-//! Reads what a forecast needs, and makes it. Nothing is written.
+//! Fetches the cluster state and predicts the outcome of a drain, without changing anything.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -19,39 +19,43 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// So long a budget's status may take to catch up with its spec before it counts as not known. The disruption
-/// controller needs far less where it works.
+/// How long a PDB's status may lag behind its spec before it counts as unknown. A working disruption controller needs
+/// far less.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
+/// The predicted outcome of draining a set of nodes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DrainForecast {
     pub nodes: Vec<NodeForecast>,
-    /// What could not be read, each in a sentence.
+    /// One sentence for each piece of data that could not be read.
     pub notes: Vec<String>,
     pub cluster: Box<ClusterState>,
 }
 
 impl DrainForecast {
+    /// Returns the combined verdict of all nodes.
     pub fn verdict(&self) -> DrainVerdict {
         DrainVerdict::of_all(self.nodes.iter().map(|node| &node.verdict))
     }
 
+    /// Returns whether any finding would stop an unattended run.
     pub fn has_findings(&self) -> bool {
         self.stop().is_some()
     }
 
-    /// The way on where no other node could take the pods, whatever the budgets say.
+    /// Returns a hint for a single-node cluster, where the pods have no other node to move to regardless of PDBs.
     pub fn alone(&self) -> Option<String> {
         let is_alone = self.cluster.nodes.len() == 1;
         is_alone.then(|| "there is no other node for the pods: --no-drain reboots it with them".to_owned())
     }
 
-    /// The first finding that `--yes` stops at, in words.
+    /// Describes the first finding that stops a run confirmed with `--yes`.
     pub fn stop(&self) -> Option<String> {
         stops(&self.nodes).next()
     }
 }
 
+/// Predicts the outcome of draining `targets` together.
 pub async fn forecast(
     cluster: &Cluster,
     targets: &[NodeName],
@@ -60,8 +64,10 @@ pub async fn forecast(
     forecast_in_waves(cluster, &[targets.to_vec()], options).await
 }
 
-/// What draining nodes would meet that are away together, wave by wave: those of a wave stay cordoned until all of it is
-/// drained, and are back before the next one, which finds the pods where the earlier waves have put them.
+/// Predicts the outcome of draining nodes in waves.
+///
+/// The nodes of a wave stay cordoned until the whole wave is drained, and return before the next wave starts. Each wave
+/// finds the pods where earlier waves moved them.
 pub async fn forecast_in_waves(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
@@ -127,7 +133,7 @@ async fn caught_up(cluster: &Cluster, budgets: Vec<BudgetRow>, here: &[&PodRow])
     table.values().cloned().collect()
 }
 
-/// Rows that only some pods ask for; `None` = they may not be listed, which is noted.
+/// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
 async fn read<R>(
     is_needed: bool,
     rows: impl Future<Output = Result<Vec<R>, Error>>,
@@ -162,10 +168,12 @@ async fn lost_daemonsets(cluster: &Cluster, here: &[&PodRow]) -> Result<BTreeSet
     Ok(lost)
 }
 
+/// Formats a pod's name and predicted outcome.
 pub fn line(pod: &Forecast) -> String {
     format!("{}: {}", pod.pod, words(pod))
 }
 
+/// Describes a pod's predicted outcome.
 pub fn words(pod: &Forecast) -> String {
     let of = |budget: &Option<_>, how: &str| match budget {
         Some(budget) => format!("{how} budget {budget}: "),
@@ -190,7 +198,7 @@ pub fn words(pod: &Forecast) -> String {
     }
 }
 
-/// How many of a node's pods do what: `11 pods: 5 go at once, 1 waits, 2 blocked, 3 stay`.
+/// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
 pub fn counts(pods: &[Forecast]) -> String {
     let of = |wanted: fn(&Expectation) -> bool| pods.iter().filter(|pod| wanted(&pod.expectation)).count();
     let parts = [

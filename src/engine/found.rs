@@ -1,4 +1,4 @@
-//! Reads how things are, to be held against how they were found.
+//! Captures the state of nodes, so that it can be compared before and after a run.
 
 use super::settings::Backends;
 use crate::backend::clock::now;
@@ -7,7 +7,8 @@ use crate::domain::found::{FoundLock, FoundNode, FoundState};
 use crate::domain::ids::NodeName;
 use crate::domain::report::FailureKind;
 
-/// The nodes as they are now; when the whole run is looked at, the maintenance lock and the number of pods too.
+/// Fetches the current state of `nodes`, omitting any that do not exist. If `is_full` is set, also fetches the
+/// maintenance lock and the pod counts.
 pub async fn look(backends: &Backends, nodes: &[NodeName], is_whole: bool) -> Result<FoundState, Error> {
     let cluster = &backends.cluster;
     let mut found = FoundState { at: now(), ..FoundState::default() };

@@ -1,9 +1,12 @@
-//! The journal of a run: append-only JSON lines, on disk before and after each change.
+//! A run's journal: an append-only file of JSON lines, synced before and after each change.
 //!
-//! One file per run, `runs/ID.jsonl` in the state directory, readable by its owner only. The first line is a header
-//! with a version (one more for each process that goes on with the run); a line that announces a change (`intent`) and one that tells its end (`result`) are flushed to the
-//! disk before the run goes on, so that killing the program at any instant loses nothing that matters. The file is
-//! locked while its run lives, which is how another process tells a living run from an interrupted one.
+//! Each run has one file, `runs/ID.jsonl` in the state directory, readable only by its owner. The first line is a
+//! versioned header, and each process that resumes the run appends another. The `intent` line that announces a change
+//! and the `result` line that records its outcome are synced before the run continues, so killing the process at any
+//! time loses nothing important.
+//!
+//! The file is locked while its run is active, which lets other processes distinguish an active run from an interrupted
+//! one.
 
 mod commands;
 mod copy;
@@ -34,13 +37,16 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// The version of the format that this program writes, and the newest that it reads; it reads all older ones.
+/// The format version that this program writes. It reads this version and all older ones.
 ///
-/// 1: header, event, intent, result, memory. 2: further headers of later processes, and the events `decided`, `resumed`
-/// and `compared`. 3: rolls, whose nodes have runs of their own: the header's `parent`, and the events `turn_began` and `queued`;
-/// probes and components: `measured` and `counted`.
+/// - 1: `header`, `event`, `intent`, `result` and `memory` lines.
+/// - 2: additional headers, and the events `decided`, `resumed` and `compared`.
+/// - 3: rolls with a run per node (`parent` in the header, events `turn_began` and `queued`).
+///
+/// Version 3 also adds the events `measured` and `counted`, for probes and components.
 pub const VERSION: u32 = 3;
 
+/// Identifies a run and the process that started or resumed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalHeader {
     pub version: u32,
@@ -49,19 +55,19 @@ pub struct JournalHeader {
     pub nodes: Vec<NodeName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<RunId>,
-    /// The probes that were given by hand, by their addresses; one whose address may hold a secret is not kept.
+    /// Addresses of the probes that were specified manually, except any that may contain a secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub probes: Vec<String>,
     pub context: String,
-    /// What tells its cluster from others whose context has the same name; empty = an earlier version did not write it down.
+    /// Distinguishes the cluster from others with the same context name. Empty in journals from older versions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
     /// The flags, such as `--context`, that this process added to the commands in the text it recorded.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub command_flags: String,
-    /// Who started it: `user@host`.
+    /// The user who started the process, as `user@host`.
     pub holder: String,
-    /// How it was confirmed: `key`, `typed` or `flag`.
+    /// How the run was confirmed: `key`, `typed` or `flag`.
     pub confirmed: String,
     pub program: String,
     pub pid: u32,
@@ -77,6 +83,7 @@ pub struct JournalHeader {
     pub approved: BTreeSet<String>,
 }
 
+/// One line of a journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
 pub enum JournalLine {
@@ -88,7 +95,7 @@ pub enum JournalLine {
         at: Stamp,
         step: usize,
         change: String,
-        /// The same as data; `None` = an earlier version wrote words only.
+        /// The change in structured form, or `None` in journals from older versions.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         what: Option<Change>,
     },
@@ -107,12 +114,14 @@ pub enum JournalLine {
     },
 }
 
+/// An open journal file, locked for this process.
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
     pages: Mutex<JournalPages<File>>,
 }
 
+/// Maximum number of lines buffered while the disk is full.
 const WAITING: usize = 10_000;
 
 trait Disk {
@@ -135,14 +144,15 @@ impl Disk for File {
     }
 }
 
-/// Whole lines only: one that was written in part is cut off again, as the next would be glued to it.
+/// Writes whole lines only. A partially written line is truncated, so that the next one is not appended to it.
 #[derive(Debug)]
 struct JournalPages<D> {
     disk: D,
+    /// Length in bytes of the complete lines written so far.
     good: u64,
-    /// Lines that found no room and must not get lost: they come before the next one.
+    /// Lines that could not be written and must not be lost. They are written before the next line.
     waiting: VecDeque<Vec<u8>>,
-    /// A part of a line could not be cut off, or a flush failed, after which nothing tells what is on the disk.
+    /// Set once truncating a partial line or syncing has failed, after which the file's contents are unknown.
     is_broken: bool,
 }
 
@@ -151,7 +161,7 @@ impl<D: Disk> JournalPages<D> {
         Self { disk, good: 0, waiting: VecDeque::new(), is_broken: false }
     }
 
-    /// Goes on behind the whole lines; what was written in part behind them is cut off.
+    /// Continues after the first `valid_len` bytes, truncating any partial line that follows them.
     fn after(mut disk: D, good: u64) -> std::io::Result<Self> {
         disk.cut(good)?;
         disk.flush()?;
@@ -192,6 +202,7 @@ impl<D: Disk> JournalPages<D> {
     }
 }
 
+/// Returns the directory that holds the journals.
 pub fn directory(state_dir: &Path) -> PathBuf {
     state_dir.join("runs")
 }
@@ -208,7 +219,7 @@ fn trouble(path: &Path, what: &str, error: &std::io::Error) -> Report {
 }
 
 impl Journal {
-    /// Begins the journal of a run. A file of that name must not exist.
+    /// Creates and locks the journal of a new run. Fails if the file already exists.
     pub fn create(state_dir: &Path, header: JournalHeader) -> Result<Self, Report> {
         let directory = directory(state_dir);
         let path = directory.join(format!("{}.jsonl", header.run));
@@ -222,13 +233,13 @@ impl Journal {
         let journal = Self { path, pages: Mutex::new(JournalPages::new(file)) };
         journal.write(&JournalLine::Header(header), true)?;
         if let Ok(directory) = File::open(directory) {
-            // the name itself, too; a file system without that call is not a reason to stop
+            // Sync the directory entry too. Not all file systems support this, so ignore errors.
             drop(directory.sync_all());
         }
         Ok(journal)
     }
 
-    /// Opens the journal of a run that another process left, to go on with it: at most one process has it.
+    /// Opens and locks an existing journal to resume its run. Fails if another process holds it.
     pub fn reopen(path: &Path) -> Result<(Self, Record), Report> {
         let mut options = OpenOptions::new();
         let file =
@@ -238,7 +249,7 @@ impl Journal {
             Err(TryLockError::WouldBlock) => return Err(record::alive(path)),
             Err(TryLockError::Error(error)) => return Err(trouble(path, "locked", &error)),
         }
-        // read only now: until the lock was ours, somebody else may have written
+        // Read only after locking, since another process may have been writing until then.
         let text = std::fs::read(path).map_err(|error| trouble(path, "read", &error))?;
         let record = record::parse(path, &text, false, None)?;
         let pages =
@@ -250,10 +261,10 @@ impl Journal {
         &self.path
     }
 
-    /// Adds a line; `is_durable` = it is on the disk when this returns. Lines that were kept come first: nothing is
-    /// announced as long as what happened before does not stand in the journal.
+    /// Appends a line, syncing it to disk if `is_durable` is set.
     ///
-    /// A line is some hundred bytes, written where it is called: waiting for the disk is the point.
+    /// Buffered lines are written first, so no change is announced until everything before it is in the journal. The
+    /// write deliberately blocks: lines are a few hundred bytes, and callers must wait for the disk.
     pub fn write(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         let text = self.text(line)?;
         let mut pages = self.pages.lock();
@@ -263,8 +274,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Adds a line about something that has happened already. When there is no room for it, it is kept and written before
-    /// the next one.
+    /// Appends a line about something that has already happened. If the write fails, the line is buffered and written
+    /// before the next one.
     pub fn write_or_keep(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
         let text = self.text(line)?;
         let mut pages = self.pages.lock();
@@ -283,10 +294,11 @@ impl Journal {
         Ok(text)
     }
 
-    /// Adds an event; the ones that end something are durable, mere progress, and how probes are doing, is left out.
+    /// Appends an event, syncing those that mark a decision or the end of something. Transient events such as progress
+    /// and probe readings are not journaled.
     pub fn event(&self, event: &RunEvent) -> Result<(), Report> {
         let is_durable = match event.change {
-            // the run of a node has a journal of its own
+            // Node runs have their own journals.
             RunChange::Progressed { .. }
             | RunChange::Probed { .. }
             | RunChange::Recorded { patch: None, .. }
@@ -303,7 +315,7 @@ impl Journal {
         };
         let mut event = event.clone();
         if let RunChange::Resumed { view, .. } = &mut event.change {
-            // it stands in the lines before
+            // The view can be rebuilt from the preceding lines.
             *view = None;
         }
         self.write_or_keep(&JournalLine::Event { event }, is_durable)

@@ -1,7 +1,7 @@
-//! What was last known of the control plane, kept in the state directory: with the API away it is all there is to go by.
+//! Caches the last known control plane in the state directory, for use while the API server is unavailable.
 //!
-//! One file for each cluster under `known/`: its control-plane and etcd nodes, and where etcd lives. No secret is in it: the
-//! certificates are read again, from the configured files or from a host.
+//! Each cluster has one file under `known/` with its control-plane and etcd nodes and the location of etcd. The file
+//! contains no secrets. Certificates are read again from the configured files or from a host.
 
 use super::rolling_updates::put;
 use super::settings::Backends;
@@ -17,12 +17,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A file that says another number is of another version of pitstop, and is not read.
+/// Version of the file format. Files with any other version are ignored.
 const FORMAT: u32 = 1;
-/// What has not changed is written again when it is older.
+/// An unchanged cache file is rewritten once it is this old.
 const OLD: Duration = Duration::from_hours(1);
-/// How long the API is asked for its nodes when something is known without it; and when nothing is.
+/// Timeout for listing nodes if there is a fallback.
 const ASK: Duration = Duration::from_secs(2);
+/// Timeout for listing nodes if there is no fallback.
 const ASK_LONG: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_secs(8);
 
@@ -40,7 +41,7 @@ impl KnownNodes {
         let hosts = |known: &Self| -> Vec<_> {
             known.nodes.iter().map(|row| (row.uid.clone(), row.address.clone())).collect()
         };
-        // some of a place is not kept
+        // Compare the serialized form, because not all of a location is stored.
         let place = |known: &Self| serde_json::to_value(&known.place).ok();
         hosts(self) == hosts(other) && place(self) == place(other)
     }
@@ -60,7 +61,7 @@ fn read(backends: &Backends) -> Option<KnownNodes> {
     (known.format == FORMAT && known.cluster == backends.cluster.identity()).then_some(known)
 }
 
-/// Keeps the nodes that host the control plane or etcd, as the API tells them. That it cannot be kept is a line of the log.
+/// Caches the nodes that host the control plane or etcd. Write errors are only logged.
 pub(super) fn keep(backends: &Backends, nodes: &[NodeRow]) {
     let Some(etcd) = &backends.etcd else { return };
     let place = match etcd.place() {
@@ -86,7 +87,8 @@ pub(super) fn keep(backends: &Backends, nodes: &[NodeRow]) {
     }
 }
 
-/// Tells etcd's back end what was last known, until the API says how it is now. Returns these nodes, and of when they are.
+/// Seeds the etcd back end from the cache until the API server provides current data. Returns the cached nodes and the
+/// time they were saved.
 pub fn recall(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
     let known = read(backends)?;
     if let Some(etcd) = backends.etcd.as_ref().filter(|etcd| etcd.wants_place()) {
@@ -98,7 +100,7 @@ pub fn recall(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
     Some((known.nodes, known.at))
 }
 
-/// Takes these control-plane hosts by their names, for the hour in which no API tells of them; their addresses are SSH's matter.
+/// Sets the control-plane hosts by name, for when the API server cannot list them. SSH resolves their addresses.
 pub fn name(backends: &Backends, hosts: &[NodeName]) {
     let row =
         |host: &NodeName| NodeRow { roles: vec!["control-plane".to_owned()], ..NodeRow::named(host.clone()) };
@@ -107,16 +109,17 @@ pub fn name(backends: &Backends, hosts: &[NodeName]) {
     }
 }
 
-/// The nodes, and a word when they are not the API's.
+/// A list of nodes, with a warning if it did not come from the API server.
 #[derive(Debug, Default)]
 pub struct NodesSeen {
-    /// All of them; those that were last known of the control plane while the API is away.
+    /// All nodes, or only the cached control-plane nodes if the API server is unavailable.
     pub nodes: Vec<NodeRow>,
-    /// What keeps the API from telling, and what is gone by instead.
+    /// Why the API server could not be used, and which fallback was used instead.
     pub doubt: Option<String>,
 }
 
-/// The nodes for what needs no API: it is asked for a few seconds, then what is known without it has to do.
+/// Lists the nodes for an operation that can work without the API server, falling back to the cache or the configured
+/// etcd members after a short timeout.
 pub async fn nodes(backends: &Backends) -> Result<NodesSeen, Report> {
     let known = read(backends);
     let has_members = backends.etcd.as_ref().is_some_and(|etcd| !etcd.hosts().is_empty());
@@ -141,7 +144,8 @@ pub async fn nodes(backends: &Backends) -> Result<NodesSeen, Report> {
     Err(why.hint(format!("name a control-plane host: {}", crate::cmd!("pitstop snapshot NODE"))))
 }
 
-/// Says why the API is away when etcd tells it: without a quorum no API server can read or write.
+/// Replaces an API failure with a more specific one if etcd has lost quorum, in which case no API server can read or
+/// write.
 pub async fn explain(backends: &Backends, report: Report) -> Report {
     let Some(etcd) = &backends.etcd else { return report };
     if !(report.kind.is_passing() || report.kind == FailureKind::Unexpected) {

@@ -1,4 +1,4 @@
-//! Tells etcd's back end which nodes there are and, once, where etcd lives by what the API says of the control plane.
+//! Passes the node list to the etcd back end, and discovers etcd's location from the control-plane pods.
 
 use super::known;
 use super::settings::Backends;
@@ -6,13 +6,15 @@ use crate::domain::etcd::place::{Discovery, discover};
 use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
 
-/// Tells both. When the API does not answer, the next call asks again; until then the usual places are tried.
+/// Updates the etcd back end's nodes and, if still unknown, etcd's location.
+///
+/// If the API server is unavailable, the next call retries discovery. The default locations are tried until then.
 pub async fn locate(backends: &Backends, nodes: &[NodeRow]) {
     let Some(etcd) = &backends.etcd else { return };
     if etcd.wants_place() && !nodes.is_empty() {
         match backends.cluster.control_pods().await {
             Ok(pods) => etcd.set_place(discover(nodes, &pods)),
-            // who may not read these pods goes by the nodes alone
+            // Without permission to read these pods, discover from the nodes alone.
             Err(error) if error.kind == FailureKind::Forbidden => etcd.set_place(discover(nodes, &[])),
             Err(error) => tracing::debug!(%error, "etcd was not found"),
         }

@@ -1,7 +1,7 @@
-//! Keeps the maintenance lease alive while a run holds it, and knows when it cannot be relied on any more.
+//! Renews the maintenance lease while a run holds it, and detects when it is lost.
 //!
-//! The lock counts as lost when somebody else holds it, when it was removed, when the API server does not let us renew
-//! it, and when no renewal succeeded for as long as one counts: others may take it from then on.
+//! The lock is lost if someone else holds it, if it was deleted, if the API server forbids renewing it, or if no
+//! renewal has succeeded within the lease duration, after which others may take it.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -19,22 +19,22 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// What is known of the lock.
+/// The last known state of the lock.
 #[derive(Debug, Clone)]
 struct LockHealth {
-    /// When the last renewal that succeeded was sent, by the clock of this machine that nobody sets, and by the wall
-    /// clock, which goes on while the machine sleeps.
+    /// When the last successful renewal was sent, by the monotonic clock and by the wall clock, which keeps running
+    /// during a suspend.
     good: (Instant, Stamp),
-    /// Why it is not ours, or cannot be renewed.
+    /// Why the lock is no longer held or cannot be renewed.
     loss: Option<LostLock>,
 }
 
 #[derive(Debug, Clone)]
 struct LostLock {
     words: String,
-    /// It will not be ours again: another holds it, or it was removed.
+    /// Whether the loss is permanent, because someone else holds the lock or it was deleted.
     is_final: bool,
-    /// Another process holds it for the very run: that goes on there.
+    /// Whether another process holds the lock for this same run and has taken it over.
     is_of_heir: bool,
 }
 
@@ -48,7 +48,7 @@ impl LockHealth {
     }
 }
 
-/// Renews the lease in the background until it is dropped or the lease is given back.
+/// Renews the lease in the background until it is dropped or the lease is released.
 pub struct LeaseRenewer {
     renewal: Arc<Renewal>,
     lasts: Duration,
@@ -58,6 +58,7 @@ pub struct LeaseRenewer {
 }
 
 impl LeaseRenewer {
+    /// Starts renewing `held` at a third of its lease duration.
     pub fn start(cluster: Cluster, held: LeaseHeld, permit: Permit) -> Self {
         let lasts = held.claim.lasts;
         let (step, news) = watch::channel(held.claim.step.clone());
@@ -70,7 +71,7 @@ impl LeaseRenewer {
         Self { renewal, lasts, step, stop: token, _guard: guard }
     }
 
-    /// Notes the step that the run is in; written with the next renewal, which it brings forward.
+    /// Records the run's current step in the lease. A change triggers an immediate renewal.
     pub fn enter(&self, step: &str) {
         self.step.send_if_modified(|known| {
             let is_new = known != step;
@@ -79,7 +80,7 @@ impl LeaseRenewer {
         });
     }
 
-    /// Why the lock is not ours any more, or cannot be relied on, in words; `None` = it is ours as far as we know.
+    /// Returns why the lock is no longer held or reliable, or `None` if it is believed to be held.
     pub fn lost(&self) -> Option<String> {
         let health = self.renewal.health.borrow();
         let stale = || format!("it was not renewed for {}", brief(health.age()));
@@ -87,18 +88,18 @@ impl LeaseRenewer {
         loss.or_else(|| (health.age() > self.lasts).then(stale))
     }
 
-    /// Why there is nothing to give back: another holds the lock, or it was removed.
+    /// Returns why the lock is permanently lost: someone else holds it, or it was deleted.
     pub fn gone(&self) -> Option<String> {
         let health = self.renewal.health.borrow();
         health.loss.as_ref().filter(|loss| loss.is_final).map(|loss| loss.words.clone())
     }
 
-    /// Who goes on with this run instead of us.
+    /// Describes the process that has taken over this run, if one is known.
     pub fn heir(&self) -> Option<String> {
         self.renewal.heir()
     }
 
-    /// Hands the run over when somebody asks for it by its lock.
+    /// Cancels `run` when someone requests a handover through the lease.
     pub fn hands_over(&self, run: CancellationToken) {
         let wanted = self.renewal.wanted.clone();
         let asked = async move {
@@ -108,7 +109,8 @@ impl LeaseRenewer {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(asked));
     }
 
-    /// Ends the run when another process went on with it; one that has ended it meanwhile is known by the copy alone.
+    /// Cancels `run` when another process takes the run over. If that process has already finished the run, only the
+    /// journal copy reveals it.
     pub fn ends_for_heir(&self, run: CancellationToken, copier: Arc<Copier>) {
         let renewal = self.renewal.clone();
         let watching = async move {
@@ -121,7 +123,7 @@ impl LeaseRenewer {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(watching));
     }
 
-    /// The same as [`Self::heir`] by the cluster's word, where the lock was not renewed in time.
+    /// Describes the process that has taken over this run, querying the cluster if the lock was not renewed in time.
     pub async fn find_heir(&self, copier: &Copier) -> Option<String> {
         if self.lost().is_some() {
             let _ = self.confirm().await;
@@ -129,12 +131,12 @@ impl LeaseRenewer {
         self.renewal.find_heir(copier).await
     }
 
-    /// Makes sure that the lock is ours: renews it at once when that is overdue.
+    /// Ensures that the lock is held, renewing it immediately if renewal is overdue.
     pub async fn assure(&self) -> Result<(), Error> {
         if self.lost().is_some() { self.confirm().await } else { Ok(()) }
     }
 
-    /// The same whether it is overdue or not.
+    /// Renews the lock immediately. Fails if the renewal hits a transient error or the lock is lost.
     pub async fn confirm(&self) -> Result<(), Error> {
         if self.gone().is_none() {
             let step = self.step.borrow().clone();
@@ -148,6 +150,7 @@ impl LeaseRenewer {
         self.lost().map_or(Ok(()), |words| Err(Error::from(lost(&words))))
     }
 
+    /// Stops renewing and releases the lease, or marks it with `failure_note` if one is given.
     pub async fn give_back(&self, failure_note: Option<&str>) -> Result<(), Error> {
         self.stop.cancel();
         let held = self.renewal.held.lock().await;
@@ -158,17 +161,19 @@ impl LeaseRenewer {
     }
 }
 
+/// Builds the failure for a run that has lost its lock.
 pub(super) fn lost(words: &str) -> Report {
     Report::new(FailureKind::Denied, format!("the maintenance lock was lost: {words}"))
         .hint("abort this run; nothing more is changed")
 }
 
-/// Why nothing is changed here any more.
+/// Builds the failure for a run that another process has taken over.
 pub(super) fn taken(words: &str) -> Report {
     Report::new(FailureKind::Cancelled, format!("this run goes on elsewhere: {words}"))
         .hint("nothing is changed here any more")
 }
 
+/// Converts a refused lease operation into an error.
 pub(super) fn refusal(refused: LeaseRefused) -> Error {
     match refused {
         LeaseRefused::Failed(error) => error,
@@ -180,6 +185,7 @@ pub(super) fn refusal(refused: LeaseRefused) -> Error {
     }
 }
 
+/// The longest time that a lease is watched before a takeover.
 const WATCH_LIMIT: Duration = Duration::from_mins(1);
 
 /// Returns how long a lease must stay unchanged before its holder counts as stopped. Holders renew after a third of the lease
@@ -188,11 +194,12 @@ pub(super) fn watch_duration(row: &LeaseRow) -> Duration {
     row.lasts.min(WATCH_LIMIT).max(row.lasts / 2)
 }
 
-/// Watches a lease for as long as a renewal counts, by the clock of this machine that nobody sets: the wall clocks of two
-/// machines may differ, and a holder that lives renews it meanwhile. One whose renewals count longer than we care to
-/// watch must look expired by the wall clock too.
+/// Watches a lease for its full duration to confirm that it is not being renewed.
 ///
-/// Returns the lease as it was seen last; `None` = given back meanwhile.
+/// This uses the monotonic clock, because wall clocks may differ between machines and a live holder renews within that
+/// time. A lease that lasts longer than `WATCH_LIMIT` must also appear expired by the wall clock.
+///
+/// Returns the lease as last seen, or `None` if it was released in the meantime. Fails if it was renewed.
 pub(super) async fn watch_idle(
     cluster: &Cluster,
     row: &LeaseRow,
@@ -228,7 +235,7 @@ struct Renewal {
     permit: Permit,
     held: Mutex<LeaseHeld>,
     health: watch::Sender<LockHealth>,
-    /// Somebody asked for the run.
+    /// Cancelled when someone requests a handover.
     wanted: CancellationToken,
 }
 
@@ -275,7 +282,7 @@ impl Renewal {
                     tracing::error!("the maintenance lock was taken by {}", row.words(now()));
                     return;
                 }
-                // the API may be away while a control plane reboots: it is tried again at once
+                // The API server may be down while a control-plane node reboots, so retry soon.
                 Err(LeaseRefused::Failed(error)) => {
                     pause = AGAIN;
                     tracing::warn!("the maintenance lock was not renewed: {error}");

@@ -1,4 +1,4 @@
-//! The renewer, and the watch before a takeover, against one lease in memory.
+//! Tests for the lease renewer and the watch before a takeover, against a single in-memory lease.
 
 use super::*;
 use crate::backend::clock;
@@ -10,10 +10,11 @@ use axum::body::Body;
 use axum::response::Response;
 use serde_json::{Value, json};
 
-/// The lease, and the code with which changes of it are answered instead of being made.
+/// A fake API server that stores one lease.
 #[derive(Default)]
 struct Server {
     lease: Value,
+    /// If set, writes are rejected with this status code.
     writes: Option<u16>,
 }
 
@@ -132,7 +133,7 @@ async fn a_lease_that_only_looks_expired_is_not_taken() {
     let renew = |at: Stamp| {
         server.lock().unwrap().lease["spec"]["renewTime"] = json!(clock::rfc3339_micro(at));
     };
-    // by our clock an hour ago, as its holder's clock is an hour behind
+    // The holder's clock is an hour behind, so the renewal appears to be an hour old.
     renew(Stamp(now().0 - 3_600_000));
     let row = api.lease_read("kube-system").await.unwrap().unwrap();
     assert!(row.is_expired(now()));

@@ -1,4 +1,4 @@
-//! How what a run left is now: its journal's word held against the cluster. Reads only.
+//! Compares the leftover changes in a run's journal with the current state of the cluster, without changing anything.
 
 use super::journal::Record;
 use crate::backend::clock::now;
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 const READING: Duration = Duration::from_secs(5);
 
+/// Fetches the current state of the object that a temporary change modified.
 pub async fn read(cluster: &Cluster, change: &TemporaryChange) -> Result<ObjectReading, Error> {
     let read = match change {
         TemporaryChange::NodesMarked { nodes } => cluster.node_objects().await.map(|rows| {
@@ -45,8 +46,10 @@ pub async fn read(cluster: &Cluster, change: &TemporaryChange) -> Result<ObjectR
     }
 }
 
-/// Whether a run was on this cluster. Contexts of several clusters may have one name, as kubeadm gives all of its clusters the same;
-/// and one cluster may show two authorities. So it is another one only where none of the nodes is the same.
+/// Returns whether the run took place on this cluster.
+///
+/// Different clusters may share a context name, as all kubeadm clusters do, and one cluster may present two certificate
+/// authorities. A cluster therefore counts as different only if none of the run's nodes matches.
 pub(super) async fn is_of(cluster: &Cluster, record: &Record) -> bool {
     let Some(found) = record.checkpoint.found.as_ref().filter(|found| !found.nodes.is_empty()) else {
         return true;
@@ -58,7 +61,7 @@ pub(super) async fn is_of(cluster: &Cluster, record: &Record) -> bool {
     cluster.node_objects().await.map_or(true, |rows| rows.iter().any(is_known))
 }
 
-/// Everything that a run left, each with how it is now. The maintenance lock is looked for in `namespace`.
+/// Returns each of the run's leftover changes with its current state. The maintenance lock is looked up in `namespace`.
 pub async fn verify(cluster: &Cluster, namespace: &str, record: &Record) -> Vec<OpenChange> {
     if !is_of(cluster, record).await {
         return unknown(record, "its context leads to other nodes now, perhaps to another cluster");
@@ -74,13 +77,13 @@ pub async fn verify(cluster: &Cluster, namespace: &str, record: &Record) -> Vec<
     join_all(record.open().into_iter().map(look)).await
 }
 
-/// The same where the cluster cannot be asked at all, and why.
+/// Returns the run's leftover changes with an unknown state, for when the cluster cannot be queried.
 pub fn unknown(record: &Record, why: &str) -> Vec<OpenChange> {
     let now = |change: &Option<Change>| change.as_ref().map(|_| OpenState::Unknown(why.to_owned()));
     record.open().into_iter().map(|left| OpenChange { now: now(&left.change), what: left.words }).collect()
 }
 
-/// `runs` = the run in question, and those of its nodes.
+/// Returns the current state of one change. `runs` holds the IDs of the run and its node runs.
 pub(super) async fn look(cluster: &Cluster, namespace: &str, runs: &[RunId], change: &Change) -> OpenState {
     match tokio::time::timeout(READING, compare(cluster, namespace, runs, change)).await {
         Ok(Ok(now)) => now,

@@ -1,4 +1,4 @@
-//! How long a planned outage lasts, by what was measured.
+//! Estimates the duration of a planned outage from earlier reboots.
 
 use super::journal;
 use super::settings::Settings;
@@ -9,7 +9,8 @@ use crate::domain::run::{RunView, StepState};
 use crate::domain::time::brief;
 use std::time::Duration;
 
-/// What is away while a node reboots that the control plane cannot do without, and for how long.
+/// Describes the outage caused by rebooting a node that the control plane depends on, including how long the last one
+/// took.
 pub fn words(settings: &Settings, node: &NodeName) -> String {
     let records = journal::list_all(&settings.state_dir).into_iter().flatten();
     let of_node = records.filter(|record| {

@@ -1,4 +1,5 @@
-//! Rehearsals are kept, so that the real run can be held against them: the last one of the same run on the same nodes.
+//! Stores simulation results, so that a real run can be compared with the last simulation of the same operation on the
+//! same nodes.
 
 use super::journal::{self, Record};
 use crate::backend::state_file::{create_private_dir, write_atomic};
@@ -12,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// So many of the newest reboots count.
+/// Number of recent reboots used to estimate the reboot time.
 const NEWEST: usize = 50;
 
 fn place<'a>(state_dir: &Path, context: &str, kind: &str, nodes: impl Iterator<Item = &'a str>) -> PathBuf {
@@ -23,7 +24,8 @@ fn place<'a>(state_dir: &Path, context: &str, kind: &str, nodes: impl Iterator<I
     state_dir.join("rehearsals").join(format!("{name}.json"))
 }
 
-/// What was played: an upgrade takes its time and a reboot another, whatever the version.
+/// Returns the key of the simulated operation. It distinguishes upgrades from reboots, whose durations differ, but
+/// ignores the version.
 fn what(kind: Kind, action: &RollAction) -> String {
     match action {
         RollAction::Reboot => kind.to_string(),
@@ -33,7 +35,7 @@ fn what(kind: Kind, action: &RollAction) -> String {
     }
 }
 
-/// The upgrades that journals of this machine tell of, the newest first.
+/// Lists the upgrades in this machine's journals, newest first.
 pub fn past_upgrades(state_dir: &Path) -> Vec<PastUpgrade> {
     let records = journal::list(state_dir).into_iter().flatten().filter(|record| !record.is_alive);
     let upgrade = |record: Record| {
@@ -49,6 +51,7 @@ pub fn past_upgrades(state_dir: &Path) -> Vec<PastUpgrade> {
     records.filter_map(upgrade).collect()
 }
 
+/// Saves a simulation result atomically, replacing any earlier one for the same operation and nodes.
 pub fn keep(state_dir: &Path, rehearsal: &Rehearsal) -> std::io::Result<()> {
     let nodes = rehearsal.nodes.iter().map(|node| node.as_str());
     let path = place(state_dir, &rehearsal.context, &what(rehearsal.kind, &rehearsal.action), nodes);
@@ -58,8 +61,8 @@ pub fn keep(state_dir: &Path, rehearsal: &Rehearsal) -> std::io::Result<()> {
     write_atomic(&path, |out| Ok(serde_json::to_writer(out, rehearsal)?))
 }
 
-/// How long the hosts of a context take from going down until their node is Ready again: the median of the reboots that are on
-/// record; `None` = there are none.
+/// Returns the median time from going down to being Ready again over the recorded reboots in `context`, or `None` if
+/// there are none.
 pub fn reboot_takes(state_dir: &Path, context: &str) -> Option<Duration> {
     let records = journal::list_all(state_dir).into_iter().flatten();
     let views = records.filter(|record| record.header.context == context).filter_map(|record| record.view);
@@ -76,7 +79,7 @@ pub fn reboot_takes(state_dir: &Path, context: &str) -> Option<Duration> {
     all.get(all.len() / 2).copied()
 }
 
-/// Writes beside the steps of a plan what the rehearsal of the same run said; nothing when there was none.
+/// Annotates a plan's steps with the results of the matching simulation, if there is one.
 pub fn recall(state_dir: &Path, context: &str, plan: &mut Plan) {
     let nodes = plan.nodes.iter().map(|node| node.as_str());
     let action = plan.roll.as_ref().map(|roll| roll.options.action.clone()).unwrap_or_default();

@@ -1,5 +1,8 @@
-//! Who has the word at which budget, in this process: one eviction on its way at most, or a resolution that needs the
-//! room for itself; and the engineer's word about pods that a drain is to leave alone. All drains and resolutions of a process share one [`Reserved`].
+//! Coordinates access to PodDisruptionBudgets within the process.
+//!
+//! Each PDB can be reserved by one in-flight eviction, or by a resolution that needs its allowed disruptions. The
+//! module also passes on the user's requests to skip a pod. All drains and resolutions of a process share one
+//! `Reservations`.
 
 use crate::domain::ids::{BudgetKey, PodKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,18 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What a budget is held for.
+/// The reason that a PDB is reserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReservationPurpose {
     Eviction,
     Resolution,
 }
 
-/// The budgets that are held; clones are the same.
+/// The PDB reservations of a process. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Reserved {
     held: Arc<watch::Sender<BTreeMap<BudgetKey, ReservationPurpose>>>,
-    /// Pods that a drain is to leave where they are, by the engineer's word; it has not heeded that yet.
+    /// Pods that the user has chosen to skip and that no drain has acknowledged yet.
     excused: Arc<watch::Sender<BTreeSet<PodKey>>>,
 }
 
@@ -32,7 +35,7 @@ impl Default for Reserved {
 }
 
 impl Reserved {
-    /// Takes the word at a budget; `None` = somebody has it. Given back when the result is dropped.
+    /// Reserves `budget` until the returned guard is dropped. Returns `None` if it is already reserved.
     pub fn try_hold(&self, budget: &BudgetKey, purpose: ReservationPurpose) -> Option<HeldBudget> {
         let is_taken = self.held.send_if_modified(|held| {
             let is_free = !held.contains_key(budget);
@@ -44,6 +47,7 @@ impl Reserved {
         is_taken.then(|| HeldBudget { budget: budget.clone(), reserved: self.clone() })
     }
 
+    /// Waits until `budget` is free, then reserves it for a resolution.
     pub async fn hold(&self, budget: &BudgetKey) -> HeldBudget {
         let mut changes = self.changes();
         loop {
@@ -57,43 +61,47 @@ impl Reserved {
         }
     }
 
-    /// Has the drain that waits for a pod leave it where it is; `false` = none heeded that in time, and none will.
+    /// Requests that the drain waiting for `pod` skip it. Returns `false`, and withdraws the request, if no drain
+    /// acknowledges it within `timeout`.
     pub async fn excuse(&self, pod: &PodKey, patience: Duration) -> bool {
         let mut heeded = self.excused.subscribe();
         self.excused.send_modify(|pods| pods.extend([pod.clone()]));
         let plea = ReservationRequest { pod: pod.clone(), reserved: self.clone() };
-        // whoever waits for a budget looks again
+        // Wake the drains that are waiting for a PDB.
         self.held.send_modify(|_| {});
         let _ = tokio::time::timeout(patience, heeded.wait_for(|pods| !pods.contains(pod))).await;
         !plea.withdraw()
     }
 
+    /// Returns whether a request to skip `pod` is pending.
     pub fn is_excused(&self, pod: &PodKey) -> bool {
         self.excused.borrow().contains(pod)
     }
 
-    /// A drain leaves the pod: the word was for it alone.
+    /// Acknowledges a skip request, removing it so that it applies to only one drain.
     pub fn heed(&self, pod: &PodKey) {
         self.excused.send_if_modified(|pods| pods.remove(pod));
     }
 
+    /// Returns why `budget` is reserved, or `None` if it is free.
     pub fn purpose(&self, budget: &BudgetKey) -> Option<ReservationPurpose> {
         self.held.borrow().get(budget).copied()
     }
 
+    /// Returns a receiver that is notified when the reservations change.
     pub fn changes(&self) -> watch::Receiver<BTreeMap<BudgetKey, ReservationPurpose>> {
         self.held.subscribe()
     }
 }
 
-/// An engineer's word about a pod, which ends with whoever passes it on.
+/// A pending request to skip a pod, which is withdrawn on drop.
 struct ReservationRequest {
     pod: PodKey,
     reserved: Reserved,
 }
 
 impl ReservationRequest {
-    /// `true` = it still was not heeded.
+    /// Removes the request, and returns whether it was still pending.
     fn withdraw(&self) -> bool {
         self.reserved.excused.send_if_modified(|pods| pods.remove(&self.pod))
     }
@@ -105,6 +113,7 @@ impl Drop for ReservationRequest {
     }
 }
 
+/// A reservation of a PDB, which is released on drop.
 #[derive(Debug)]
 pub struct HeldBudget {
     budget: BudgetKey,

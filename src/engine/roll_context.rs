@@ -1,4 +1,4 @@
-//! What the run of a node shares with the roll that it is a part of.
+//! State shared between a roll and its node runs.
 
 use crate::domain::apps::{AppBefore, Application};
 use crate::domain::baseline::Baseline;
@@ -11,36 +11,38 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The roll, as the runs of its nodes know it.
+/// The state of a roll that its node runs can access.
 #[derive(Default)]
 pub struct RollState {
     under_way: Mutex<BTreeSet<NodeName>>,
-    /// What was not in order before the first node.
+    /// The problems that existed before the first node started.
     baseline: Mutex<Option<Baseline>>,
     apps: Mutex<ReadyPods>,
     /// Findings accepted when the roll was resumed, as name and reason.
     accepted: Mutex<BTreeMap<String, String>>,
 }
 
-/// What a run is given that is a part of a roll.
+/// The handles that a node run inherits from its roll.
 #[derive(Clone)]
 pub struct RollContext {
     pub siblings: Arc<RollState>,
-    /// The renewer of the maintenance lock, which the roll holds; `None` = the roll goes on without it.
+    /// Renews the maintenance lock that the roll holds. `None` if the roll runs without the lock.
     pub renewer: Option<Arc<LeaseRenewer>>,
     pub copier: Option<Arc<Copier>>,
-    /// See [`RunContext::hand_over`](super::job::RunContext::hand_over).
+    /// The roll's handover token, shared with each node run as `RunContext::hand_over`.
     pub hand_over: CancellationToken,
 }
 
-/// Ready pods of applications: how many each had when the roll first saw it, and how many went with each node that is in its turn.
+/// Ready pod counts per application.
 #[derive(Default)]
 struct ReadyPods {
+    /// The highest count seen during the roll.
     first: BTreeMap<Application, AppBefore>,
     /// The original number of ready endpoints of each Service that lost some, by `namespace/name`.
     endpoints: BTreeMap<String, usize>,
     /// Whether `first` or `endpoints` changed since the roll last saved them.
     is_unsaved: bool,
+    /// The counts on each active node before it was drained.
     away: BTreeMap<NodeName, BTreeMap<Application, usize>>,
 }
 
@@ -49,7 +51,7 @@ impl RollState {
         self.apps.lock()
     }
 
-    /// A node has these pods; its run needs to find each application as it was before the roll.
+    /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the roll.
     pub(in crate::engine) fn carries(
         &self,
         node: &NodeName,
@@ -100,30 +102,34 @@ impl RollState {
         self.accepted.lock().clone()
     }
 
+    /// Returns how many Ready pods of `app` were on active nodes other than those in `except`.
     pub(in crate::engine) fn away(&self, but: &[NodeName], app: &Application) -> usize {
         let apps = self.apps();
         let others = apps.away.iter().filter(|(node, _)| !but.contains(node));
         others.filter_map(|(_, pods)| pods.get(app)).sum()
     }
 
+    /// Returns the nodes whose runs are in progress.
     pub fn under_way(&self) -> BTreeSet<NodeName> {
         self.under_way.lock().clone()
     }
 
-    /// What was not in order before the first node; `None` = it was not looked at.
+    /// Returns the problems that existed before the first node started, or `None` if they were not recorded.
     pub fn baseline(&self) -> Option<Baseline> {
         self.baseline.lock().clone()
     }
 
-    /// This was not in order before the first node.
+    /// Records the problems that existed before the first node started.
     pub(in crate::engine) fn found(&self, baseline: Baseline) {
         *self.baseline.lock() = Some(baseline);
     }
 
+    /// Marks `node` as in progress.
     pub(in crate::engine) fn enter(&self, node: &NodeName) {
         self.under_way.lock().insert(node.clone());
     }
 
+    /// Marks `node` as no longer in progress and drops its pod counts.
     pub(in crate::engine) fn leave(&self, node: &NodeName) {
         self.under_way.lock().remove(node);
         self.apps().away.remove(node);

@@ -1,5 +1,6 @@
-//! What is known of a rolling update, kept in the state directory so that its story survives a restart: one file for each roll
-//! under `rolling_updates/CONTEXT/`, written whole and put in place at once.
+//! Persists observed rolling updates so that their timelines survive a restart.
+//!
+//! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every write.
 
 use crate::backend::state_file::write_atomic;
 use crate::domain::report::{FailureKind, Report};
@@ -12,10 +13,13 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A file that says another number is of another version of pitstop, and is not read.
+/// The file format version. Files with any other version are ignored.
 const FORMAT: u32 = 1;
+/// Number of updates retained per context.
 const KEPT: usize = 10;
+/// Updates that start less than this far apart are considered the same update.
 const TWIN: Duration = Duration::from_secs(30);
+/// An update that has not been observed for this long is not loaded.
 const PAST: Duration = Duration::from_hours(24);
 
 #[derive(Serialize, Deserialize)]
@@ -26,8 +30,9 @@ struct StoredUpdate<R> {
     rolling_update: R,
 }
 
+/// Returns the directory that holds the rolling updates of `context`.
 pub fn directory(state_dir: &Path, context: &str) -> PathBuf {
-    // no name of a file may be longer than 255 bytes
+    // File names are limited to 255 bytes.
     let safe: String = context
         .chars()
         .take(200)
@@ -36,8 +41,10 @@ pub fn directory(state_dir: &Path, context: &str) -> PathBuf {
     state_dir.join("rollouts").join(if safe.is_empty() { "unnamed".to_owned() } else { safe })
 }
 
-/// The right to keep the rolls of one context. One process of this machine has it at a time, so that a roll has one story,
-/// however many look at it; the next one takes it when that process ends.
+/// Writes the rolling updates of one context.
+///
+/// A file lock allows one writing process at a time, so an update has a single timeline however many processes watch
+/// it. Another process takes over when the holder exits.
 #[derive(Debug)]
 pub struct UpdateWriter {
     state_dir: PathBuf,
@@ -46,7 +53,7 @@ pub struct UpdateWriter {
 }
 
 impl UpdateWriter {
-    /// Not taken yet: that is tried with each [`save`](Self::save).
+    /// Creates a writer. The lock is not acquired until `save` is called.
     pub fn new(state_dir: PathBuf, context: String) -> Self {
         Self { state_dir, context, held: None }
     }
@@ -55,7 +62,9 @@ impl UpdateWriter {
         &self.context
     }
 
-    /// Keeps a roll; nothing when there is none. Older ones go when there are too many. `false` = another process keeps it.
+    /// Saves `rolling_update` and prunes old files. Does nothing if the update has not started.
+    ///
+    /// Returns `false` if another process holds the lock.
     pub fn save(&mut self, rolling_update: &RollingUpdate) -> Result<bool, Report> {
         let Some(began) = rolling_update.began() else { return Ok(true) };
         if self.held.is_none() {
@@ -70,7 +79,7 @@ impl UpdateWriter {
     }
 }
 
-/// The lock of a directory; `None` = another process has it.
+/// Locks `dir`. Returns `None` if another process holds the lock.
 fn take(dir: &Path) -> io::Result<Option<File>> {
     fs::create_dir_all(dir)?;
     let file =
@@ -82,7 +91,7 @@ fn take(dir: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Another process that saw the same roll begin dated that a little differently: what it kept is the same story.
+/// Removes files that another process wrote for the same update with a slightly different start time.
 fn forget_twin(dir: &Path, began: Stamp) {
     for path in files(dir) {
         let at = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).map(Stamp);
@@ -108,12 +117,13 @@ fn save(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Resu
     Ok(())
 }
 
+/// Atomically replaces `dir/name` with a file that only the owner can access, syncing both the file and the directory.
 pub(super) fn put(dir: &Path, name: &str, text: &[u8]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     write_atomic(&dir.join(name), |out| out.write_all(text))
 }
 
-/// The files of a directory, the newest roll first.
+/// Lists the stored updates in `dir`, newest first.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
@@ -129,7 +139,8 @@ fn prune(dir: &Path) {
     }
 }
 
-/// The newest roll of a context, when somebody watched it within the last day. What cannot be read is passed over.
+/// Loads the newest rolling update of `context` if it was observed within the last day. Returns `None` if its file
+/// cannot be read.
 pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate> {
     let path = files(&directory(state_dir, context)).into_iter().next()?;
     let text = fs::read(&path).ok()?;

@@ -1,4 +1,4 @@
-//! How nodes are serviced: who reboots them, what runs on them before, how their power is reached.
+//! Options for servicing nodes: the reboot method, user-defined commands and BMC access.
 
 use crate::backend::power::Bmc;
 use crate::domain::ids::NodeName;
@@ -8,55 +8,61 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+/// How a node is rebooted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum RebootMethod {
     /// `systemctl reboot` over SSH.
     #[default]
     Ssh,
-    /// A program on this machine, with `{node}` and `{address}` filled in.
+    /// A local program, with `{node}` and `{address}` substituted in its arguments.
     Command(Vec<String>),
-    /// The engineer, by hand; proven like the others.
+    /// The user reboots the node manually. The reboot is verified as with the other methods.
     Manual,
 }
 
-/// What runs on a host before its reboot, or on this machine instead of it.
+/// A user-defined command that runs on a host or on the local machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Patch {
     pub argv: Vec<String>,
     pub limit: Duration,
 }
 
-/// Choices about servicing, as plain data. Holds no secret: passwords are read where they are needed.
+/// Options for servicing nodes. Contains no secrets, since passwords are read at the point of use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceOptions {
     pub executor: RebootMethod,
+    /// Timeout for the reboot command.
     pub command_limit: Duration,
-    /// This program, with the flags that let it find the same configuration and contexts.
+    /// The pitstop command line, with the flags needed to find the same configuration and contexts.
     pub program: Vec<String>,
-    /// What runs before; `None` = nothing.
+    /// The command to run on the host before its reboot, if any.
     pub patch: Option<Patch>,
     /// Commands that a roll can run instead of a reboot, by name.
     pub commands: BTreeMap<String, Patch>,
-    /// What has to end with 0 before a command runs for a node, and after it, by the command's name.
+    /// Programs that must exit 0 before a command runs for a node, by command name.
     pub guards: BTreeMap<String, Vec<String>>,
+    /// Programs that must exit 0 after a command has run for a node, by command name.
     pub checks: BTreeMap<String, Vec<String>>,
     pub bmc: BTreeMap<NodeName, Bmc>,
     pub replace: Replace,
+    /// The local hook that runs before any node is changed.
     pub before: Option<Patch>,
+    /// The local hook that runs after the nodes are back.
     pub after: Option<Patch>,
     /// Flags for `kubeadm upgrade`.
     pub kubeadm_flags: Vec<String>,
-    /// Where every host has an archive with the images of an upgrade; `None` = they are pulled.
+    /// Path of an archive of the upgrade images that exists on every host. If `None`, the images are pulled.
     pub images: Option<String>,
 }
 
-/// How a new machine is made in the place of one that is lost.
+/// How a replacement for a lost machine is provisioned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replace {
-    /// Makes it; `None` = the operator does, by hand.
+    /// The command that provisions the machine. If `None`, the user provisions it manually.
     pub command: Option<Patch>,
-    /// Ends with 0 when the provisioner would change nothing else; `None` = that is not asked.
+    /// An optional command that exits 0 if the provisioner would change nothing else.
     pub check: Option<Patch>,
+    /// Additional time allowed for manual provisioning.
     pub by_hand: Duration,
 }
 
@@ -87,7 +93,7 @@ impl Default for ServiceOptions {
 }
 
 impl RebootMethod {
-    /// The command that a person could type instead.
+    /// Returns the equivalent command line for a user to run.
     pub fn words(&self, node: &NodeName, address: Option<&str>) -> String {
         match self {
             Self::Ssh => crate::cmd!("ssh {} sudo -n /usr/bin/systemctl reboot", node),
@@ -97,7 +103,7 @@ impl RebootMethod {
     }
 }
 
-/// Why a command of this machine cannot be started; `None` = its program is there. It is asked before a node is touched.
+/// Returns an error message if the program in `argv` cannot be found locally. Called before any node is changed.
 pub fn missing(argv: &[String]) -> Option<String> {
     let program = argv.first()?;
     let is_there = if program.contains('/') {
@@ -109,6 +115,7 @@ pub fn missing(argv: &[String]) -> Option<String> {
     (!is_there).then(|| format!("the program {program} is not on this machine, or not on PATH"))
 }
 
+/// Formats `argv` as a shell command line, with placeholders substituted and secrets redacted.
 pub fn typed(argv: &[String], node: &NodeName, address: Option<&str>) -> String {
     let fill = |word: &String| {
         let word = word.replace("{node}", node.as_str());

@@ -1,4 +1,4 @@
-//! What the engine is given: the back ends, and plain choices about places and times.
+//! The backends and settings that the engine runs with.
 
 use crate::backend::etcd::Etcd;
 use crate::backend::host::Hosts;
@@ -13,85 +13,90 @@ use crate::engine::service::ServiceOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Everything a run needs to reach the world.
+/// The clients and settings that a run uses.
 #[derive(Clone)]
 pub struct Backends {
     pub cluster: Cluster,
-    /// The etcd members; `None` = not configured.
+    /// The etcd client, or `None` if etcd is not configured.
     pub etcd: Option<Etcd>,
-    /// The hosts over SSH; `None` = not configured.
+    /// The SSH client for hosts, or `None` if SSH is not configured.
     pub hosts: Option<Hosts>,
-    /// Who has the word at which budget: drains and resolutions of this process share it.
+    /// PDB reservations, shared by all drains and remedies in this process.
     pub reserved: Reserved,
     pub probes: ProbeRunner,
     pub settings: Settings,
 }
 
-/// Choices as plain data.
+/// The engine's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     pub context: String,
-    /// Who we are, as noted on nodes and in the lease: `user@host`.
+    /// The identity recorded on nodes and in the lease, as `user@host`.
     pub holder: String,
     pub lease_namespace: String,
     pub snapshot_dir: PathBuf,
     pub backup: Backup,
-    /// Our state directory; journals go to `runs/` in it.
+    /// The state directory. Journals are stored in its `runs/` subdirectory.
     pub state_dir: PathBuf,
     pub timing: Timing,
     pub service: ServiceOptions,
     pub components: Vec<ComponentSpec>,
 }
 
-/// What becomes of snapshots and archives besides being stored.
+/// Upload, retention and encryption settings for snapshots and archives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Backup {
-    /// Where copies go; `None` = nowhere.
+    /// The destination for copies, if any.
     pub upload: Option<Upload>,
-    /// How many snapshots of a cluster, and archives of a node, stay in the directory; 0 = all.
+    /// Number of snapshots per cluster and archives per node to retain locally. Zero retains all.
     pub keep: usize,
-    /// For whom what is stored is sealed; empty = it is not.
+    /// The recipients to encrypt backups for. If empty, backups are not encrypted.
     pub recipients: Vec<Recipient>,
-    /// How old the newest scheduled backup of etcd may be that succeeded; `None` = nothing is demanded.
+    /// Maximum age of the newest successful scheduled etcd backup. If `None`, the age is not checked.
     pub max_age: Option<Duration>,
 }
 
-/// How long things may take, and how often they are looked at.
+/// Timeouts and polling intervals.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
+    /// How long to wait for a worker to settle after it is serviced.
     pub settle: Duration,
+    /// How long to wait for a control-plane node to settle after it is serviced.
     pub settle_control_plane: Duration,
+    /// Interval between the two rounds of checks that must both pass.
     pub verify_interval: Duration,
     pub etcd_sample_interval: Duration,
-    /// How often something is asked again that cannot be watched.
+    /// Polling interval for state that cannot be watched.
     pub poll: Duration,
-    /// A heartbeat or a reading older than this is not fresh.
+    /// Age beyond which a heartbeat or check result is stale.
     pub fresh: Duration,
-    /// A host that was asked to reboot must be gone within this time.
+    /// How long a host may take to go down after a reboot request.
     pub gone: Duration,
-    /// A host that is gone must answer again within this time.
+    /// How long a host may take to respond again after going down.
     pub back: Duration,
-    /// A host that answers must have a Ready node within this time.
+    /// How long a node may take to become Ready once its host responds.
     pub ready: Duration,
-    /// The gates after a reboot must pass within this time.
+    /// How long the checks may take to pass after a reboot.
     pub verify: Duration,
-    /// How long a renewal of the maintenance lease counts; it is renewed three times as often.
+    /// Duration of the maintenance lease, which is renewed three times per duration.
     pub lease: Duration,
     pub windows: Windows,
 }
 
 impl Timing {
+    /// Returns the settle period for a node of the given role.
     pub fn quiet(&self, is_master: bool) -> Duration {
         if is_master { self.settle_control_plane } else { self.settle }
     }
 }
 
 impl Timing {
-    /// Time for reading all gates: two etcd samples, and every call with its own deadline.
+    /// Returns the time allowed for one round of checks: two etcd samples plus the timeouts of the individual requests.
     pub fn gates(&self) -> Duration {
         self.etcd_sample_interval + Duration::from_mins(1)
     }
 
+    /// Returns the settle period that `plan` was built with, or the worker setting if it has no settle step.
     pub fn quiet_of(&self, plan: &Plan) -> Duration {
         let settle = plan.steps.iter().find(|step| step.kind == StepKind::Settle);
         settle.map_or(self.settle, |step| step.timeout.saturating_sub(self.gates()))
@@ -106,7 +111,7 @@ impl Default for Timing {
             verify_interval: Duration::from_secs(10),
             etcd_sample_interval: Duration::from_secs(5),
             poll: Duration::from_secs(1),
-            // a kubelet writes its status every 10 s at most and at least every 5 min, but renews its lease every 10 s
+            // A kubelet posts its status between every 10s and every 5m, but renews its lease every 10s.
             fresh: Duration::from_secs(40),
             gone: Duration::from_mins(2),
             back: Duration::from_mins(10),

@@ -1,5 +1,6 @@
-//! The pods that gates and the checklist look at: those that the cluster stands on. On a large cluster they are a small part of all,
-//! and the other namespaces are not read for them again and again.
+//! Lists the system pods that the checks and the component checklist inspect.
+//!
+//! On a large cluster they are a small fraction of all pods, so this avoids listing the other namespaces repeatedly.
 
 use super::settings::Backends;
 use crate::backend::error::Error;
@@ -14,7 +15,7 @@ fn counts(pod: &PodRow) -> bool {
         || pod.labels.get("k8s-app").is_some_and(|app| app == "kube-dns")
 }
 
-/// At least these pods; all where that is no more work.
+/// Fetches at least the system pods. The result may contain all pods if that costs nothing extra.
 pub async fn read(backends: &Backends) -> Result<Pods, Error> {
     let configured = backends.settings.components.iter().map(|component| component.namespace.clone());
     let always: BTreeSet<String> = configured.chain(["kube-system".to_owned()]).collect();

@@ -1,4 +1,4 @@
-//! Rows and settings that the engine's own tests share.
+//! Fixtures shared by the engine's unit tests.
 
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
@@ -7,6 +7,7 @@ use crate::engine::settings::{Backup, Settings, Timing};
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// Returns a sample node with the given name and role.
 pub(crate) fn node(name: &str, role: &str) -> NodeRow {
     NodeRow {
         name: name.into(),
@@ -19,6 +20,7 @@ pub(crate) fn node(name: &str, role: &str) -> NodeRow {
     }
 }
 
+/// Returns default settings for the `sim` context.
 pub(crate) fn settings() -> Settings {
     Settings {
         context: "sim".into(),
@@ -33,6 +35,7 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
+/// Returns a step of the given kind on `node`, with a one-minute timeout.
 pub(crate) fn step(kind: StepKind, node: &str) -> Step {
     Step {
         node: Some(NodeName::from(node)),

@@ -1,12 +1,12 @@
-//! `pitstop check`: every gate of the whole cluster. 0 pass, 2 findings, 1 could not tell.
+//! `pitstop check`: runs every cluster-wide check. Exits 0 on success, 2 on findings and 1 if a result is unknown.
 //!
-//! A healthy cluster is one line. Otherwise there is one line per object with something wrong: kind, name, what is wrong,
-//! and, divided by ` | `, its owner, for how long, and a hint; then one line, beginning with `?`, per gate that could not be
-//! told. How many there are goes to standard error.
+//! A healthy cluster produces one line, which also lists the checks that do not apply. Otherwise each affected object
+//! gets a line with its kind, name and problem, followed by its owner, the duration and a hint, separated by ` | `.
+//! Checks that could not be evaluated follow on lines that start with `?`. The totals go to stderr.
 //!
-//! Findings are what hinders or endangers maintenance: nodes that are not Ready, come and go, or are cordoned; locks and
-//! other tools at work; budgets that forbid every disruption, are broken or overlap; control-plane parts, system-critical
-//! pods, network, name service and etcd that are not in order. What does not apply to a cluster is said in the one line.
+//! A finding is anything that hinders or endangers maintenance: NotReady, flapping or cordoned nodes; locks and other
+//! active tools; PDBs that allow no disruption, are broken or overlap; and unhealthy control-plane components,
+//! system-critical pods, networking, DNS or etcd.
 
 use super::{Exit, Format, json, line, notice};
 use crate::domain::finding::{Finding, findings};
@@ -20,16 +20,16 @@ use crate::engine::{Backends, version_skew};
 use serde::Serialize;
 use std::time::Duration;
 
-/// What `-o json` writes. Field names are stable.
+/// The JSON output of `pitstop check`. Field names are stable.
 #[derive(Debug, Serialize)]
 struct CheckJson<'a> {
     context: &'a str,
     /// `pass`, `findings` or `unknown`.
     verdict: &'static str,
-    /// When it was read, in milliseconds since the epoch.
+    /// The time of the check, in milliseconds since the Unix epoch.
     at: Stamp,
     findings: &'a [Finding],
-    /// Gates that could not be told.
+    /// Checks that could not be evaluated.
     unknown: Vec<Unknown<'a>>,
     gates: &'a [Gate],
     /// Checks that were left out because they were not requested.
@@ -45,7 +45,7 @@ struct Unknown<'a> {
 
 /// Checks the whole cluster. With `with_hosts`, also logs in to the host of every Ready Linux node.
 pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Report> {
-    // without the API nothing at all can be told: one sentence instead of a list of unknowns
+    // No check can run without the API server, so report one error instead of a list of unknowns.
     if let Err(error) = backends.cluster.version().await {
         return Err(explain(backends, error.into()).await);
     }
@@ -109,6 +109,7 @@ fn unknown(gates: &[Gate]) -> impl Iterator<Item = &Gate> {
     gates.iter().filter(|gate| gate.verdict == Verdict::Unknown)
 }
 
+/// Formats the checks that could not be evaluated, one line per distinct cause.
 fn untold(gates: &[Gate]) -> Vec<String> {
     let mut causes: Vec<(String, Vec<&str>)> = Vec::new();
     for gate in unknown(gates) {
@@ -121,13 +122,15 @@ fn untold(gates: &[Gate]) -> Vec<String> {
     causes.into_iter().map(|(why, names)| format!("? {why} (not told: {})", names.join(", "))).collect()
 }
 
+/// Rewrites an RBAC denial as a message with a fix. Returns `None` for any other evidence.
 fn no_right(evidence: &str) -> Option<String> {
     let (_, refused) = evidence.split_once(" cannot ")?;
     let resource = refused.split_once("resource \"")?.1.split('"').next()?;
     Some(format!("not allowed to read {resource}. Bind the ClusterRole pitstop-viewer of rbac.yaml"))
 }
 
-/// `ok: lab: 13 of 15 checks pass; not applicable: workers (there is no worker)`.
+/// Formats the summary for a healthy cluster, such as `ok: lab: 13 of 15 checks pass; not applicable: workers (there is
+/// no worker)`.
 fn healthy(context: &str, gates: &[Gate]) -> String {
     let left_out: Vec<String> = gates
         .iter()

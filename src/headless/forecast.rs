@@ -1,4 +1,4 @@
-//! A forecast as text for people, and as JSON with stable names.
+//! Formats a drain forecast as text, or as JSON with stable field names.
 
 use super::text::wrapped;
 use crate::domain::drain::PodClass;
@@ -8,13 +8,14 @@ use crate::engine::forecast::{DrainForecast, counts, words};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// The JSON form of a drain forecast.
 #[derive(Debug, Serialize)]
 pub(super) struct ForecastJson {
     #[serde(flatten)]
     verdict: VerdictPage,
-    /// Node by node, in the order in which they are drained.
+    /// The forecast for each node, in drain order.
     nodes: Vec<NodePage>,
-    /// What could not be read, each in a sentence.
+    /// One message for each input that could not be read.
     notes: Vec<String>,
 }
 
@@ -24,20 +25,20 @@ struct VerdictPage {
     verdict: &'static str,
     summary: String,
     blocks: Vec<BlockPage>,
-    /// Budgets that are waited for, as `namespace/name`.
+    /// The PDBs that the drain waits for, as `namespace/name`.
     waits_for: Vec<String>,
-    /// On what it depends, where it cannot be told.
+    /// The reasons why the outcome cannot be predicted.
     unclear: Vec<String>,
 }
 
-/// One pod that stays behind.
+/// A pod that blocks the drain.
 #[derive(Debug, Serialize)]
 struct BlockPage {
     namespace: String,
     pod: String,
-    /// `namespace/name`; null = something else than a budget.
+    /// The blocking PDB as `namespace/name`, or null if the cause is not a PDB.
     budget: Option<String>,
-    /// It may not be moved with these options.
+    /// Whether the drain options forbid evicting the pod.
     refused: bool,
     why: String,
     waiting_helps: bool,
@@ -62,13 +63,13 @@ struct PodPage {
     reasons: Vec<String>,
     /// `moves`, `waits`, `blocked`, `unclear` or `stays`.
     expected: &'static str,
-    /// The budget that it waits for or that blocks it, as `namespace/name`.
+    /// The PDB that delays or blocks the eviction, as `namespace/name`.
     budget: Option<String>,
-    /// Why it waits, is blocked, or cannot be told.
+    /// The reason why the eviction is delayed, blocked or unpredictable.
     why: Option<String>,
     /// `none`, `elsewhere`, `nowhere`, `unclear`, `lost` or `returns`.
     replacement: &'static str,
-    /// Why there is no place for it, or none may be.
+    /// The reason why the replacement pod is, or may be, unschedulable.
     replacement_why: Option<String>,
     tied_to: Option<String>,
     warnings: Vec<String>,
@@ -178,10 +179,10 @@ impl PodPage {
     }
 }
 
-/// The columns of a terminal as most are.
+/// The line width in columns.
 const WIDTH: usize = 80;
 
-/// A forecast in lines that fit 80 columns: the answer first, then what stands in the way, then the rest.
+/// Formats a forecast for 80 columns: the verdict first, then the blockers, then the remaining pods.
 pub(super) fn lines(label: &str, told: &DrainForecast) -> Vec<String> {
     let mut lines = wrapped(label, &told.verdict().words(), WIDTH);
     for note in &told.notes {
@@ -200,7 +201,8 @@ pub(super) fn lines(label: &str, told: &DrainForecast) -> Vec<String> {
     lines
 }
 
-/// The pods of a node: those that stand in the way each in full, the others by what they have in common.
+/// Formats a node's pods. Pods that delay or block the drain are listed individually, and the rest are grouped by
+/// outcome.
 fn of_pods(pods: &[Forecast]) -> Vec<String> {
     let mut lines = Vec::new();
     let (mut go, mut rest): (Vec<&PodKey>, BTreeMap<String, Vec<&PodKey>>) = (Vec::new(), BTreeMap::new());
@@ -234,6 +236,7 @@ fn of_pods(pods: &[Forecast]) -> Vec<String> {
     lines
 }
 
+/// Returns the pod's position in the listing, from 0 (refused) to 4 (no problem).
 fn place(pod: &Forecast) -> usize {
     match (&pod.class, &pod.expectation) {
         (PodClass::Refuse(_), _) => 0,

@@ -1,4 +1,4 @@
-//! `pitstop runs handover`: has a run end after the step under way, so that a colleague can go on with it.
+//! `pitstop runs handover`: stops a run after its current step so that a colleague can resume it.
 
 use super::{Exit, Format, json, line, notice};
 use crate::domain::config::Policy;
@@ -8,6 +8,7 @@ use crate::domain::report::Report;
 use crate::engine::journal::Record;
 use crate::engine::{Backends, handover};
 
+/// Requests a handover, waits for the run to stop and prints the command that resumes it.
 pub async fn hand_over(
     backends: &Backends,
     policy: &Policy,
@@ -25,7 +26,7 @@ pub async fn hand_over(
     Ok(Exit::Done)
 }
 
-/// It was asked for by its name, and changes nothing but who goes on.
+/// Grants a permit without prompting, because the user named the run and a handover only changes who continues it.
 fn permit(policy: &Policy, record: &Record) -> Result<Permit, Report> {
     let request = Request::new(Kind::Unlock, record.header.nodes.clone());
     let given = Confirmation::Flag { context: Some(policy.context.clone()) };

@@ -1,6 +1,6 @@
-//! Before a run on the command line: the hosts are asked once, and what SSH asks back is put to the engineer.
+//! Connects to the hosts before a headless run and prompts for SSH passphrases and unknown host keys.
 //!
-//! Only on a terminal. Without one the gates say what is missing.
+//! Without a terminal this is skipped, and the checks report what is missing.
 
 use super::prompt::{self, LinePrompt};
 use crate::backend::host::Hosts;
@@ -11,11 +11,10 @@ use crate::domain::report::Report;
 use std::path::PathBuf;
 
 const TRIES: usize = 3;
-/// A host that asks one thing after another (jump hosts, keys) is asked again this often at most.
+/// The maximum number of connection attempts per host. Each jump host or key may need its own prompt.
 const ROUNDS: usize = 8;
 
-/// Asks the hosts of these nodes for a sign of life and answers what stands in its way. A host that does not answer is the
-/// gates' matter.
+/// Connects to the host of each node, prompting as needed. Unreachable hosts are left for the checks to report.
 pub(super) async fn introduce(
     hosts: &Hosts,
     rows: &[NodeRow],
@@ -43,6 +42,7 @@ pub(super) async fn introduce(
     Ok(())
 }
 
+/// Prompts for the passphrase of the key at `path`. Returns whether the key was unlocked.
 async fn unlock(hosts: &Hosts, path: &str, prompt: &mut LinePrompt) -> Result<bool, Report> {
     for _ in 0..TRIES {
         let Some(typed) = prompt.ask_masked(&format!("passphrase of the key {path} (empty = none):")).await?
@@ -57,6 +57,7 @@ async fn unlock(hosts: &Hosts, path: &str, prompt: &mut LinePrompt) -> Result<bo
     Ok(false)
 }
 
+/// Prompts the user to accept an unknown host key. Returns whether the key was recorded.
 async fn trust(hosts: &Hosts, host: &UnknownHost, prompt: &mut LinePrompt) -> Result<bool, Report> {
     super::notice(&format!(
         "the host {} shows a key that is not recorded: {} {}",

@@ -1,4 +1,4 @@
-//! `pitstop info`: versions and places, for bug reports and for finding things.
+//! `pitstop info`: prints versions and paths, for bug reports and troubleshooting.
 
 use super::{Exit, Format, json, line};
 use crate::domain::etcd::place::Discovery;
@@ -7,17 +7,17 @@ use crate::engine::known::recall;
 use crate::engine::{Backends, locate};
 use serde::Serialize;
 
-/// What is known without a cluster.
+/// Information that is available without a cluster connection.
 #[derive(Debug, Clone, Serialize)]
 pub struct Surroundings {
     pub version: String,
     pub config: String,
-    /// The table of it that holds for the context; null = the defaults hold.
+    /// The configuration table that applies to the context, or `None` if the defaults apply.
     pub table: Option<String>,
     pub unused_tables: Vec<String>,
     pub state_dir: String,
     pub runs: String,
-    /// Who we are to others: `user@host`.
+    /// The `user@host` identity that other users see.
     pub holder: String,
 }
 
@@ -29,13 +29,13 @@ struct InfoJson<'a> {
     snapshots: Option<String>,
     server: Option<String>,
     identity: Option<String>,
-    /// Where etcd lives, how it is reached and what was wrong with other ways; one line each.
+    /// Lines that describe where etcd runs, how it is reached and why other access methods failed.
     etcd: Vec<String>,
-    /// Why the cluster cannot be spoken to.
+    /// The reason why the cluster is unreachable.
     trouble: Option<String>,
 }
 
-/// Shows it; a cluster that cannot be reached is said, and is no error here.
+/// Prints local and cluster information. An unreachable cluster is included in the output and is not an error.
 pub async fn info(
     facts: &Surroundings,
     backends: Result<Backends, Report>,

@@ -1,8 +1,9 @@
-//! The same plans without a screen: lines for people, or JSON for programs.
+//! The non-interactive front end, which runs the same plans as the console and prints text or JSON.
 //!
-//! With `-o json`, a run is one [`RunEvent`](crate::domain::run::RunEvent) a line, in order, the last one `finished`;
-//! `watch` has lines of its own (see [`watch`]), and everything else is one object. Field names are stable. An error goes to standard error: as text, or with `-o json` as one
-//! object `{"error": {"kind", "message", "causes", "hint"}}`.
+//! With `-o json`, a run prints one `RunEvent` per line, in order, ending with `finished`. `watch` has its own line
+//! format, and every other command prints a single object. Field names are stable.
+//!
+//! Errors go to stderr, as text or, with `-o json`, as `{"error": {"kind", "message", "causes", "hint"}}`.
 
 pub mod check;
 mod forecast;
@@ -30,24 +31,27 @@ use crate::domain::text::is_unprintable;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Text,
     Json,
 }
 
+/// The exit status of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     Done,
-    /// It could not be done, or not be told.
+    /// The command failed or could not determine a result.
     Error,
-    /// Findings, or a gate that is not passed.
+    /// There are findings, or a check did not pass.
     Findings,
     Stopped,
     Interrupted,
 }
 
 impl Exit {
+    /// Returns the process exit code.
     pub fn code(self) -> u8 {
         match self {
             Self::Done => 0,
@@ -58,7 +62,8 @@ impl Exit {
         }
     }
 
-    /// For something that failed: pitstop's own no (a gate, the ladder, a lock) is a finding.
+    /// Returns the exit status for a failure. A denial by pitstop itself (a check, a missing confirmation or a lock)
+    /// counts as a finding.
     pub fn of(kind: FailureKind) -> Self {
         match kind {
             FailureKind::Denied => Self::Findings,
@@ -68,11 +73,13 @@ impl Exit {
     }
 }
 
-/// Whether anybody reads standard output: set when a pipe is found closed at its other end.
+/// Set once a write to stdout fails with a broken pipe.
 static IS_UNREAD: AtomicBool = AtomicBool::new(false);
 
-/// Writes a line to standard output. Whoever has read enough (`| head`) closes the pipe: the rest is left out, which is no
-/// error, and the command ends as it would have. What goes on by itself looks at [`is_unread`].
+/// Writes a line to stdout.
+///
+/// A broken pipe, as caused by `| head`, is not an error: the output is dropped and the command exits normally.
+/// Long-running commands should poll `is_stdout_closed`.
 pub fn line(text: &str) -> Result<(), Report> {
     write_line(&printable(text))
 }
@@ -98,10 +105,12 @@ fn unwritten(error: std::io::Error) -> Report {
     Report::new(FailureKind::Local, format!("standard output cannot be written: {error}"))
 }
 
+/// Returns `true` if the reader has closed stdout.
 pub(crate) fn is_unread() -> bool {
     IS_UNREAD.load(Ordering::Relaxed)
 }
 
+/// Writes `value` to stdout as one line of JSON.
 pub fn json(value: &impl serde::Serialize) -> Result<(), Report> {
     let text = serde_json::to_string(value).map_err(|error| {
         Report::new(FailureKind::Unexpected, format!("JSON could not be written: {error}"))
@@ -109,19 +118,21 @@ pub fn json(value: &impl serde::Serialize) -> Result<(), Report> {
     write_line(&text)
 }
 
+/// Writes a line to stderr.
 pub fn notice(text: &str) {
-    // nothing can be done when standard error is gone
+    // A failure to write to stderr cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "{}", printable(text)));
 }
 
+/// Writes a failure to stderr as a JSON object.
 pub fn complain_in_json(report: &Report) {
     let text = serde_json::json!({ "error": report }).to_string();
     notice(&text);
 }
 
-/// Writes an error to standard error, as the command line shows all errors: a sentence, reasons, a hint.
+/// Writes a failure to stderr with its message, causes and hint.
 pub fn complain(report: &Report) {
     let mut out = std::io::stderr().lock();
-    // nothing can be done when standard error is gone
+    // A failure to write to stderr cannot be reported.
     drop(write!(out, "{}", printable(&text::error(report))));
 }

@@ -1,5 +1,6 @@
-//! Tells people who look elsewhere of a run without a screen: on the terminal, if standard error is one, and through the
-//! webhook. Nothing here is waited for while the run goes; what could not be told is a line of the log.
+//! Sends notifications about a headless run to the webhook and, if stderr is a terminal, to the terminal.
+//!
+//! Delivery never blocks the run. Failures are logged.
 
 use crate::backend::notifier::Notifier;
 use crate::domain::notice::{Notice, headline, is_urgent, notice};
@@ -8,15 +9,17 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 
+/// How long to wait for pending notifications once the run has ended.
 const PARTING: Duration = Duration::from_secs(5);
 
+/// Sends notifications and updates the terminal title for one run.
 pub(super) struct RunNotices {
     notifier: Notifier,
     context: String,
     is_terminal: bool,
     title: String,
     posts: JoinSet<()>,
-    /// A step waits: told when nobody answers.
+    /// The delayed notification for a waiting step. It is canceled if the run continues first.
     waiting: Option<AbortHandle>,
 }
 
@@ -26,7 +29,7 @@ impl RunNotices {
         Self { notifier, context, is_terminal, title: String::new(), posts: JoinSet::new(), waiting: None }
     }
 
-    /// An event happened; `run` is the view with it.
+    /// Handles a run event. `run` must already reflect `change`.
     pub(super) fn hear(&mut self, run: &RunView, change: &RunChange) {
         if matches!(
             change,
@@ -59,6 +62,7 @@ impl RunNotices {
         }
     }
 
+    /// Cancels the delayed notification and waits up to `FLUSH_TIMEOUT` for the others.
     pub(super) async fn finish(mut self) {
         if let Some(waiting) = self.waiting.take() {
             waiting.abort();
@@ -80,7 +84,7 @@ async fn send(notifier: &Notifier, is_terminal: bool, notice: &Notice) {
     }
 }
 
-/// Escapes for the terminal; nothing can be done when it is gone.
+/// Writes escape sequences to stderr, ignoring errors.
 fn write(escapes: &str) {
     let mut out = std::io::stderr().lock();
     drop(out.write_all(escapes.as_bytes()).and_then(|()| out.flush()));

@@ -22,7 +22,7 @@ use serde::Serialize;
 
 const WIDTH: usize = 80;
 
-/// What `-o json` writes. Durations are in seconds.
+/// The JSON output of `pitstop plan`. Durations are in seconds.
 #[derive(Debug, Serialize)]
 struct PlanJson<'a> {
     context: &'a str,
@@ -31,17 +31,17 @@ struct PlanJson<'a> {
     reasons: Vec<&'a Report>,
     /// Every check that was evaluated.
     gates: &'a [Gate],
-    /// `cordon`, `drain`, `reboot`, …
+    /// The run kind, such as `cordon`, `drain` or `reboot`.
     kind: Kind,
     nodes: &'a [NodeName],
-    /// What draining them would meet; null where nothing is drained.
+    /// The drain forecast, or null if the run drains nothing.
     forecast: Option<ForecastPage>,
-    /// How long a roll takes; null for everything else.
+    /// The estimated duration of a roll, or null for other kinds.
     estimate: Option<&'a RollEstimate>,
-    /// What an upgrade changes, and the rules; left out for everything else.
+    /// The version changes and checks of an upgrade. Omitted for other kinds.
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<&'a UpgradePlan>,
-    /// The components as they are counted now; null where they are not looked at.
+    /// The current component counts, or null if the run does not check components.
     components: Option<&'a [ExpectedComponent]>,
     confirm: Option<&'a ConfirmLevel>,
     denied: Option<&'a Report>,
@@ -88,7 +88,7 @@ pub async fn plan(
             write(policy, &prepared, &details)?;
         }
     }
-    // the process ends now: to free 150,000 pods one by one would take a tenth of its time
+    // The process is about to exit. Freeing 150,000 pods one by one would take a tenth of its run time.
     std::mem::forget(prepared.forecast);
     Ok(match result {
         Readiness::Ready => Exit::Done,
@@ -97,7 +97,7 @@ pub async fn plan(
     })
 }
 
-/// Which versions there are to upgrade to.
+/// Prints the versions that the cluster can be upgraded to.
 pub fn offers(offers: &Offers, format: Format) -> Result<Exit, Report> {
     match format {
         Format::Json => json(offers)?,
@@ -165,7 +165,7 @@ fn details(backends: &Backends, prepared: &Prepared) -> Vec<String> {
     lines
 }
 
-/// The components as they are now; `None` = the run does not look at them.
+/// Counts the checklist components, or returns `None` if the run does not check them.
 async fn counted(
     backends: &Backends,
     request: &Request,

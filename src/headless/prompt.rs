@@ -1,4 +1,4 @@
-//! Questions on a terminal. An empty line is never an answer.
+//! Interactive prompts on the terminal. An empty line never counts as an answer.
 
 use crate::domain::report::{FailureKind, Report};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -7,12 +7,12 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin};
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
-/// Whether somebody can be asked: both ends are a terminal.
+/// Returns `true` if both stdin and stderr are terminals.
 pub(super) fn is_possible() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// Reads answers line by line.
+/// Reads responses to prompts from stdin, one line at a time.
 pub(super) struct LinePrompt {
     lines: Lines<BufReader<Stdin>>,
 }
@@ -22,8 +22,9 @@ impl LinePrompt {
         Self { lines: BufReader::new(tokio::io::stdin()).lines() }
     }
 
-    /// Asks until something is typed; `None` = the input has ended. The question goes to standard error, so that
-    /// standard output stays what was asked for.
+    /// Prompts until the user enters a non-empty line. Returns `None` at end of input.
+    ///
+    /// The prompt goes to stderr to keep stdout free for the command's output.
     pub(super) async fn ask(&mut self, question: &str) -> Result<Option<String>, Report> {
         let failed = |error: std::io::Error| {
             Report::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
@@ -41,14 +42,15 @@ impl LinePrompt {
         }
     }
 
-    /// Asks for something that is not to be seen; `None` = nothing was typed, or the input has ended.
+    /// Prompts for a secret with echo disabled. Returns `None` on an empty line, an interrupt or end of input.
     pub(super) async fn ask_masked(&mut self, question: &str) -> Result<Option<Zeroizing<String>>, Report> {
         let failed = |error: std::io::Error| {
             Report::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
         };
-        // heard from here on: an interrupt must not leave the terminal dumb
+        // Catch SIGINT from here on so that an interrupt cannot leave echo disabled.
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-        // before the question: hiding forgets what was typed until then, and an answer may come at once
+        // Disable echo before printing the prompt, because doing so discards pending input and the response may arrive
+        // immediately.
         let unseen = Unseen::begin()?;
         {
             let mut out = std::io::stderr().lock();
@@ -63,7 +65,7 @@ impl LinePrompt {
     }
 }
 
-/// Nothing typed is shown as long as this lives.
+/// Disables terminal echo until dropped.
 struct Unseen(Termios);
 
 impl Unseen {

@@ -1,5 +1,7 @@
-//! `pitstop plan resolve` and `pitstop run resolve`: why a budget blocks, which ways there are, and one of them carried
-//! out. The plan changes nothing.
+//! `pitstop plan resolve` and `pitstop run resolve`.
+//!
+//! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies one of
+//! them.
 
 use super::run::RunOptions;
 use super::{Exit, Format, json, line};
@@ -12,13 +14,14 @@ use crate::engine::resolve::{look, look_ahead, restrict_skips};
 use crate::engine::{Backends, PlanInput};
 use serde::Serialize;
 
+/// The arguments of `plan resolve` and `run resolve`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolveArgs {
-    /// `NAMESPACE/NAME` of the budget, one.
+    /// The PDB as `NAMESPACE/NAME`. Exactly one is required.
     pub budgets: Vec<String>,
-    /// `--remedy`.
+    /// The value of `--remedy`.
     pub remedy: Option<Remedy>,
-    /// `--pod`, each `NAMESPACE/NAME`.
+    /// The values of `--pod`, each as `NAMESPACE/NAME`.
     pub pods: Vec<String>,
     pub drain: DrainOptions,
 }
@@ -37,6 +40,7 @@ impl ResolveArgs {
         Ok(BudgetKey { namespace: namespace.into(), name: name.into() })
     }
 
+    /// Returns the names of the `--pod` arguments, which must be in the namespace of `budget`.
     fn named(&self, budget: &BudgetKey) -> Result<Vec<String>, Report> {
         let name = |text: &String| match place(text) {
             Some((namespace, name)) if namespace == budget.namespace => Ok(name),
@@ -57,14 +61,14 @@ fn wrong(words: String) -> Report {
     Report::new(FailureKind::Local, words)
 }
 
-/// An offer as `-o json` writes it.
+/// The JSON form of an offered remedy.
 #[derive(Debug, Serialize)]
 struct OfferPage<'a> {
-    /// 1 = the safest; two ways may share a rank.
+    /// The safety rank, where 1 is the safest. Remedies may share a rank.
     rank: u8,
     #[serde(flatten)]
     offer: &'a Offer,
-    /// Whether `run resolve` would carry it out now.
+    /// Whether `run resolve` would apply the remedy now.
     may_run: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     confirm: Option<ConfirmLevel>,
@@ -72,7 +76,7 @@ struct OfferPage<'a> {
     denied: Option<String>,
 }
 
-/// What `-o json` writes.
+/// The JSON output of `pitstop plan resolve`.
 #[derive(Debug, Serialize)]
 struct ResolveJson<'a> {
     context: &'a str,
@@ -88,14 +92,14 @@ struct ResolveJson<'a> {
 
 #[derive(Debug, Serialize)]
 struct FindingPage<'a> {
-    /// `D2`.
+    /// The finding's code, such as `D2`.
     code: &'static str,
     name: &'static str,
     #[serde(flatten)]
     finding: &'a crate::domain::remedy::BlockFinding,
 }
 
-/// Tells why a budget blocks and which ways there are. 2 = it blocks.
+/// Explains why a PDB blocks evictions and lists the remedies. Returns `Exit::Findings` if it blocks any.
 pub async fn plan(
     backends: &Backends,
     policy: &Policy,
@@ -209,6 +213,7 @@ fn write_offer(page: &OfferPage<'_>) -> Result<(), Report> {
     line(&format!("      after     {}", offer.restores))
 }
 
+/// Applies the remedy selected with `--remedy`, or prints the plan on a dry run.
 pub async fn run(
     backends: Backends,
     policy: &Policy,
@@ -240,6 +245,7 @@ pub async fn run(
     super::run::run(backends, policy, request, options).await
 }
 
+/// Fails unless `remedy` applies to the PDB and can be run from the command line now.
 fn check(analysis: &Analysis, remedy: Remedy) -> Result<(), Report> {
     let denied =
         |words: String| Err(Report::new(FailureKind::Denied, words).because(analysis.summary.clone()));

@@ -1,4 +1,4 @@
-//! `pitstop plan restore`: how to get etcd back from the newest verified snapshot. Changes nothing, and runs nothing.
+//! `pitstop plan restore`: prints the commands that restore etcd from the newest verified snapshot. It never runs them.
 
 use super::{Exit, Format, json, line, notice};
 use crate::backend::error::Error;
@@ -21,10 +21,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long anybody is asked; the cluster may well be down when this is read.
+/// The timeout for each query, because the cluster may be down.
 const ASK: Duration = Duration::from_secs(8);
 
-/// What `-o json` writes.
+/// The JSON output of `pitstop plan restore`.
 #[derive(Debug, Serialize)]
 struct RestoreJson<'a> {
     context: &'a str,
@@ -33,12 +33,12 @@ struct RestoreJson<'a> {
     parts: &'a [RestoreStep],
 }
 
-/// What the way is asked for.
+/// The options for planning a restore.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreRequest {
-    /// The nodes to restore on; empty = those whose hosts answer.
+    /// The nodes to restore on. If empty, all nodes with a reachable host are used.
     pub nodes: Vec<NodeName>,
-    /// The snapshot; the newest whole one, when none is named.
+    /// The snapshot to restore. Defaults to the newest valid one.
     pub from: Option<PathBuf>,
     /// Omit the first command, which stops the recipe while etcd has quorum.
     pub despite_quorum: bool,
@@ -46,12 +46,14 @@ pub struct RestoreRequest {
     pub config: Option<PathBuf>,
 }
 
+/// A snapshot and the instructions for restoring it.
 #[derive(Debug)]
 pub struct RestorePlan {
     pub file: SnapshotFile,
     pub recipe: Recipe,
 }
 
+/// Prints the restore plan. Returns `Exit::Findings` if it has no steps.
 pub async fn restore(backends: &Backends, wanted: &RestoreRequest, format: Format) -> Result<Exit, Report> {
     let RestorePlan { file, recipe } = way(backends, wanted).await?;
     match format {
@@ -99,6 +101,9 @@ fn has_quorum(view: &EtcdView) -> bool {
     view.leader().is_some() && !view.has_lost_quorum()
 }
 
+/// Selects a snapshot and builds the instructions for restoring it.
+///
+/// If etcd has quorum, the plan has no steps unless `despite_quorum` is set.
 pub async fn way(backends: &Backends, wanted: &RestoreRequest) -> Result<RestorePlan, Report> {
     let (rows, view, place) = ask(backends).await;
     let cluster_id = view.as_ref().and_then(|view| view.cluster_id).map(|id| format!("{id:016x}"));
@@ -140,7 +145,7 @@ pub async fn way(backends: &Backends, wanted: &RestoreRequest) -> Result<Restore
     Ok(RestorePlan { file, recipe })
 }
 
-/// The newest whole snapshot of a cluster, in the configured directory or where a run of this machine stored one.
+/// Finds the cluster's newest valid snapshot in the configured directory and in any directory used by a local run.
 fn newest(settings: &Settings, cluster_id: Option<&str>) -> Result<Option<SnapshotFile>, Error> {
     let stored = journal::list_all(&settings.state_dir).into_iter().flatten();
     let stored = stored.filter_map(|record| Some(record.checkpoint.snapshot?.parent()?.to_owned()));
@@ -149,6 +154,7 @@ fn newest(settings: &Settings, cluster_id: Option<&str>) -> Result<Option<Snapsh
     Ok(found?.into_iter().flatten().max_by_key(|file| file.meta.taken))
 }
 
+/// Fetches the nodes and the status and location of etcd, as far as they are available.
 async fn ask(backends: &Backends) -> (Vec<NodeRow>, Option<EtcdView>, Option<EtcdLocation>) {
     let seen = known::nodes(backends).await.unwrap_or_default();
     if seen.doubt.is_none() && !seen.nodes.is_empty() {
@@ -163,7 +169,9 @@ async fn ask(backends: &Backends) -> (Vec<NodeRow>, Option<EtcdView>, Option<Etc
     (seen.nodes, view, place)
 }
 
-/// A member that runs and is ahead of the snapshot, where nobody leads any more. With a leader an earlier state is what is wanted.
+/// Returns the label and revision of the running member that is furthest ahead of `revision`.
+///
+/// Returns `None` if there is a leader, because the user then intends to return to an earlier state.
 fn newer(view: &EtcdView, revision: i64) -> Option<(String, i64)> {
     if view.leader().is_some() {
         return None;
@@ -173,7 +181,7 @@ fn newer(view: &EtcdView, revision: i64) -> Option<(String, i64)> {
     known.max_by_key(|(_, known)| *known).filter(|(_, known)| *known > revision)
 }
 
-/// Whoever is not named is not restored on.
+/// Marks every peer that is not in `nodes` as lost. Does nothing if `nodes` is empty.
 fn choose(peers: &mut [Peer], nodes: &[NodeName]) -> Result<(), Report> {
     let is = |peer: &Peer, node: &NodeName| peer.node.as_ref() == Some(node) || peer.name == node.as_str();
     if let Some(node) = nodes.iter().find(|node| !peers.iter().any(|peer| is(peer, node))) {
@@ -187,7 +195,7 @@ fn choose(peers: &mut [Peer], nodes: &[NodeName]) -> Result<(), Report> {
     Ok(())
 }
 
-/// Lost is whose member is silent, and whose host does not answer either, where it can be asked.
+/// Marks a peer as lost if neither its etcd member nor its host responds.
 async fn find_lost(backends: &Backends, peers: &mut [Peer], view: Option<&EtcdView>, rows: &[NodeRow]) {
     let speaks = |peer: &Peer| {
         let members = view.into_iter().flat_map(|view| &view.members);

@@ -1,4 +1,4 @@
-//! What is forecast of a roll, as lines: its groups, what blocks, and how long it takes.
+//! Formats a roll forecast as text: its node groups, blockers and estimated duration.
 
 use super::text::wrapped;
 use crate::backend::clock::now;
@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MOST: usize = 20;
 const WIDTH: usize = 80;
 
+/// Formats the forecast for a roll. Returns no lines if `plan` is not a roll.
 pub(super) fn lines(plan: &Plan, forecast: &DrainForecast, estimate: &RollEstimate) -> Vec<String> {
     let Some(roll) = &plan.roll else { return Vec::new() };
     let mut lines = Vec::new();
@@ -96,7 +97,7 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
     lines
 }
 
-/// What an upgrade changes, and the rules that do not let it.
+/// Formats an upgrade's version changes and the checks that block it.
 pub(super) fn of_upgrade(plan: &UpgradePlan, distribution: Option<Distribution>) -> Vec<String> {
     let mut lines: Vec<String> = summary(&plan.versions).iter().map(|line| format!("  {line}")).collect();
     if distribution == Some(Distribution::External) {
@@ -110,7 +111,7 @@ pub(super) fn of_upgrade(plan: &UpgradePlan, distribution: Option<Distribution>)
     }
     for gate in closed {
         lines.extend(wrapped("  not passed     ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
-        // what helps several is said once
+        // Print a hint only once if several offenders share it.
         let hints: BTreeSet<&String> = gate.offenders.iter().filter_map(|one| one.hint.as_ref()).collect();
         for hint in hints {
             lines.extend(wrapped("                 ", hint, WIDTH));
@@ -119,20 +120,21 @@ pub(super) fn of_upgrade(plan: &UpgradePlan, distribution: Option<Distribution>)
     lines
 }
 
-/// What speaks for it: that it was done before, and what was asked beforehand.
+/// Formats the upgrade history and the result of the precondition command, if any.
 pub(super) fn before(backends: &Backends, plan: &Plan, allowed: Option<String>) -> Vec<String> {
     let earlier = earlier(backends, plan).map(|words| format!("  before         {words}"));
     let asked = allowed.iter().flat_map(|said| wrapped("  asked before   ", said, WIDTH));
     earlier.into_iter().chain(asked).collect()
 }
 
-/// Whether such an upgrade was done before, from this machine.
+/// Describes earlier upgrades from this machine to the same version. Returns `None` if `plan` is not an upgrade.
 fn earlier(backends: &Backends, plan: &Plan) -> Option<String> {
     let RollAction::Upgrade(upgrade) = &plan.roll.as_ref()?.options.action else { return None };
     let known = past_upgrades(&backends.settings.state_dir);
     Some(done_before(&known, &backends.settings.context, upgrade.to, now()))
 }
 
+/// Prints a roll's upgrade history, estimated duration and maintenance window to stderr.
 pub(super) fn announce(backends: &Backends, prepared: &Prepared) {
     let Some(estimate) = &prepared.estimate else { return };
     if let Some(words) = earlier(backends, &prepared.plan) {

@@ -1,4 +1,4 @@
-//! `pitstop run` and `pitstop snapshot`: the ladder on the command line, the run, its events as lines.
+//! `pitstop run` and `pitstop snapshot`: confirms a run, starts it and prints its events.
 
 mod conversation;
 
@@ -21,19 +21,20 @@ use crate::engine::forecast::DrainForecast;
 use crate::engine::{Backends, Caller, Prepared, Run, known, prepare, start};
 use conversation::{Conversation, Reply};
 
-/// How a run is confirmed and told.
+/// Options that control how a run is confirmed and reported.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
-    /// `--yes`.
+    /// Whether `--yes` was given.
     pub is_confirmed: bool,
     /// The value of an explicit `--context`.
     pub context: Option<String>,
-    /// `--dry-run`.
+    /// Whether `--dry-run` was given.
     pub is_dry: bool,
     pub format: Format,
     pub notifier: Notifier,
 }
 
+/// Plans, confirms and starts a run, then follows it to its end.
 pub async fn run(
     backends: Backends,
     policy: &Policy,
@@ -55,7 +56,7 @@ pub async fn run(
     let (request, world) = (&prepared.request, prepared.guard_input());
     let ask = ConfirmationInput { permit_for: PermitFor::Begin, policy, request, world };
     let permit = confirm(ask, options, &mut prompt).await?;
-    // a roll goes on by itself from node to node
+    // With `--yes`, a roll advances from node to node automatically.
     let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
     let plan = prepared.plan.clone();
     drop(prepared);
@@ -79,7 +80,7 @@ fn announce(backends: &Backends, prepared: &Prepared) {
     }
 }
 
-/// `pitstop runs unlock`: clears the maintenance lock that a run left behind.
+/// Releases a stale maintenance lock (`pitstop runs unlock`).
 pub async fn unlock(backends: Backends, policy: &Policy, options: &RunOptions) -> Result<Exit, Report> {
     let row = backends.cluster.lease_read(&backends.settings.lease_namespace).await?;
     let Some(row) = row else {
@@ -91,24 +92,24 @@ pub async fn unlock(backends: Backends, policy: &Policy, options: &RunOptions) -
     run(backends, policy, request, options).await
 }
 
-/// Lets the engineer answer what SSH asks before anything depends on it: hosts of the nodes, and of the control planes (etcd).
+/// Resolves SSH prompts for the target nodes and the control-plane nodes (for etcd) before the run needs them.
 async fn introduce(backends: &Backends, request: &Request, prompt: &mut LinePrompt) -> Result<(), Report> {
     let is_asked = request.kind.rules().uses_hosts && prompt::is_possible();
     let Some(hosts) = backends.hosts.as_ref().filter(|_| is_asked) else { return Ok(()) };
-    // the API that is away is told by whoever needs it
+    // An unreachable API server is reported later, by the code that needs it.
     let rows = if request.kind.rules().needs_api {
         backends.cluster.nodes().await.map_err(Report::from)
     } else {
         known::nodes(backends).await.map(|seen| seen.nodes)
     };
     let Ok(mut rows) = rows else { return Ok(()) };
-    // a host that is lost is not waited for
+    // Do not wait for the host that is being replaced.
     let is_lost = |row: &NodeRow| request.kind == Kind::Replace && request.nodes.contains(&row.name);
     rows.retain(|row| !is_lost(row) && (request.nodes.contains(&row.name) || row.is_control_plane()));
     super::hosts::introduce(hosts, &rows, prompt).await
 }
 
-/// What is to be confirmed, and what is known about it.
+/// A request to confirm, with the policy and cluster state that determine the confirmation level.
 pub(super) struct ConfirmationInput<'a> {
     pub(super) permit_for: PermitFor,
     pub(super) policy: &'a Policy,
@@ -116,7 +117,7 @@ pub(super) struct ConfirmationInput<'a> {
     pub(super) world: GuardInput<'a>,
 }
 
-/// The ladder on the command line: `--yes`, or the answer to a question.
+/// Obtains a permit, either from `--yes` or by prompting the user.
 pub(super) async fn confirm(
     ask: ConfirmationInput<'_>,
     options: &RunOptions,
@@ -124,7 +125,7 @@ pub(super) async fn confirm(
 ) -> Result<Permit, Report> {
     let ConfirmationInput { permit_for, policy, request, world } = ask;
     let level = demand_for(permit_for, policy, request, world)?;
-    // a snapshot changes nothing in the cluster, and was asked for by name
+    // A snapshot does not change the cluster and was requested explicitly.
     if options.is_confirmed || !request.kind.rules().changes_cluster {
         let given = Confirmation::Flag { context: options.context.clone() };
         return grant_for(permit_for, policy, request, world, given);
@@ -157,13 +158,15 @@ pub(super) async fn confirm(
         return Err(Report::new(FailureKind::Cancelled, format!("{} was not confirmed", request.kind)));
     }
     grant_for(permit_for, policy, request, world, Confirmation::Typed(typed)).map_err(|mut report| {
-        // what was typed was no: that is the operator's word, not a gate
+        // A wrong response means that the user declined, not that a check failed.
         report.kind = FailureKind::Cancelled;
         report
     })
 }
 
-/// Tells events until the run is over; answers its questions.
+/// Prints a run's events and handles its prompts until it ends.
+///
+/// The first signal cancels the run, and a second one returns immediately.
 pub(super) async fn follow(
     run: Run,
     options: &RunOptions,

@@ -1,4 +1,4 @@
-//! `pitstop runs`: earlier runs, from their journals.
+//! `pitstop runs`: lists and shows past runs from their journals.
 
 use super::{Exit, Format, complain, json, line, text};
 use crate::backend::clock::now;
@@ -16,14 +16,14 @@ use crate::engine::journal::{self, Record};
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-/// Answers how what a run left is now. Asks the cluster of its context, where that can be reached.
+/// A callback that fetches the current state of a run's leftover changes from its cluster, if reachable.
 pub type LeftoverCheck<'a> = &'a (dyn Fn(&Record) -> BoxFuture<'a, Vec<OpenChange>> + Sync);
 
-/// One thing that a run left, as `-o json` writes it.
+/// The JSON form of a leftover change.
 #[derive(Debug, Serialize)]
 struct LeftPage {
     what: String,
-    /// `still_so`, `put_back`, `changed`, `unknown`; none = nothing that could be looked up.
+    /// The current state: `still_so`, `put_back`, `changed` or `unknown`. Null if it cannot be looked up.
     now: Option<&'static str>,
     words: Option<String>,
 }
@@ -40,7 +40,7 @@ impl From<&OpenChange> for LeftPage {
     }
 }
 
-/// A run as `-o json` writes it.
+/// The JSON form of a run.
 #[derive(Debug, Serialize)]
 struct RunJson<'a> {
     id: &'a str,
@@ -53,17 +53,17 @@ struct RunJson<'a> {
     context: &'a str,
     holder: &'a str,
     left: Vec<String>,
-    /// How what it left is now, by the cluster's own word; of unsettled runs only.
+    /// The current state of the leftover changes, according to the cluster. Set only for unsettled runs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "leftovers")]
     open_changes: Vec<LeftPage>,
-    /// Its newest journal is in the cluster, not on this machine.
+    /// Whether the newest journal is in the cluster rather than on this machine.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     elsewhere: bool,
-    /// When a process elsewhere showed for the last time that it lives.
+    /// The time of the last heartbeat from the process on another machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     seen: Option<Stamp>,
-    /// It ended otherwise than well and left something: to be resumed or aborted.
+    /// Whether the run ended unsuccessfully with leftover changes and must be resumed or aborted.
     unsettled: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     run: Option<&'a RunView>,
@@ -97,7 +97,7 @@ fn step(record: &Record) -> Option<StepKind> {
     view.current().and_then(|index| view.steps.get(index)).map(|view| view.step.kind)
 }
 
-/// Lists runs; one JSON object a line. What an unsettled one left is held against its cluster.
+/// Lists runs, one per line. The leftover changes of unsettled runs are verified against the cluster.
 pub async fn list(
     records: Vec<Result<Record, Report>>,
     look: LeftoverCheck<'_>,
@@ -123,7 +123,7 @@ pub async fn list(
     Ok(Exit::Done)
 }
 
-/// Who has a run of another machine, and whether that process lives.
+/// Describes the holder of a run on another machine and whether its process is alive. Returns `None` for a local run.
 fn elsewhere(record: &Record) -> Option<String> {
     record.copy.as_ref()?;
     let holder = &record.last_header().holder;
@@ -194,7 +194,7 @@ fn summary(record: &Record) -> String {
     words
 }
 
-/// Shows one run.
+/// Prints one run in detail: its steps, their results and any leftover changes.
 pub async fn show(record: &Record, look: LeftoverCheck<'_>, format: Format) -> Result<Exit, Report> {
     let left = open_changes(Some(record), look).await;
     if format == Format::Json {
@@ -251,7 +251,7 @@ pub async fn show(record: &Record, look: LeftoverCheck<'_>, format: Format) -> R
     Ok(Exit::Done)
 }
 
-/// Accounts for one run: Markdown, or one JSON object.
+/// Prints the full report of a run as Markdown or as one JSON object.
 pub fn report(record: &Record, format: Format) -> Result<Exit, Report> {
     let account = RunReport::new(record);
     match format {

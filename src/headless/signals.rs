@@ -1,13 +1,13 @@
-//! The signals that end a run in order: Ctrl-C, what a service manager sends, and the end of the terminal.
+//! Handles the signals that stop a run gracefully: SIGINT, SIGTERM and SIGHUP.
 
 use crate::domain::report::{FailureKind, Report};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Ctrl-C, what a service manager sends, and the end of the terminal. Kept from the start, so that none is missed between two looks.
+/// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between polls.
 pub(super) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// None when the process was started so that it outlives its terminal.
+    /// The SIGHUP listener, or `None` if the process was started to outlive its terminal.
     hangup: Option<Signal>,
 }
 
@@ -25,6 +25,7 @@ impl Signals {
         })
     }
 
+    /// Waits for the next signal.
     pub(super) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -34,10 +35,11 @@ impl Signals {
     }
 }
 
-/// Whether hangups are ignored already, as `nohup` arranges it; to catch them would end what shall go on.
+/// Returns `true` if SIGHUP is already ignored, as under `nohup`. Catching it would stop a run that is meant to
+/// continue.
 fn is_nohup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // bit 0 is signal 1, the hangup (proc(5))
+    // Bit 0 is signal 1, SIGHUP (see proc(5)).
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }

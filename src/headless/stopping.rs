@@ -1,4 +1,4 @@
-//! What a reboot without a drain (`--no-drain`) stops.
+//! Describes the impact of a reboot without a drain (`--no-drain`).
 
 use crate::domain::guard::Request;
 use crate::domain::pod::PodRow;
@@ -7,7 +7,8 @@ use crate::domain::text::count;
 use crate::engine::Backends;
 use std::collections::BTreeSet;
 
-/// What stops with the nodes, and what nothing else serves meanwhile; nothing where they are drained.
+/// Counts the pods that stop with the nodes and lists those without a Ready replica elsewhere. Returns no lines if the
+/// nodes are drained.
 pub(super) async fn lines(backends: &Backends, request: &Request) -> Result<Vec<String>, Report> {
     if !request.drain.skip {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! The story of a run as lines: each event when it says something new, under its time and its step.
+//! Formats a run's events as log lines with a time and step, omitting repeats.
 
 use super::text::time;
 use super::watched::ProbeStory;
@@ -11,42 +11,42 @@ use crate::domain::time::Stamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Progress is told at most this often, so that a log is not flooded by a countdown.
+/// The minimum interval between progress lines, so that a countdown does not flood the log.
 pub(super) const QUIET: Duration = Duration::from_secs(5);
 
-/// What is waited for is told again after this time, so that a long silence does not look like a hang.
+/// The interval at which unchanged progress is repeated, so that a long wait is not mistaken for a hang.
 const STILL: Duration = Duration::from_mins(1);
 
 const MOST: usize = 12;
 
-/// Keeps what was told, to leave out what says nothing new.
+/// Converts run events to lines, remembering what was printed in order to suppress repeats.
 #[derive(Debug, Default)]
 pub struct Story {
     run: Option<RunView>,
     shown: Option<(Stamp, Progress)>,
-    /// The last progress of the step under way, told or not.
+    /// The latest progress event of the current step, whether or not it was printed.
     last: Option<RunEvent>,
     gates: BTreeMap<(usize, GateId), (Verdict, String)>,
     probes: ProbeStory,
     paced: String,
-    /// What was noted last: progress that says the same adds nothing.
+    /// The most recent note. Progress with the same text is suppressed.
     noted: String,
     turns: BTreeMap<RunId, Self>,
 }
 
 impl Story {
-    /// Whether an event is written as JSON: how probes are doing, every ten seconds only.
+    /// Returns `true` if `event` should be written as JSON. Probe readings are written only every ten seconds.
     pub(super) fn is_due(&mut self, event: &RunEvent) -> bool {
         match &event.change {
             RunChange::Probed { .. } => self.probes.is_due(event.at),
-            // for the views of the run only
+            // Used only to build the run's views.
             RunChange::Recorded { .. } => false,
             RunChange::Child { child, .. } => !matches!(child.change, RunChange::Recorded { .. }),
             _ => true,
         }
     }
 
-    /// The lines for an event; none when it says nothing new.
+    /// Returns the lines for `event`, or none if it repeats earlier output.
     pub fn lines(&mut self, event: &RunEvent) -> Vec<String> {
         match &mut self.run {
             Some(run) => run.apply(event),
@@ -70,7 +70,7 @@ impl Story {
         told.iter().filter(|told| !told.is_detail).flat_map(|told| lay_out(run, event.at, told)).collect()
     }
 
-    /// What is due while no event comes: progress that followed too soon upon another, and what has been waited for since long.
+    /// Returns the lines that are due while no events arrive: throttled progress, or a reminder of a long wait.
     pub(super) fn late(&mut self, now: Stamp) -> Vec<String> {
         let mut lines: Vec<String> = self.turns.values_mut().flat_map(|turn| turn.late(now)).collect();
         let (Some(run), Some(last), Some((then, shown))) = (&self.run, &self.last, &self.shown) else {
@@ -93,9 +93,10 @@ impl Story {
         lines
     }
 
+    /// Returns `true` if `change` should be printed, and updates the state used to detect repeats.
     fn is_news(&mut self, at: Stamp, change: &RunChange) -> bool {
         match change {
-            // a step that waits has a question of its own, and the run of a node tells its own beginning
+            // A waiting step has its own prompt, and a node run reports its own start.
             RunChange::State { state, .. } => *state == RunState::Failed,
             RunChange::TurnBegan { .. } => false,
             RunChange::StepStarted { step, .. } => {
@@ -104,7 +105,7 @@ impl Story {
                 true
             }
             RunChange::Progressed { progress, .. } => {
-                // what is waited for holds a countdown
+                // Progress text may contain a countdown, so throttle it.
                 let is_news = progress.text != self.noted
                     && self.shown.as_ref().is_none_or(|(then, shown)| {
                         at.since(*then) >= if shown.text == progress.text { STILL } else { QUIET }
@@ -114,7 +115,7 @@ impl Story {
                 }
                 is_news
             }
-            // again when it is judged otherwise, and one that is not open also when it says something else
+            // Print a check again if its verdict changes, or if it has not passed and its evidence changes.
             RunChange::GateRead { gate, .. } if gate.may_just_start() => false,
             RunChange::GateRead { step, gate } => {
                 let told = (gate.verdict.clone(), gate.evidence.clone());
@@ -140,7 +141,7 @@ impl Story {
     }
 }
 
-/// Not a count or an age, such as `8m58s`: these go on while nothing new is said.
+/// Returns `false` for counts and durations such as `8m58s`, which change without adding information.
 fn is_word(part: &&str) -> bool {
     let part = part.trim_matches(['(', ')', ',', ';', ':']);
     !part.starts_with(|ch: char| ch.is_ascii_digit())
@@ -158,7 +159,7 @@ fn lay_out(run: &RunView, at: Stamp, told: &LogEntry) -> Vec<String> {
     };
     let mark = if told.level == Level::Warn { "! " } else { "" };
     let mut lines = vec![format!("{head}{mark}{}", told.text)];
-    // what a run has left is told whole
+    // Never truncate a run's leftover changes.
     let most = if step.is_some() { MOST } else { usize::MAX };
     lines.extend(told.more.iter().take(most).map(|more| format!("{head}  {more}")));
     let rest = told.more.len().saturating_sub(most);

@@ -1,5 +1,5 @@
-//! `pitstop runs resume` and `pitstop runs abort`: going on with a run that another process left, and putting back what it
-//! left changed.
+//! `pitstop runs resume` and `pitstop runs abort`: continues a run that another process abandoned, or undoes its
+//! changes.
 
 use super::prompt::{self, LinePrompt};
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
@@ -62,6 +62,7 @@ async fn approve(
     Ok(())
 }
 
+/// Confirms and resumes the recorded run, then follows it to its end.
 pub async fn resume(
     backends: Backends,
     policy: &Policy,
@@ -88,12 +89,13 @@ pub async fn resume(
     let permit_for = PermitFor::GoOn { has_asked: record.has_asked() };
     let ask = ConfirmationInput { permit_for, policy, request: &request, world };
     let permit = confirm(ask, options, &mut prompt).await?;
-    // a roll that was confirmed beforehand goes on by itself from node to node, and is held as any other
+    // With `--yes`, a resumed roll advances from node to node automatically and is subject to the usual holds.
     let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
     let run = go_on(backends, record, permit, OpId(1), is_automatic)?;
     follow(run, options, policy.context.clone(), prompt).await
 }
 
+/// Confirms and undoes the leftover changes of the recorded run.
 pub async fn abort(
     backends: Backends,
     policy: &Policy,
@@ -117,7 +119,7 @@ pub async fn abort(
     let state_dir = backends.settings.state_dir.clone();
     let run = put_back(backends, record, permit, OpId(1), options.is_confirmed)?;
     let exit = follow(run, options, policy.context.clone(), prompt).await?;
-    // an abort that came to its end is what was asked for here; one that was left in the middle is not
+    // A completed abort is the intended result of this command, but an interrupted one is not.
     let record = journal::find(&state_dir, Some(record.header.run.as_str()));
     let is_over = record.is_ok_and(|record| record.state() == RunState::Aborted);
     Ok(if exit == Exit::Stopped && is_over { Exit::Done } else { exit })
@@ -139,6 +141,7 @@ fn words(plan: &Undo, view: Option<&RunView>) -> Vec<String> {
     lines
 }
 
+/// Returns a failure that names the holder if the lock or a cordon refers to run `id`, whose journal is unavailable.
 pub async fn elsewhere(backends: &Backends, id: &str) -> Option<Report> {
     let lease = backends.cluster.lease_read(&backends.settings.lease_namespace).await.ok().flatten();
     let of_lease =
@@ -159,6 +162,7 @@ pub async fn elsewhere(backends: &Backends, id: &str) -> Option<Report> {
     )
 }
 
+/// Prints how to resume or abort the run if it failed or was interrupted with leftover changes.
 pub(super) fn advise(view: &RunView) {
     if matches!(view.state, RunState::Failed | RunState::Interrupted) && !view.left.is_empty() {
         let id = &view.id;

@@ -1,4 +1,4 @@
-//! Lines for people: errors, plans, gates.
+//! Human-readable formatting of errors, times, checks and plan steps.
 
 use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::plan::Step;
@@ -6,11 +6,11 @@ use crate::domain::report::Report;
 use crate::domain::time::{Stamp, brief};
 use std::fmt::Write;
 
-/// `error: …`, the reasons and the hint, each on a line of its own.
+/// Formats a failure with its message, causes and hint on separate lines.
 pub fn error(report: &Report) -> String {
     let mut text = format!("error: {}\n", report.message);
     for cause in &report.causes {
-        // a String takes everything
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "  because: {cause}");
     }
     if let Some(hint) = &report.hint {
@@ -19,19 +19,19 @@ pub fn error(report: &Report) -> String {
     text
 }
 
-/// The time of day, UTC: `14:03:22Z`.
+/// Formats the time of day in UTC, such as `14:03:22Z`.
 pub fn time(at: Stamp) -> String {
     jiff::Timestamp::from_millisecond(at.0)
         .map_or_else(|_| "--:--:--Z".to_owned(), |at| at.strftime("%H:%M:%SZ").to_string())
 }
 
-/// The date and time, UTC: `2026-11-20 14:03Z`.
+/// Formats the date and time in UTC, such as `2026-11-20 14:03Z`.
 pub fn date(at: Stamp) -> String {
     jiff::Timestamp::from_millisecond(at.0)
         .map_or_else(|_| "-".to_owned(), |at| at.strftime("%Y-%m-%d %H:%MZ").to_string())
 }
 
-/// A gate: `ok`, `NO`, `?`, `-` and what it rests on.
+/// Formats a check as a marker (`ok`, `NO`, `?` or `-`), its name and its evidence.
 pub fn gate(gate: &Gate) -> String {
     let (mark, note) = match &gate.verdict {
         Verdict::Passed => ("ok", String::new()),
@@ -43,11 +43,12 @@ pub fn gate(gate: &Gate) -> String {
     format!("{mark:<3}{:<16} {}{note}", gate.name, gate.evidence)
 }
 
-/// The columns of a terminal as most are.
+/// The line width in columns.
 const WIDTH: usize = 80;
 
-/// A text after a label, wrapped between words at `width` columns; further lines begin below the text, or four columns
-/// in where the label is long. A word that is longer stays whole.
+/// Word-wraps `text` after `label` to `width` columns.
+///
+/// Continuation lines align with the text, or are indented four columns if the label is long. Words are never split.
 pub fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
     let indent = match label.chars().count() {
         short @ 0..=24 => short,
@@ -71,11 +72,12 @@ pub fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
     lines
 }
 
+/// Formats a numbered plan step with its command, checks, timeout and undo action.
 pub fn step(number: usize, step: &Step) -> String {
     let head = wrapped(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
     let mut text = format!("{}\n", head.join("\n"));
     let mut add = |label: &str, words: &str| {
-        // a command stays in one piece
+        // Never wrap a command.
         let width = if label == "command" { usize::MAX } else { WIDTH };
         let lines = wrapped(&format!("      {label:<9} "), words, width);
         let _ = writeln!(text, "{}", lines.join("\n"));

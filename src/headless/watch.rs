@@ -1,16 +1,16 @@
-//! `pitstop watch`: follows a rolling update that anything drives, to its end. It only looks.
+//! `pitstop watch`: follows a rolling update driven by any tool until it ends, without changing anything.
 //!
-//! With `-o json` each line is an object with `event` and `at` (milliseconds since the epoch, UTC):
+//! With `-o json`, each line is an object with `event` and `at` (milliseconds since the Unix epoch). The events are:
 //!
-//! - what happened, in the names of [`Event`]: `node` (where it is about one) and `text`;
-//! - `status`: how it stands, whenever that has changed: the fields of [`RollingStatus`];
-//! - `probes`: where there are any, their `baseline`, how they do `now` (every ten seconds, and when they are judged otherwise), and
-//!   at the `end`: `moment` and `probes`;
-//! - `waiting`: there is no roll yet; `unreachable` and `reachable`: the API stopped answering, and answers again: `text`;
-//! - `workload`: how far a rollout in `kube-system` is: `text`;
-//! - `suggestion`: more time between nodes may help; `components`: at the end some are not complete: `text`;
-//! - `account`: the last line, when the roll is over: the fields of [`RollingReport`], with
-//!   each node's durations in seconds.
+//! - A timeline event, named as in `Event`, with `text` and, if it concerns one, `node`.
+//! - `status`: the fields of `RollingStatus`, whenever they change.
+//! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or `end`.
+//! - `waiting`, with `text`: no roll has started yet.
+//! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
+//! - `workload`, with `text`: the progress of a rollout in `kube-system`.
+//! - `suggestion`, with `text`: a longer pause between nodes may help.
+//! - `components`, with `text`: some components are incomplete at the end.
+//! - `account`: the last line, with the fields of `RollingReport`. Node durations are in seconds.
 
 mod probes;
 
@@ -44,13 +44,14 @@ use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_secs(1);
 const ACTORS: Duration = Duration::from_secs(10);
-/// That nothing is seen for less than this is not told: watches break while control planes are replaced.
+/// Shorter gaps in observation are not reported, because watches drop while control-plane nodes are replaced.
 const BLINK: Duration = Duration::from_secs(5);
-/// The pods of the last node may take so long to begin before they count as missing.
+/// How long the last node's pods may take to start before they count as missing.
 const LAST_PODS: Duration = Duration::from_mins(1);
-/// What is known is kept for a later process at most this often.
+/// The minimum interval between saves of the watch state for a later process.
 const KEEP: Duration = Duration::from_secs(2);
 
+/// Prints the progress of a rolling update until it ends, a signal arrives or stdout is closed.
 pub async fn watch(
     backends: &Backends,
     args: WatchArgs,
@@ -90,13 +91,14 @@ pub async fn watch(
     }
 }
 
+/// Spawns a task that polls for tools that are rolling the cluster.
 fn look_for_actors(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Receiver<Vec<Actor>> {
     let (to, from) = mpsc::channel(1);
     let until = cancel.child_token();
     tokio::spawn(async move {
         let looking = async {
             loop {
-                // what cannot be read says nothing about a roll
+                // Read errors reveal nothing about a roll, so ignore them.
                 let (found, _) = cluster.rollers().await;
                 if to.send(found).await.is_err() {
                     return;
@@ -109,24 +111,26 @@ fn look_for_actors(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Receiv
     from
 }
 
-/// What is known, and what was written of it.
+/// The observed cluster state and a record of what has been printed.
 struct Watcher {
     cluster: ClusterState,
     rolling_update: RollingUpdate,
     rollouts: Rollouts,
     format: Format,
-    /// `None` = a story of our own wish is not kept.
+    /// Saves the timeline. This is `None` if the watch has non-default arguments.
     pen: Option<rolling_updates::UpdateWriter>,
+    /// The state saved by an earlier process, until it is adopted or discarded.
     earlier: Option<RollingUpdate>,
-    /// The beginning of the roll that is told, and the number of the next line of its timeline.
+    /// The start time of the roll being printed and the index of its next timeline entry.
     told: (Option<Stamp>, u64),
     status: String,
-    /// What was said last while nothing was rolled.
+    /// The last message printed while no roll was in progress.
     waited: String,
     is_away: bool,
     probes: Option<Probes>,
     has_suggested: bool,
     components: Vec<ComponentSpec>,
+    /// The timeline length and the time of the last save.
     kept: (u64, Stamp),
     cannot_keep: bool,
 }
@@ -168,7 +172,7 @@ impl Watcher {
         }
     }
 
-    /// Takes what a watch saw; whether to look at the roll at once.
+    /// Applies an observation. Returns `true` if the roll should be re-evaluated immediately.
     fn see(&mut self, seen: Observation) -> Result<bool, Report> {
         match &seen {
             Observation::Liveness(Liveness::Failing { report, .. }) if !self.is_away => {
@@ -179,7 +183,7 @@ impl Watcher {
             Observation::Liveness(Liveness::Live(_)) if std::mem::take(&mut self.is_away) => {
                 self.say("reachable", "the API answers again")?;
             }
-            // connections break while control planes are replaced; that the API does not answer is told by itself
+            // Connections drop while control-plane nodes are replaced. An unreachable API server is reported above.
             Observation::Trouble(_, Some(report)) if !report.kind.is_passing() => notice(&report.line()),
             _ => {}
         }
@@ -189,7 +193,7 @@ impl Watcher {
         Ok(is_news && (!are_pods || !self.rolling_update.at_work().is_empty()))
     }
 
-    /// Looks at the roll as it is now, and writes what is new; how it ended, when it has.
+    /// Re-evaluates the roll and prints what changed. Returns the exit status once the roll has ended.
     fn look(&mut self) -> Result<Option<Exit>, Report> {
         if !self.cluster.has(KeptTable::Nodes) {
             return Ok(None);
@@ -247,7 +251,8 @@ impl Watcher {
         }
     }
 
-    /// Says that there is no roll, and what becomes of the nodes meanwhile; with a target that every node has, that is the end.
+    /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the requested
+    /// target.
     fn nothing_yet(&mut self, at: Stamp) -> Result<Option<Exit>, Report> {
         if self.rolling_update.is_roll() {
             return Ok(None);
@@ -280,7 +285,7 @@ impl Watcher {
     fn tell(&self, happening: &TimelineEntry) -> Result<(), Report> {
         match self.format {
             Format::Json => json(happening),
-            // the account says it
+            // The final report covers this.
             Format::Text if happening.event == Event::Ended => Ok(()),
             Format::Text => line(&format!("{} {}", time(happening.at), happening.text)),
         }
@@ -305,11 +310,11 @@ impl Watcher {
         }
     }
 
-    /// `4/12 (control plane 3/3, workers 1/9); ends about 14:32`.
+    /// Formats a one-line status, such as `4/12 (control plane 3/3, workers 1/9); ends about 14:32`.
     fn compact(&self, at: Stamp) -> String {
         let (done, total) = self.rolling_update.progress();
         let pace = match self.rolling_update.pace(at) {
-            // an end that moves on with the clock is none
+            // Omit the estimated end, which would only move with the clock.
             RollPace::Stuck(stall) => {
                 return format!("{done}/{total} ({}); {}", self.rolling_update.counted(), stall.words(at));
             }
@@ -329,7 +334,7 @@ impl Watcher {
         format!("{done}/{total} ({}); {pace}{end}", self.rolling_update.counted())
     }
 
-    /// Once the probes are worse than before the roll, more time between nodes may help: whoever drives it can set it.
+    /// Suggests a longer pause between nodes, once, if the probes are worse than before the roll.
     fn suggest(&mut self, at: Stamp) -> Result<(), Report> {
         let is_worse = self.probes.as_ref().is_some_and(Probes::are_worse);
         if !is_worse || self.has_suggested || !self.rolling_update.is_rolling() {
@@ -344,6 +349,7 @@ impl Watcher {
         self.say_at(at, "suggestion", &longer.words())
     }
 
+    /// Describes each system component that lacks pods.
     fn short_of(&self) -> Vec<String> {
         let stands_on = |pod: &&PodRow| {
             pod.priority_class.starts_with("system-") || pod.key.namespace.as_str() == "kube-system"
@@ -380,6 +386,7 @@ impl Watcher {
         }
     }
 
+    /// Saves the state if the timeline has grown, at most once per `SAVE_INTERVAL` unless `force` is set.
     fn keep(&mut self, at_once: bool) {
         let (end, at) = (self.rolling_update.timeline.end(), now());
         let is_due = end != self.kept.0 && (at_once || at.since(self.kept.1) >= KEEP);
@@ -388,7 +395,7 @@ impl Watcher {
         }
         let Some(pen) = &mut self.pen else { return };
         self.kept = (end, at);
-        // where another process keeps it, this one only reads
+        // If another process owns the saved state, this one only reads it.
         let written = pen.save(&self.rolling_update);
         if let Err(report) = written
             && !std::mem::replace(&mut self.cannot_keep, true)
@@ -398,7 +405,7 @@ impl Watcher {
     }
 }
 
-/// What of a status is news: not the seconds that pass.
+/// Returns a key that changes only when the status changes meaningfully, not as time passes.
 fn gist(status: &RollingStatus, format: Format) -> String {
     let stuck = match &status.pace {
         RollPace::Stuck(stall) => stall.why.clone(),

@@ -1,4 +1,4 @@
-//! How probes are doing, as lines: told when they are judged otherwise than before.
+//! Formats probe readings as lines whenever their verdict changes.
 
 use super::text::time;
 use crate::domain::probe::{ProbeReading, ProbeVerdict};
@@ -6,12 +6,12 @@ use crate::domain::time::Stamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The same probe is told of at most this often.
+/// The minimum interval between lines about the same probe.
 const QUIET: Duration = Duration::from_secs(5);
 
 const EVERY: Duration = Duration::from_secs(10);
 
-/// Keeps what was told of each probe.
+/// Tracks the last printed verdict of each probe.
 #[derive(Debug, Default)]
 pub(super) struct ProbeStory {
     told: BTreeMap<String, (ProbeVerdict, Stamp)>,
@@ -19,13 +19,15 @@ pub(super) struct ProbeStory {
 }
 
 impl ProbeStory {
-    /// Whether it is written now as JSON. Whatever is judged otherwise has an event of its own.
+    /// Returns `true`, and restarts the interval, if the periodic JSON reading is due. Verdict changes have their own
+    /// events.
     pub(super) fn is_due(&mut self, at: Stamp) -> bool {
         let is_due = self.written.is_none_or(|last| at.since(last) >= EVERY);
         self.written = if is_due { Some(at) } else { self.written };
         is_due
     }
 
+    /// Returns a line for each probe whose verdict has changed since it was last printed.
     pub(super) fn lines(&mut self, at: Stamp, probes: &[ProbeReading]) -> Vec<String> {
         let mut lines = Vec::new();
         for probe in probes {

@@ -1,7 +1,7 @@
-//! `pitstop rehearse`: a run is played on a copy of the cluster, in a time that goes as fast as there is nothing to do.
+//! `pitstop rehearse`: simulates a run on a copy of the cluster, in virtual time.
 //!
-//! The copy lives in memory. The engine, the plan and the flags are those of the real run; hosts, etcd and the API are
-//! the copy's, so that nothing outside can be reached.
+//! The copy lives in memory. The engine, plan and flags are those of a real run, but the hosts, etcd and API server are
+//! simulated, so nothing external can be reached.
 
 mod play;
 mod stage;
@@ -26,25 +26,30 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 const STACK: usize = 32 << 20;
 
+/// The inputs of a simulation.
 #[derive(Clone)]
 pub struct Piece {
     pub scenario: Scenario,
     pub wanted: RunFlags,
     pub settings: Settings,
+    /// The number of times to simulate the run.
     pub times: usize,
+    /// The scratch directory.
     pub dir: PathBuf,
-    /// The state directory in which it is kept for the real run; `None` = it is not.
+    /// The state directory in which to save the result for the real run, or `None` to discard it.
     pub keep_in: Option<PathBuf>,
+    /// Notes about configured behavior that is not simulated.
     pub unplayed: Vec<String>,
 }
 
-/// The nodes, by name, and how it went.
+/// The node names and the result of one trial.
 type NodesPlayed = (Vec<String>, Played);
 
 fn local(error: impl std::fmt::Display) -> Report {
     Report::new(FailureKind::Local, format!("the rehearsal cannot be played: {error}"))
 }
 
+/// Returns the run kind for `action`, or fails if it cannot be simulated.
 pub fn may_play(action: Action) -> Result<Kind, Report> {
     let kind = match action {
         Action::Restore => None,
@@ -56,16 +61,17 @@ pub fn may_play(action: Action) -> Result<Kind, Report> {
     })
 }
 
-/// Plays it and tells about it. 2 = somebody would have been needed, or a pod found no place.
+/// Runs the simulation and prints the result. Returns `Exit::Findings` if the run would need intervention or a pod was
+/// unschedulable.
 pub async fn rehearse(piece: Piece, output: Output) -> Result<Exit, Report> {
-    // the wall clock has to be known before time is let run ahead
+    // Initialize the wall clock before virtual time starts to advance.
     clock::now();
     let (dir, keep_in) = (piece.dir.clone(), piece.keep_in.clone());
     let played = tokio::task::spawn_blocking(move || play_all(&piece));
     let rehearsal = tokio::select! {
         played = played => played.map_err(local)??,
         _ = tokio::signal::ctrl_c() => {
-            // what was begun is of no use to anybody
+            // Discard the partial results.
             let _ = std::fs::remove_dir_all(dir);
             return Ok(Exit::Interrupted);
         }
@@ -82,6 +88,7 @@ pub async fn rehearse(piece: Piece, output: Output) -> Result<Exit, Report> {
     Ok(if rehearsal.play.is_smooth() { Exit::Done } else { Exit::Findings })
 }
 
+/// Runs all trials on parallel threads and summarizes them.
 pub fn play_all(piece: &Piece) -> Result<Rehearsal, Report> {
     let next = AtomicUsize::new(0);
     let plays: Mutex<Vec<Result<NodesPlayed, Report>>> = Mutex::default();
@@ -109,8 +116,9 @@ pub fn play_all(piece: &Piece) -> Result<Rehearsal, Report> {
     sum_up(piece, plays)
 }
 
-/// One play, on a runtime whose clock jumps to the next thing that happens. The first one is as the copy says; in the others
-/// pods take longer or shorter.
+/// Runs one trial on a runtime with a paused, auto-advancing clock.
+///
+/// Trial 0 uses the captured timings, and the others vary the pod timings.
 fn play_one(piece: &Piece, number: usize) -> Result<NodesPlayed, Report> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     let mut scenario = piece.scenario.clone();
@@ -124,6 +132,7 @@ fn play_one(piece: &Piece, number: usize) -> Result<NodesPlayed, Report> {
     })
 }
 
+/// Summarizes the trials as the median one, plus the 90th percentile duration and the blocks seen only in other trials.
 fn sum_up(piece: &Piece, mut plays: Vec<NodesPlayed>) -> Result<Rehearsal, Report> {
     plays.sort_by_key(|(_, play)| play.took);
     let times = plays.len();

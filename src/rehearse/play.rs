@@ -1,5 +1,5 @@
-//! Plays a run on the copy: the same engine and the same plan, with somebody who confirms everything and notes where
-//! a person would have had to think.
+//! Executes a run on the simulated cluster with an automatic operator, which confirms every step and records where a
+//! person would have had to intervene.
 
 use super::stage::RehearsalCluster;
 use super::watch::RehearsalWatch;
@@ -19,14 +19,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// A budget that has blocked for so long is looked at: what would have helped.
+/// How long a PDB must block before it is analyzed for remedies.
 const NOTED: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_secs(5);
 const LONGEST: Duration = Duration::from_hours(24);
+/// How long to keep observing the cluster after the run ends.
 const AFTER: Duration = Duration::from_mins(2);
 const WAYS: usize = 2;
 const DECISIONS: usize = 400;
 
+/// The remedies that can be applied before a run starts.
 const BEFOREHAND: [Remedy; 6] = [
     Remedy::Capacity,
     Remedy::HandOver,
@@ -36,6 +38,7 @@ const BEFOREHAND: [Remedy; 6] = [
     Remedy::Relax,
 ];
 
+/// Responds to a simulated run in place of a user.
 struct Player<'a> {
     backends: &'a Backends,
     run: Run,
@@ -45,6 +48,7 @@ struct Player<'a> {
     decisions: usize,
 }
 
+/// Simulates `request` on `sim` and returns the result.
 pub(super) async fn play(stage: &RehearsalCluster, request: &Request) -> Result<Played, Report> {
     let backends = &stage.backends;
     let facts = PlanInput::read(backends).await?;
@@ -65,7 +69,7 @@ pub(super) async fn play(stage: &RehearsalCluster, request: &Request) -> Result<
     };
     let (listener, ways) = player.play().await;
     sleep(AFTER).await;
-    // the watch may have ended with the copy: then it has told nothing
+    // The watch may already have ended with the simulated cluster.
     let _ = stop.send(());
     let watch = watch.await.map_err(|error| Report::new(FailureKind::Unexpected, error.to_string()))?;
     let (unplaced, budgets) = watch.end();
@@ -77,7 +81,7 @@ pub(super) async fn play(stage: &RehearsalCluster, request: &Request) -> Result<
     Ok(Played { state, took, steps: listener.steps, blocks, unplaced, budgets, person: listener.person })
 }
 
-/// What would have avoided a block; where only time helped, the node could have served meanwhile.
+/// Suggests how to avoid `block`. If it resolved over time, suggests a pause during which the node would keep serving.
 fn avoid(block: &RehearsedBlock, ways: &BTreeMap<BudgetKey, Vec<String>>) -> Vec<String> {
     let mut avoid = ways.get(&block.budget).cloned().unwrap_or_default();
     if block.ended && block.lasted >= NOTED {
@@ -124,12 +128,13 @@ impl Player<'_> {
         } = &event.change
             && let Some(order) = self.decide(*state, event)
         {
-            // a run that is over needs no orders
+            // The send fails only if the run has already ended.
             let _ = self.run.commands.send(order).await;
         }
     }
 
-    /// What a person would have had to decide, and what is decided here so that the play goes on.
+    /// Chooses the command that continues a waiting or failed run, and records any intervention that a person would
+    /// have made.
     fn decide(&mut self, state: RunState, event: &RunEvent) -> Option<RunCommand> {
         let view = self.view.as_ref()?;
         let (own, current) = view.at_stake();
@@ -146,7 +151,7 @@ impl Player<'_> {
         let is_over = self.decisions > DECISIONS;
         let order = match state {
             _ if is_over => None,
-            // a node that did not go well is left out, and the others are played
+            // Skip the failed node and continue with the others.
             RunState::Failed if view.kind == Kind::Roll && own.id != view.id => Some(RunCommand::Skip),
             RunState::Failed => None,
             _ => Some(RunCommand::Automatic),
@@ -155,12 +160,13 @@ impl Player<'_> {
             self.listener.need(event.at, node, kind, why, avoid.into_iter().collect());
         }
         if order.is_none() {
-            // nobody decides: it is left as it failed
+            // Close the command channel so that the run ends in its failed state.
             self.run.commands = tokio::sync::mpsc::channel(1).0;
         }
         order
     }
 
+    /// Looks up remedies for each PDB that has blocked for at least `BLOCK_THRESHOLD`.
     async fn look_at_blocks(&mut self) {
         let lasting = self.listener.lasting(clock::now()).filter(|(lasted, _)| *lasted >= NOTED);
         let found: Vec<(BudgetKey, Vec<String>)> =
@@ -171,7 +177,7 @@ impl Player<'_> {
             }
             let names: Vec<String> =
                 pods.iter().filter_map(|pod| Some(pod.split_once('/')?.1.to_owned())).collect();
-            // a pod that went meanwhile needs no way
+            // A pod that has since been evicted needs no remedy.
             let Ok(analysis) = resolve::look(&self.backends.cluster, &budget, &names).await else { continue };
             let offers = analysis.offers.iter().filter(|offer| {
                 BEFOREHAND.contains(&offer.remedy) && offer.conditions.iter().all(|one| one.met != Met::No)

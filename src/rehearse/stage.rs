@@ -1,4 +1,4 @@
-//! A copy of a cluster in memory, and the back ends that reach it and nothing else.
+//! An in-memory simulated cluster, with backends that can reach nothing else.
 
 use crate::backend::dial::{Dialer, Stream};
 use crate::backend::etcd::{Access, Etcd, EtcdOptions};
@@ -15,7 +15,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A directory that goes with its owner.
+/// A directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -34,11 +34,12 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // what cannot be removed lies in the state directory, where it harms nobody
+        // Anything that cannot be removed stays in the state directory, where it is harmless.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
+/// A simulated cluster and the backends connected to it.
 pub(super) struct RehearsalCluster {
     pub(super) cluster: Arc<sim::Cluster>,
     pub(super) backends: Backends,
@@ -50,7 +51,8 @@ fn trouble(error: &dyn std::error::Error) -> Report {
 }
 
 impl RehearsalCluster {
-    /// Starts it on the current runtime. Its files go to `dir`, which must be its own.
+    /// Starts the cluster on the current runtime. `dir` holds its files and is removed on drop, so it must not be
+    /// shared.
     pub(super) fn new(scenario: Scenario, settings: &Settings, dir: &Path) -> Result<Self, Report> {
         let cluster = sim::Cluster::start(scenario, Pace::default()).map_err(|error| trouble(&error))?;
         let cluster = Arc::new(cluster);

@@ -1,4 +1,4 @@
-//! A rehearsal as lines for people.
+//! Formats a simulation result as text.
 
 use crate::domain::plan::StepKind;
 use crate::domain::rehearsal::{Lowest, Played, Rehearsal, RehearsedBlock, Stretch};
@@ -7,10 +7,12 @@ use crate::domain::text::count;
 use crate::domain::time::{brief, clock};
 use std::time::Duration;
 
+/// Delays that resolve sooner than this are not listed.
 const WORTH_A_LINE: Duration = Duration::from_secs(10);
 const LONGEST: usize = 160;
 const MOST: usize = 12;
 
+/// Formats the timeline of a simulation, followed by a section for each kind of problem.
 pub(super) fn lines(rehearsal: &Rehearsal) -> Vec<String> {
     let play = &rehearsal.play;
     let nodes = count(rehearsal.nodes.len(), "node");
@@ -105,7 +107,7 @@ fn budgets(budgets: &[Lowest]) -> Vec<String> {
     lines
 }
 
-/// Nodes by their turns; the steps of a run that has only one.
+/// Formats one line per node for a roll, or one line per step for any other run.
 fn timeline(play: &Played) -> Vec<String> {
     let mut turns: Vec<&Stretch> = play.steps.iter().filter(|step| step.step == StepKind::Turn).collect();
     let is_roll = !turns.is_empty();
@@ -115,12 +117,12 @@ fn timeline(play: &Played) -> Vec<String> {
     turns.sort_by_key(|step| step.at);
     let line = |step: &&Stretch| {
         let node = step.node.as_ref().map(ToString::to_string);
-        // what follows is of the moment, and has passed
+        // Everything after the first clause is transient detail.
         let first = step.words.split("; ").next().unwrap_or_default();
         let words = if step.well { first.to_owned() } else { format!("FAILED: {}", step.words) };
         let (began, name, took) = (at(step.at), step.step.label(), brief(step.took));
         match node {
-            // what a turn says has its length in it
+            // A node run's message already includes its duration.
             Some(node) if is_roll => format!("  {began:>8}  {node}: {words}"),
             Some(node) => format!("  {began:>8}  {node} {name}: {words} ({took})"),
             None => format!("  {began:>8}  {name}: {words} ({took})"),

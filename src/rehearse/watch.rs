@@ -1,4 +1,4 @@
-//! Looks at the copy while a run is played on it: pods without a place, and how low budgets go.
+//! Monitors the simulated cluster during a run, recording unschedulable pods and each PDB's lowest healthy count.
 
 use crate::backend::clock;
 use crate::domain::ids::BudgetKey;
@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// Collects scheduling and PDB statistics from the simulator's store.
 #[derive(Debug, Default)]
 pub(super) struct RehearsalWatch {
     began: Option<Stamp>,
-    /// Pods that had no place before the run: it has done nothing to them.
+    /// Pods that were already unscheduled before the run, which are ignored.
     before: BTreeSet<String>,
     waiting: BTreeMap<String, Unplaced>,
     unplaced: Vec<Unplaced>,
@@ -28,6 +29,7 @@ fn key(object: &Value) -> String {
 }
 
 impl RehearsalWatch {
+    /// Records the initial state of the PDBs and pods.
     pub(super) fn begin(store: &Store) -> Self {
         let mut watch = Self { began: Some(clock::now()), ..Self::default() };
         for budget in store.list(&POD_DISRUPTION_BUDGETS, None) {
@@ -38,6 +40,7 @@ impl RehearsalWatch {
         watch
     }
 
+    /// Processes store changes until `stop` fires.
     pub(super) async fn follow(mut self, store: Store, mut stop: oneshot::Receiver<()>) -> Self {
         let Ok(mut changes) = store.subscribe(None) else { return self };
         loop {
@@ -48,7 +51,7 @@ impl RehearsalWatch {
             };
             match change {
                 Some(change) => self.take(&change),
-                // slower than the history is long: what was missed is seen in the objects themselves
+                // The subscription lagged behind the history. Resubscribe, since later objects reflect what was missed.
                 None => match store.subscribe(None) {
                     Ok(fresh) => changes = fresh,
                     Err(_) => break,
@@ -109,7 +112,7 @@ impl RehearsalWatch {
         }
     }
 
-    /// What was seen: pods without a place, and the budgets that lost pods.
+    /// Returns the pods that were unschedulable and the PDBs that lost healthy pods.
     pub(super) fn end(mut self) -> (Vec<Unplaced>, Vec<Lowest>) {
         let now = self.now();
         let left = std::mem::take(&mut self.waiting).into_values();
@@ -120,6 +123,7 @@ impl RehearsalWatch {
     }
 }
 
+/// Suggests fixes for the scheduler's Unschedulable message.
 fn avoid(why: &str) -> Vec<String> {
     let known = [
         ("Insufficient", "another node, or smaller requests: the nodes that are left are full"),

@@ -1,6 +1,6 @@
-//! Rust source as far as the rules need it: without comments and texts, as names and signs.
+//! A minimal Rust lexer for the architecture tests.
 
-/// The source with comments and the insides of strings and characters blanked; lines stay where they are.
+/// Replaces comments, string literals and character literals with spaces, preserving line numbers.
 pub fn code_of(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
@@ -18,7 +18,7 @@ pub fn code_of(source: &str) -> String {
     out
 }
 
-/// The end of the comment, string or character that begins at `at`; `at` when none does.
+/// Returns the end of the comment or literal that starts at `pos`, or `pos` itself if none starts there.
 pub fn skip(chars: &[char], at: usize) -> usize {
     let next = |ahead: usize| chars.get(at + ahead).copied().unwrap_or('\0');
     let until = |from: usize, stop: &dyn Fn(usize) -> bool| (from..chars.len()).find(|&i| stop(i));
@@ -64,7 +64,8 @@ pub fn is_name(ch: char) -> bool {
     ch.is_alphanumeric() || ch == '_'
 }
 
-/// Names and single signs of blanked code, each with its line; `::` is one sign.
+/// Splits stripped code into identifiers and single punctuation characters, each with its 1-based line number. `::` is
+/// one token.
 pub fn tokens(code: &str) -> Vec<(usize, String)> {
     let mut tokens = Vec::new();
     for (number, line) in code.lines().enumerate() {

@@ -1,8 +1,9 @@
-//! The import rule, the forbidden words and the file discipline, checked on the source text itself.
+//! Checks the source text for layering violations, forbidden dependencies and size limits.
 //!
-//! The rule: `backend` knows `domain` and the etcd messages; `engine` knows `backend`
-//! too; the console's core knows only `domain`, its view the core, its shell everything below it. `main`, `cli` and `config`
-//! tie the rooms together. The simulated cluster is a package of its own, so the compiler keeps it from knowing any of them.
+//! `backend` may import `domain` and the etcd protobuf types, and `engine` may also import `backend`. The console's
+//! core may import only `domain`, its view may also import the core, and its shell may import every layer below it.
+//! `main`, `cli` and `config` wire the layers together. The simulator is a separate crate, so the compiler already
+//! keeps it independent.
 
 #![expect(clippy::unwrap_used, reason = "a test stops where something is missing")]
 
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 const MAX_LINES: usize = 500;
 const MAX_FUNCTION: usize = 60;
 
-/// A room, which rooms it may import, and which words it may not contain.
+/// An architectural layer, with the layers it may import and the identifiers it must not use.
 struct Room {
     name: &'static str,
     imports: &'static [&'static str],
@@ -29,7 +30,7 @@ const fn room(name: &'static str, imports: &'static [&'static str], words: &'sta
     Room { name, imports, words }
 }
 
-/// A word that ends in `::` stands for a crate: it is also found in `use word;`.
+/// The layering rules. A forbidden pattern that ends in `::` names a crate and also matches `use name;`.
 const ROOMS: [Room; 7] = [
     room("backend", &["domain", "proto"], &["ratatui::", "crossterm::"]),
     room("engine", &["domain", "backend"], &["ratatui::", "crossterm::"]),
@@ -40,7 +41,7 @@ const ROOMS: [Room; 7] = [
     room("root", &["domain", "proto", "backend", "engine", "core", "view", "shell", "headless", "sim"], &[]),
 ];
 
-/// The room of a module path (`console::view::nodes` is `view`).
+/// Returns the layer of a module path. For example, `console::view::nodes` is in `view`.
 fn room_of(path: &[String]) -> &'static str {
     let first = path.first().map_or("", String::as_str);
     let second = path.get(1).map_or("", String::as_str);
@@ -58,7 +59,7 @@ fn room_of(path: &[String]) -> &'static str {
     }
 }
 
-/// The module path of a file under `src`.
+/// Returns the module path of a file under `src`.
 fn module_of(file: &Path) -> Vec<String> {
     let mut path: Vec<String> =
         file.with_extension("").iter().skip(1).map(|part| part.to_string_lossy().into_owned()).collect();
@@ -68,7 +69,7 @@ fn module_of(file: &Path) -> Vec<String> {
     path
 }
 
-/// All paths of a `use` tree (or one plain path) that begins at `at`, below `base`.
+/// Parses the `use` tree or plain path at `pos` and appends each path, resolved against `base`, to `found`.
 fn paths(tokens: &[(usize, String)], at: &mut usize, base: &[String], found: &mut Vec<Vec<String>>) {
     let mut path = base.to_vec();
     while let Some((_, token)) = tokens.get(*at) {
@@ -99,7 +100,7 @@ fn paths(tokens: &[(usize, String)], at: &mut usize, base: &[String], found: &mu
             *at += 1;
             continue;
         }
-        // `as name` ends a path too
+        // A rename with `as` also ends the path.
         while tokens.get(*at).is_some_and(|(_, token)| token == "as" || token == "_") {
             *at += 1;
         }
@@ -108,7 +109,7 @@ fn paths(tokens: &[(usize, String)], at: &mut usize, base: &[String], found: &mu
     found.push(path);
 }
 
-/// Every path from `crate` or `super`, with its line.
+/// Returns every path that starts with `crate` or `super`, with its line number.
 fn imports(file: &Path, code: &str) -> Vec<(usize, Vec<String>)> {
     let tokens = tokens(code);
     let mut module = module_of(file);
@@ -147,7 +148,7 @@ fn imports(file: &Path, code: &str) -> Vec<(usize, Vec<String>)> {
     found
 }
 
-/// Functions longer than the limit: line, name and length.
+/// Returns the line number, name and length of each function that exceeds the length limit.
 fn long_functions(code: &str) -> Vec<(usize, String, usize)> {
     let tokens = tokens(code);
     let mut long = Vec::new();
@@ -178,7 +179,7 @@ fn long_functions(code: &str) -> Vec<(usize, String, usize)> {
     long
 }
 
-/// Whether blanked code contains a forbidden word as a whole name.
+/// Returns the number of the first line of stripped code that contains `pattern` at the start of an identifier.
 fn line_with(code: &str, word: &str) -> Option<usize> {
     let krate = word.strip_suffix("::");
     code.lines()
@@ -193,7 +194,7 @@ fn line_with(code: &str, word: &str) -> Option<usize> {
         .map(|at| at + 1)
 }
 
-/// Lines that choose by the kind of a run, in a `match` or a `matches!`, or by a set of kinds that is written out.
+/// Returns the lines that branch on a run's `Kind` with a `match`, a `matches!` or an explicit set of kinds.
 fn kind_patterns(code: &str) -> Vec<usize> {
     let tokens = tokens(code);
     let is = |at: usize, text: &str| tokens.get(at).is_some_and(|(_, token)| token == text);
@@ -205,7 +206,7 @@ fn kind_patterns(code: &str) -> Vec<usize> {
             after += 1;
         }
         let is_arm = is(after, "=") && is(after + 1, ">");
-        // `== Kind::A =>` is the guard of an arm
+        // `== Kind::A =>` is a match guard, not a pattern.
         let is_compared = is(at - 1, "=");
         let is_listed = is(at + 3, "]") && is(at + 5, "contains");
         let is_kind = |at: usize| is(at, "Kind") && is(at - 1, "=");
@@ -220,7 +221,7 @@ fn kind_patterns(code: &str) -> Vec<usize> {
     found
 }
 
-/// What is wrong with one file, a line each.
+/// Returns one message for each rule that the file violates.
 fn complaints(file: &Path, source: &str) -> Vec<String> {
     let name = file.display();
     let mut all = Vec::new();
@@ -266,7 +267,7 @@ fn room_complaints(file: &Path, code: &str) -> Vec<String> {
         }
     }
     for word in room.words {
-        // keys reach the core as data of the terminal library: its one door is the keymap
+        // Key events reach the core as crossterm types, but only through the keymap.
         if *word == "crossterm::" && own == "core" && file.starts_with("src/console/keymap")
             || *word == "crossterm::" && file == Path::new("src/console/keymap.rs")
         {

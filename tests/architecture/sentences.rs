@@ -1,9 +1,9 @@
-//! What the program says to people, sentence by sentence, held against the words of `docs/contributing.md`.
+//! Checks user-facing strings against the wording rules in `docs/contributing.md`.
 
 use super::literals::{Literal, literals, production_files};
 use std::fmt::Write as _;
 
-/// Words that are read twice at three in the morning, each with the one that says it. `docs/contributing.md` has the list.
+/// Phrases that are hard to read under pressure, each with its replacement. The list comes from `docs/contributing.md`.
 const TWICE: [(&str, &str); 12] = [
     ("by itself", "automatically"),
     ("not known", "unknown"),
@@ -19,7 +19,7 @@ const TWICE: [(&str, &str); 12] = [
     ("wants", "needs"),
 ];
 
-/// Every sentence of the program, with its place: `cargo test --test architecture sentences -- --nocapture` prints them.
+/// Run with `cargo test --test architecture wording -- --nocapture` to print every message and its location.
 #[test]
 fn sentences_are_plain() {
     let mut report = String::new();
@@ -37,7 +37,7 @@ fn sentences_are_plain() {
     assert!(report.is_empty(), "\n{report}");
 }
 
-/// What these files say is written into journals and read back.
+/// Exempt paths, whose strings are written to journals and read back.
 const STORED: [&str; 4] = [
     "crates/domain/src/change.rs",
     "crates/domain/src/change",
@@ -45,7 +45,7 @@ const STORED: [&str; 4] = [
     "src/engine/journal/earlier.rs",
 ];
 
-/// Whether a text has these words, and not only their letters.
+/// Returns whether `text` contains `phrase` as whole words.
 fn has(text: &str, words: &str) -> bool {
     let is_part = |ch: Option<char>| ch.is_some_and(|ch| ch.is_alphanumeric() || "_{}".contains(ch));
     text.match_indices(words).any(|(at, _)| {

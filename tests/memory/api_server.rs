@@ -1,4 +1,4 @@
-//! An API server that hangs or has just started, behind a load balancer that tests the port only.
+//! Tests for an API server that hangs or has just started, behind a load balancer that only checks the port.
 
 use crate::stage::Stage;
 use pitstop::backend::kube::{Cluster, LeaseClaim, observe};
@@ -21,7 +21,7 @@ fn permit() -> Permit {
         .expect("a permit")
 }
 
-/// The etcd member beside the API server that the first connection leads to is away for a minute.
+/// Hangs the API server that serves the first connection by stopping its etcd member for a minute.
 async fn hang(stage: &Stage) {
     stage.sim.ensemble().change_faults("cp-1", |faults| faults.stopped = true);
     let ensemble = stage.sim.ensemble().clone();
@@ -32,6 +32,7 @@ async fn hang(stage: &Stage) {
     sleep(Duration::from_millis(10)).await;
 }
 
+/// Awaits `future` and returns its output with the elapsed seconds.
 async fn took<T>(work: impl Future<Output = T>) -> (T, u64) {
     let begun = Instant::now();
     (work.await, begun.elapsed().as_secs())
@@ -125,7 +126,7 @@ async fn a_refusal_right_after_a_start_is_no_missing_right() {
         sleep(Duration::from_millis(500)).await;
         assert!(begun.elapsed() < Duration::from_mins(2), "it does not come back");
     }
-    // a right that is missing is told soon all the same
+    // A permission that really is missing is still reported promptly.
     let stage = Stage::new("default");
     stage.sim.faults().forbid(serde_json::from_value(json!({"resource": "nodes"})).expect("a rule"));
     let (answer, secs) = took(stage.backends.cluster.nodes()).await;

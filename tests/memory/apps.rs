@@ -1,4 +1,4 @@
-//! A node is done when the applications that it carried are back: what a run waits for after each node, and what stops it.
+//! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if they do not.
 
 use crate::stage::Stage;
 use pitstop::domain::cluster::ClusterState;
@@ -14,7 +14,7 @@ use pitstop::engine::gate::{GateInput, ReadingPurpose, findings_now, judge};
 use pitstop::engine::{PlanInput, plan, start};
 use std::time::Duration;
 
-/// Pods that run go on, new ones do not start for hours.
+/// Simulates a registry outage, in which running pods are unaffected but new ones take hours to start.
 const REGISTRY_AWAY: &str = r#"
 [size]
 control_planes = 1
@@ -29,7 +29,7 @@ port = 8080
 start = "3h"
 "#;
 
-/// Two applications with a pod on each worker, of which their budgets let one be away.
+/// Two Deployments with one pod per worker, each with a PDB that allows one disruption.
 const ON_EACH_WORKER: &str = r#"
 [size]
 control_planes = 1
@@ -57,7 +57,7 @@ fn asked(kind: Kind, nodes: &[&str]) -> Request {
     Request { roll, ..Request::new(kind, nodes) }
 }
 
-/// The run with `--yes`: nobody is there when it waits.
+/// Runs `request` as `--yes` would, with no user to respond if the run pauses on a warning or fails.
 async fn play(stage: &Stage, request: &Request) -> RunView {
     let facts = PlanInput::read(&stage.backends).await.expect("facts");
     let given = Confirmation::Flag { context: None };
@@ -96,7 +96,7 @@ fn outcomes(view: &RunView, kind: StepKind) -> Vec<Outcome> {
     .collect()
 }
 
-/// The Ready pods of an application.
+/// Counts the Ready pods whose `app` label is `name`.
 fn ready(stage: &Stage, name: &str) -> usize {
     let pods = stage.sim.store().list(&pitstop::sim::store::resources::PODS, None);
     let is_ready = |pod: &&std::sync::Arc<serde_json::Value>| {
@@ -162,7 +162,7 @@ async fn what_a_budget_allows_and_the_nodes_return_puts_right_stops_nothing() {
     }
 }
 
-/// The only pod of an application, under a budget that never lets it go.
+/// A single-replica Deployment whose PDB never allows an eviction.
 const NEVER: &str = r#"
 [size]
 control_planes = 1

@@ -1,4 +1,4 @@
-//! A copy of a cluster tells the same as the cluster, holds no secrets, and a run on it goes the same way.
+//! Tests that a capture reproduces the state of its source cluster and contains no secrets.
 
 use crate::stage::Stage;
 use pitstop::capture::read;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The file that `pitstop capture` would write.
+/// Returns the contents of the file that `pitstop capture` would write.
 pub async fn file_of(stage: &Stage, anonymous: bool) -> String {
     let copy = read(&stage.backends.cluster.read_only(), anonymous, Some(&stage.backends.settings.state_dir))
         .await
@@ -17,7 +17,8 @@ pub async fn file_of(stage: &Stage, anonymous: bool) -> String {
     copy.lines().map(|line| line + "\n").collect()
 }
 
-/// What `kubectl get` shows of some objects, but for ages and addresses.
+/// Summarizes each object of `resource` with `row`, keyed by namespace and name. The rows resemble `kubectl get` output
+/// without ages and addresses.
 fn table(stage: &Stage, resource: &'static Resource, row: fn(&Value) -> Value) -> BTreeMap<String, Value> {
     let all = stage.sim.store().list(resource, None);
     let name = |object: &Value| format!("{}/{}", object["metadata"]["namespace"], object["metadata"]["name"]);
@@ -156,7 +157,7 @@ async fn a_viewer_may_read_all_of_it_and_what_others_may_not_is_named() {
     assert_eq!(unknown, ["storage classes"]);
 }
 
-/// Nothing is known of the operator but its pods.
+/// The capture contains only the operator's pods, so the simulator has to recreate them itself.
 #[tokio::test(start_paused = true)]
 async fn pods_of_operators_come_back_under_their_names() {
     let copy = Stage::new(&file_of(&Stage::new("tight-budgets"), false).await);

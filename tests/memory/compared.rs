@@ -1,4 +1,4 @@
-//! Two clusters that differ in five ways differ in these five, and in nothing else.
+//! Tests that comparing two clusters reports exactly the differences between them.
 
 use crate::captured::file_of;
 use crate::stage::Stage;

@@ -1,5 +1,5 @@
-//! The real console on the simulated cluster: its own event loop, executor, engine and back ends, with keys from a
-//! script and a screen in memory, on a paused clock.
+//! End-to-end tests of the console against the simulated cluster. They run the real event loop, executor, engine and
+//! backends with scripted keys, an in-memory screen and a paused clock.
 
 mod ssh;
 
@@ -35,7 +35,7 @@ async fn begin_reboot(desk: &mut Desk, node: &str) {
     desk.see("next step is preflight ").await;
 }
 
-/// Confirms the steps up to the one that is named (exclusive), or all.
+/// Confirms each step before the one named `until`, or every step if it is `None`.
 async fn confirm_steps(desk: &mut Desk, until: Option<&str>) {
     for (name, changes) in STEPS {
         desk.see(&format!("next step is {name}   ")).await;
@@ -207,7 +207,7 @@ fn a_step_that_waits_for_long_calls_and_a_failure_calls_at_once() {
         desk.see("next step is preflight ").await;
         let bells = |desk: &Desk| desk.said.lock().unwrap().matches('\x07').count();
         assert_eq!(bells(desk), 0);
-        // more than the 30 s of the setup pass while somebody else comes and goes
+        // The 40s outage lets the configured 30s notification delay pass.
         stage.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(40));
         desk.see("api ✗").await;
         desk.see("api ●").await;
@@ -223,7 +223,7 @@ fn a_step_that_waits_for_long_calls_and_a_failure_calls_at_once() {
     });
 }
 
-/// A run of somebody else on the same cluster, as another process would have it.
+/// Starts a reboot of `node` as another user would from a separate process.
 async fn run_of_bob(stage: &Stage, node: &str) -> pitstop::engine::Run {
     use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
     use pitstop::engine::{PlanInput, plan, start};

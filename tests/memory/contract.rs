@@ -1,11 +1,11 @@
-//! What pitstop relies on in an API server, rule by rule.
+//! Contract tests for the API server behavior that pitstop relies on.
 //!
-//! The rules run on the simulated cluster in memory, and unchanged on a real one when `PITSTOP_TEST_KUBECONFIG` names its
-//! kubeconfig. A real one may be bare (API server and etcd, no controllers, no scheduler, no kubelets): pods are bound by
-//! their spec, made Ready through `/status` and removed with grace 0; where nothing computes a budget's status, the rule
-//! writes it itself and says on stdout which part was not checked.
+//! The tests run against the in-memory simulator, or against a real cluster if `PITSTOP_TEST_KUBECONFIG` points to its
+//! kubeconfig. A real cluster needs only an API server and etcd: the tests bind pods through their spec, make them
+//! Ready through `/status` and delete them with a grace period of 0. If no controller computes PDB status, a test
+//! writes it directly and prints what it could not check.
 //!
-//! Each rule works in a namespace of its own, on a Node object of its own, and removes both.
+//! Each test creates its own namespace and Node, and removes both afterwards.
 
 #![expect(clippy::print_stdout, reason = "says which part of a rule was not checked")]
 

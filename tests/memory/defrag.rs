@@ -1,4 +1,4 @@
-//! The plan of a defragmentation: as it would be typed, and refused where no member may be busy.
+//! Tests for the defragmentation plan: its equivalent commands, and its rejection if quorum cannot spare a member.
 
 mod findings;
 mod runs;

@@ -1,4 +1,4 @@
-//! A desk to sit at: keys go in, the screen comes out.
+//! A test driver that sends keys to the console and reads its screen.
 
 use crate::stage::Stage;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
@@ -22,15 +22,17 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// So much virtual time may pass before a text is there.
+/// How much virtual time to wait for the screen to reach an expected state.
 const LIMIT: Duration = Duration::from_mins(20);
 
-/// Keys and screen of a console under way.
+/// A handle to the input and output of a running console.
 pub struct Desk {
+    /// The input channel, or `None` after `hang_up`.
     keys: Option<mpsc::Sender<io::Result<Event>>>,
     screen: watch::Receiver<String>,
+    /// The text copied to the clipboard, oldest first.
     pub copied: Arc<Mutex<Vec<String>>>,
-    /// What the terminal was sent beside its cells.
+    /// The escape sequences sent to the terminal outside of frames, such as titles and bells.
     pub said: Arc<Mutex<String>>,
 }
 
@@ -50,12 +52,13 @@ impl Desk {
         }
     }
 
+    /// Types `text` and presses Enter.
     pub async fn line(&mut self, text: &str) {
         self.keys(text).await;
         self.key(KeyCode::Enter, KeyModifiers::NONE).await;
     }
 
-    /// The terminal goes away.
+    /// Closes the input, as if the terminal had disconnected.
     pub fn hang_up(&mut self) {
         self.keys = None;
     }
@@ -66,13 +69,13 @@ impl Desk {
         assert!(seen, "never: {what}\n{}", *self.screen.borrow());
     }
 
-    /// Waits until a text is on the screen; all that is on it then.
+    /// Waits until `text` is visible and returns the whole screen.
     pub async fn see(&mut self, text: &str) -> String {
         self.until(&format!("{text:?} is shown"), |screen| screen.contains(text)).await;
         self.screen.borrow().clone()
     }
 
-    /// Waits until a dialog with this text can be confirmed.
+    /// Waits until a dialog containing `text` accepts confirmation.
     pub async fn see_armed(&mut self, text: &str) {
         self.until(&format!("{text:?} is armed"), |screen| {
             screen.contains(text) && !screen.contains("in a moment")
@@ -87,12 +90,12 @@ impl Desk {
 
 const WIDE: (u16, u16) = (140, 45);
 
-/// Opens the console on a scenario, plays a script, and waits until the console has ended by it.
+/// Runs `script` against a console connected to `scenario`, waits for the console to exit and returns its final model.
 pub fn sit(scenario: &str, script: impl AsyncFnOnce(&mut Desk, &Stage)) -> Model {
     sit_at(WIDE, scenario, script)
 }
 
-/// The same on a screen of another size.
+/// Like `with_console`, on a screen of `size` columns and rows.
 pub fn sit_at(size: (u16, u16), scenario: &str, script: impl AsyncFnOnce(&mut Desk, &Stage)) -> Model {
     run(async {
         let stage = Stage::new(scenario);
@@ -105,13 +108,14 @@ pub fn sit_at(size: (u16, u16), scenario: &str, script: impl AsyncFnOnce(&mut De
     })
 }
 
-/// A runtime whose clock runs as fast as there is nothing to do.
+/// Runs `future` on a runtime with a paused clock, which advances whenever all tasks are idle.
 pub fn run<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     runtime.expect("a runtime").block_on(work)
 }
 
-/// Opens the console, plays a script, and waits until the console has ended by it. Recordings go to `dir`.
+/// Runs `script` against a console that uses `connect`, and waits for the console to exit. Recordings are written to
+/// `dir`.
 pub async fn open(connect: ConnectBackends, dir: &Path, script: impl AsyncFnOnce(&mut Desk)) -> Model {
     open_at(WIDE, connect, dir, script).await
 }
@@ -152,6 +156,7 @@ async fn open_at(
     ended.expect("the console ends well")
 }
 
+/// Records the clipboard writes and escape sequences that the console emits.
 struct Clipboard {
     copied: Arc<Mutex<Vec<String>>>,
     said: Arc<Mutex<String>>,
@@ -173,7 +178,7 @@ impl Outside for Clipboard {
     }
 }
 
-/// A screen in memory that is published after each frame.
+/// An in-memory backend that publishes the screen after each frame.
 struct Screen {
     inner: TestBackend,
     show: watch::Sender<String>,

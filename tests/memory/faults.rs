@@ -1,5 +1,7 @@
-//! The API server fails in every way during the reboot of a control-plane node: the run waits or stops with a reason, takes
-//! no silence for success, and goes on to its end when the server has healed. In memory, on a paused clock.
+//! Injects each kind of API server fault at each step of a control-plane reboot.
+//!
+//! The run must wait or fail with a reason, never treat a missing response as success, and finish once the server
+//! recovers. The tests run in memory with a paused clock.
 
 use crate::stage::Stage;
 use pitstop::backend::clock::now;
@@ -22,25 +24,25 @@ const NODE: &str = "cp-1";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {
     Refused,
-    /// Nothing is answered for ten seconds.
+    /// Requests hang for ten seconds.
     Silent,
-    /// Nothing is answered for longer than any request waits.
+    /// Requests hang for longer than any request timeout.
     Mute,
-    /// What is open breaks, and so does every answer.
+    /// Open connections are reset and every response is dropped.
     Reset,
-    /// Watches are too old, again and again.
+    /// Every watch fails with 410 Gone.
     WatchesGone,
-    /// 429 with `Retry-After`.
+    /// Every request fails with 429 and a `Retry-After` header.
     Throttled,
-    /// 500.
+    /// Every request fails with 500.
     Broken,
-    /// The same for what only reads.
+    /// Only reads fail with 500.
     Unread,
-    /// 401.
+    /// Every request fails with 401.
     TokenExpired,
 }
 
-/// When the server fails, each time anew: all but the steps that only wait, and what comes before anything is asked.
+/// The steps at which the fault is injected. Excludes those that only wait or that run before the first request.
 const STEPS: [StepKind; 15] = [
     StepKind::Preflight,
     StepKind::Lock,
@@ -60,7 +62,7 @@ const STEPS: [StepKind; 15] = [
 ];
 
 impl Trouble {
-    /// How long the server fails.
+    /// Returns how long the fault lasts.
     fn lasts(self) -> Duration {
         Duration::from_secs(if self == Self::Silent { 10 } else { 45 })
     }
@@ -91,12 +93,12 @@ impl Trouble {
         }
     }
 
-    /// Whether nothing at all is answered while it lasts.
+    /// Returns whether the fault affects every request.
     fn is_total(self) -> bool {
         !matches!(self, Self::WatchesGone | Self::Unread)
     }
 
-    /// Whether the run only waits: what passes by itself is no failure.
+    /// Returns whether the run should wait out the fault instead of failing.
     fn passes(self) -> bool {
         !matches!(self, Self::Broken | Self::TokenExpired)
     }
@@ -114,7 +116,7 @@ async fn reboot(stage: &Stage) -> Run {
     start(backends, plan(&request, &facts), permit, OpId(1), false)
 }
 
-/// Steps that cannot end well without a word of the API server.
+/// Returns whether a step of this kind needs a response from the API server to succeed.
 fn reads(kind: StepKind) -> bool {
     matches!(
         kind,
@@ -132,27 +134,29 @@ fn reads(kind: StepKind) -> bool {
     )
 }
 
+/// A reboot run with a fault injected at each step.
 struct Ordeal {
     trouble: Trouble,
     stage: Stage,
     run: Run,
     view: Option<RunView>,
-    /// The steps at which the server has failed by now.
+    /// The steps at which the fault has been injected so far.
     struck: Vec<StepKind>,
-    /// When that began last, and when it ends.
+    /// The start and end of the most recent fault.
     span: (Stamp, Stamp),
-    /// When the step under way began.
+    /// When the current step started.
     began: Stamp,
     retries: usize,
 }
 
 impl Ordeal {
-    /// Strictly: what began in the same moment may have read before.
+    /// Returns whether `time` is strictly inside the fault window. A step that started at the same instant may already
+    /// have completed its reads.
     fn is_within(&self, at: Stamp) -> bool {
         at.0 > self.span.0.0 && at.0 < self.span.1.0 - 1_000
     }
 
-    /// Lets the trouble begin, once for each step.
+    /// Injects the fault, at most once per step.
     fn begin(&mut self, step: StepKind, from: Stamp) {
         if STEPS.contains(&step) && !self.struck.contains(&step) {
             self.struck.push(step);
@@ -172,7 +176,7 @@ impl Ordeal {
         match &event.change {
             RunChange::StepStarted { step, .. } => {
                 self.began = event.at;
-                // one that was not asked for before it began
+                // Covers the steps that start without waiting for confirmation.
                 self.begin(known.steps[*step].step.kind, now());
             }
             RunChange::StepEnded { step, outcome: Outcome::Done(words) | Outcome::Warned(words), .. } => {
@@ -187,7 +191,7 @@ impl Ordeal {
                 let line = report.line();
                 let kind = known.steps[*step].step.kind;
                 assert!(line.len() > 30, "{trouble:?}: no reason: {line}");
-                // gates that cannot be read are not passed; whatever else passes by itself is waited for
+                // A check fails if its input cannot be read. Otherwise the run waits out a transient fault.
                 let is_gate = report.kind == FailureKind::Denied;
                 assert!(
                     !trouble.passes() || is_gate || kind == StepKind::Backup,
@@ -215,7 +219,7 @@ impl Ordeal {
         }
     }
 
-    /// What the server saw: one reboot, no pod evicted twice, and everything as it was found.
+    /// Asserts that the node rebooted once, that no pod was evicted twice and that the run left nothing behind.
     fn judge(&self) {
         let name = format!("{:?}", self.trouble);
         let view = self.view.as_ref().expect("a run");
@@ -243,7 +247,7 @@ impl Ordeal {
     }
 }
 
-/// Lets the server fail at each step in turn, and sees the run through.
+/// Runs a reboot to completion, injecting `fault` at each step.
 async fn endure(trouble: Trouble) {
     let stage = Stage::new("default");
     let run = reboot(&stage).await;

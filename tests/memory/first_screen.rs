@@ -1,4 +1,4 @@
-//! What is wrong is seen at 80x24 with no key, and why with one.
+//! Tests that an 80x24 screen shows a problem without any key press, and its cause after one.
 
 use crate::desk::{Desk, sit_at};
 use crossterm::event::{KeyCode, KeyModifiers};

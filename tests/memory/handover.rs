@@ -1,5 +1,5 @@
-//! Runs that go on from another machine: what the cluster keeps of them, who may take them over, and what the first process finds
-//! when it wakes up.
+//! Tests for resuming a run from another machine: the journal copy in the cluster, when a takeover is allowed, and how
+//! the original process behaves when it wakes up.
 
 mod fleet;
 mod intent;
@@ -31,7 +31,8 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_hours(3);
 
-/// Another engineer's machine: nothing of the first is on it, and the cluster has another name there.
+/// Returns the backends of a second user, with a separate state directory and a different context name for the same
+/// cluster.
 fn bob(stage: &Stage) -> Backends {
     let mut backends = stage.backends.clone();
     let sim = stage.sim.clone();
@@ -44,7 +45,7 @@ fn bob(stage: &Stage) -> Backends {
     backends
 }
 
-/// A run, and what it told.
+/// A run with the view and warnings collected from its events.
 struct Driven {
     run: Run,
     view: Option<RunView>,
@@ -72,7 +73,7 @@ impl Driven {
         Some(event)
     }
 
-    /// Until a step of this kind begins.
+    /// Consumes events until a step of this kind starts.
     async fn until(&mut self, kind: StepKind) {
         while let Some(event) = self.next().await {
             if let RunChange::StepStarted { step, .. } = event.change
@@ -84,7 +85,7 @@ impl Driven {
         panic!("{kind:?} did not begin: {:?}", self.view());
     }
 
-    /// Until it is over; nobody decides about a failure.
+    /// Consumes the remaining events with the command channel closed, so that a failure ends the run.
     async fn finished(mut self) -> (RunView, Vec<String>) {
         self.run.commands = tokio::sync::mpsc::channel(1).0;
         while self.next().await.is_some() {}
@@ -116,7 +117,7 @@ async fn take_over(backends: &Backends, record: &Record, aborts: bool) -> Result
     Ok(Driven::new(take(backends.clone(), record, permit, OpId(2), true)?))
 }
 
-/// The pods that the server let go, each by its uid: those of a StatefulSet come back under the same name.
+/// Returns the successful evictions. Each includes the pod's UID, because StatefulSet pods reuse their names.
 fn evicted(stage: &Stage) -> Vec<String> {
     let history = stage.sim.store().history();
     let gone = history.iter().filter(|line| line.path.ends_with("/eviction") && line.code < 300);
@@ -133,7 +134,8 @@ async fn check_world(stage: &Stage, node: &str, reboots: u32, name: &str) {
     assert_eq!(lock, None, "{name}");
 }
 
-/// Steps in which the machine of whoever started a reboot is lost, and whether its process wakes up while the run goes on elsewhere.
+/// The steps at which the original process is suspended, and whether it wakes up while the resumed run is still in
+/// progress.
 const LOST: [(StepKind, bool); 13] = [
     (StepKind::Backup, false),
     (StepKind::Cordon, false),
@@ -180,13 +182,13 @@ async fn a_reboot_is_resumed_elsewhere_from_every_step_and_its_first_process_cha
         let (view, warnings) = first.finished().await;
         assert_eq!(network.changes(), Vec::<String>::new(), "{name}: changed by the first process");
         check_world(&stage, node, 1, &name).await;
-        // whoever had only the lock to give back has done the whole run
+        // A process that only had to release the lock has completed the run.
         if kind != StepKind::Unlock {
             assert_ne!(view.state, RunState::Done, "{name}");
             assert!(warnings.iter().any(|text| text.contains("bob@laptop")), "{name}: {warnings:?}");
         }
         assert!(view.left.is_empty(), "{name}: {:?}", view.left);
-        // it is over on both machines
+        // Both machines see the run as done.
         let done = found(&ann, &id).await.expect("its newest journal");
         assert_eq!(done.state(), RunState::Done, "{name}");
     }
@@ -194,7 +196,7 @@ async fn a_reboot_is_resumed_elsewhere_from_every_step_and_its_first_process_cha
 
 #[tokio::test(start_paused = true)]
 async fn a_reboot_is_aborted_elsewhere() {
-    // right after the cordon, the copy that follows its step is not written any more
+    // If the process stops right after the cordon, the journal copy does not yet record that step.
     for is_cordoning in [true, false] {
         let stage = Stage::new("default");
         let mut network = Network::default();
@@ -278,7 +280,7 @@ async fn copies_that_somebody_damaged_say_what_they_are() {
     tamper(&stage, |map| map["binaryData"] = json!({format!("{id}.v2.gz"): "AAAA"}));
     let refused = found(&bob, &id).await.expect_err("it is newer");
     assert!(refused.message.contains("written by a newer pitstop (format 2"), "{refused}");
-    // the next run clears what nobody can read, and leaves what is newer
+    // The next run deletes unreadable copies but keeps those in a newer format.
     tamper(&stage, |map| map["binaryData"]["old.v1.gz"] = json!("AAAA"));
     let run = begin(&stage.backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
     assert_eq!(run.finished().await.0.state, RunState::Done);

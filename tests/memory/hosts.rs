@@ -1,4 +1,5 @@
-//! The host and etcd ports together, on the simulated cluster, with a paused clock: what a maintenance run asks of them.
+//! Tests for the host and etcd operations that a maintenance run needs, against the simulated cluster with a paused
+//! clock.
 
 mod ways;
 
@@ -32,7 +33,7 @@ const SMALL: &str = "
     leader = \"cp-1\"
 ";
 
-/// A simulated cluster and the ways to it.
+/// A simulated cluster with SSH access to its hosts.
 struct Site {
     cluster: Arc<Cluster>,
     dir: tempfile::TempDir,
@@ -74,7 +75,7 @@ impl Site {
         Self { cluster, dir, options, hosts, nodes }
     }
 
-    /// etcd through SSH, with certificates read from the hosts.
+    /// Returns an etcd client that connects over SSH with certificates read from the hosts.
     fn etcd(&self) -> Etcd {
         let options = EtcdOptions { access: Access::Auto, ..EtcdOptions::default() };
         let etcd = Etcd::new(options, dialer(&self.cluster), Some(self.hosts.clone()));
@@ -95,6 +96,7 @@ fn dialer(cluster: &Arc<Cluster>) -> Dialer {
     })
 }
 
+/// Returns a dialer that holds a clone of `open` for each open connection.
 fn counting(cluster: &Arc<Cluster>, open: &Arc<()>) -> Dialer {
     let (cluster, open) = (Arc::clone(cluster), Arc::clone(open));
     Dialer::new(move |address| {
@@ -103,7 +105,7 @@ fn counting(cluster: &Arc<Cluster>, open: &Arc<()>) -> Dialer {
             let (near, mut far) = tokio::io::duplex(64 * 1024);
             let mut host = cluster.dial(&address).await?;
             tokio::spawn(async move {
-                // either end may go first
+                // Either end may close first.
                 let _ = tokio::io::copy_bidirectional(&mut far, &mut host).await;
                 drop(open);
             });
@@ -181,7 +183,7 @@ async fn a_reboot_is_followed_through_the_boot_id_and_the_member() {
     tokio::time::timeout(Duration::from_mins(1), healthy).await.expect("the member is back");
     assert!(etcd.linearizable_read(&node.name, ReadVia::Own).await.is_ok());
     assert_eq!(etcd.hash_kv().await.expect("hashes").agrees(), Some(true));
-    // the row is of the boot before: asking again is refused
+    // The row still has the previous boot ID, so a second reboot is rejected.
     let again = site.hosts.reboot(node, &permit, async { Ok(()) }).await.expect_err("stale row");
     assert_eq!(again.kind, FailureKind::Identity);
     assert_eq!(site.cluster.machine("cp-1").expect("machine").reboots(), 1);

@@ -1,4 +1,5 @@
-//! Runs with a probe beside them, on a paused clock: a bad turn ends the automatic mode, a healthy one ends with figures.
+//! Tests for runs with an application probe. A degraded probe ends automatic mode, and a healthy run ends with its
+//! statistics.
 
 use crate::stage::Stage;
 use pitstop::backend::probe::Asker;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// An application that answers within 20 ms, until it is ill: then late, and half of the time not at all.
+/// A fake application that responds in 20ms. While failing, it takes 400ms and fails every other request.
 #[derive(Clone, Default)]
 struct App {
     ill: Arc<AtomicBool>,
@@ -141,13 +142,13 @@ async fn a_bad_turn_ends_the_automatic_mode_and_says_why() {
     let RunChange::Held { why, .. } = &held.change else { panic!("{held:?}") };
     let is_told = |why: &str| why.starts_with("probe web.example.org: ") && why.contains(" in the last 10s");
     assert!(is_told(why), "{why}");
-    // the steps that wait for the reboot go on, the next one waits and still says why
+    // The steps that wait for the reboot continue. The next one pauses and still shows the reason.
     run.until(is_state(RunState::Waiting)).await;
     assert!(!run.view().automatic);
     let at = run.view().current().expect("a step");
     assert_eq!(run.view().steps[at].step.kind, StepKind::Verify);
     assert!(run.view().held.as_deref().is_some_and(is_told), "{:?}", run.view().held);
-    // as long as it lasts there is no automatic mode, by hand it goes on
+    // While the probe fails, automatic mode is refused but steps can be confirmed manually.
     run.order(RunCommand::Automatic).await;
     let no = run.until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
     assert!(matches!(&no.change, RunChange::Noted { text, .. } if is_told(text)), "{no:?}");

@@ -1,4 +1,4 @@
-//! A session of the real console on the simulated cluster is recorded by a key, and played again.
+//! Tests for recording a console session against the simulated cluster and replaying it.
 
 use crate::desk::{self, Desk, sit};
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// The only recording below a directory.
+/// Returns the path of the only recording under `dir`.
 fn recorded(dir: &std::path::Path) -> PathBuf {
     let files = std::fs::read_dir(dir.join("recordings")).expect("the directory of recordings");
     let mut files: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
@@ -47,7 +47,7 @@ fn a_recorded_session_is_played_to_the_screen_that_was_seen() {
         desk.event(Event::Resize(140, 45)).await;
         desk.keys("w").await;
         seen = desk.see("play them with: pitstop replay").await;
-        // the directory goes with the stage
+        // Copy the file, because its temporary directory is deleted with the simulated cluster.
         path = std::env::temp_dir().join(format!("pitstop-recorder-{}.jsonl", std::process::id()));
         let file = recorded(stage.dir.path());
         let mode = std::fs::metadata(&file).expect("the file").permissions().mode();
@@ -61,7 +61,7 @@ fn a_recorded_session_is_played_to_the_screen_that_was_seen() {
     while tape.step() {}
     let played = lines(&tape.screen());
     assert!(played.iter().any(|line| line.contains("next step is backup ")), "{played:#?}");
-    // the answer to the key came after the recording; the ages may have gone on by then
+    // The response to the key is not in the recording, and ages may have advanced since.
     let same = played.iter().zip(seen.lines()).filter(|(played, seen)| {
         let seen = seen.trim_matches('"');
         seen.trim_end() == played.trim_end()
@@ -74,7 +74,7 @@ fn a_recorded_session_is_played_to_the_screen_that_was_seen() {
     play(&text);
 }
 
-/// The player itself: to the end and out again, on a terminal of another size.
+/// Runs the replay UI on a terminal of a different size, jumps to the end and quits.
 fn play(text: &str) {
     let (_, recording) = pitstop::console::record::Recording::read(text).expect("a recording");
     let count = recording.heard.len();
@@ -107,7 +107,7 @@ fn a_recording_plays_by_itself_to_its_end() {
         let (keys, input) = tokio::sync::mpsc::channel(8);
         let mut screen = Terminal::new(TestBackend::new(140, 46)).expect("a terminal");
         let wait = async {
-            // by the paused clock: longer than the recording takes at this speed
+            // On the paused clock, this is longer than the recording takes at this speed.
             tokio::time::sleep(std::time::Duration::from_mins(5)).await;
             keys.send(Ok(Event::Key(KeyEvent::new(KeyCode::Esc, KeyModifiers::NONE)))).await
         };

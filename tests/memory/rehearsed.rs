@@ -1,4 +1,4 @@
-//! What a rehearsal says happens: with the same blocks at the same budgets, and in about the same time.
+//! Tests that a rehearsal predicts the real run, with the same PDB blocks and a similar duration.
 
 use crate::captured::file_of;
 use crate::stage::Stage;
@@ -28,7 +28,7 @@ fn wanted(kind: Action, nodes: &[String]) -> RunFlags {
     }
 }
 
-/// Plays it on a copy of the stage.
+/// Simulates the run `times` times on a capture of the cluster.
 async fn rehearse(stage: &Stage, wanted: &RunFlags, times: usize) -> Rehearsal {
     let piece = Piece {
         scenario: Scenario::parse(&file_of(stage, false).await).expect("a copy"),
@@ -44,6 +44,7 @@ async fn rehearse(stage: &Stage, wanted: &RunFlags, times: usize) -> Rehearsal {
     rehearsal
 }
 
+/// Performs the real run and returns its duration, final state and PDB blocks.
 async fn real(stage: &Stage, wanted: &RunFlags) -> (Duration, RunState, Vec<RehearsedBlock>) {
     let request = wanted.request(&stage.backends, LockChoice::Take).await.expect("a request");
     let facts = PlanInput::read(&stage.backends).await.expect("facts");
@@ -59,7 +60,7 @@ async fn real(stage: &Stage, wanted: &RunFlags) -> (Duration, RunState, Vec<Rehe
     (took, state, listener.blocks)
 }
 
-/// The blocks that are more than the usual queue.
+/// Returns the node and PDB of each block that lasted at least 10s, which is longer than normal queueing.
 fn long(blocks: &[RehearsedBlock]) -> Vec<(String, String)> {
     let long = blocks.iter().filter(|block| block.lasted >= Duration::from_secs(10));
     long.map(|block| (block.node.to_string(), block.budget.to_string())).collect()
@@ -87,7 +88,8 @@ async fn runs_end_as_they_were_rehearsed() {
     }
 }
 
-/// Two of three pods may be away, and they take long to become Ready: the third node waits for the first.
+/// The PDB allows two of three pods to be unavailable and pods are slow to become Ready, so the third node has to wait
+/// for the first.
 const SLOW: &str = r#"
 [size]
 workers = 6
@@ -108,7 +110,7 @@ async fn a_block_at_the_third_node_is_foretold() {
     let nodes: Vec<String> =
         pods.iter().map(|pod| pod["spec"]["nodeName"].as_str().expect("a node").to_owned()).collect();
     let mut wanted = wanted(Action::Run(Kind::Drain), &nodes);
-    // else each node waits until the pods of the one before are Ready again, and no budget blocks
+    // Otherwise each node waits for the previous node's pods to become Ready, and the PDB never blocks.
     wanted.accept.accept.push(("applications".to_owned(), "they are slow".to_owned()));
     let told = rehearse(&stage, &wanted, 1).await;
     let (_, state, blocks) = real(&stage, &wanted).await;

@@ -1,4 +1,4 @@
-//! Every screen at four sizes: what it says, that it says it without colour and without Unicode, and that no size breaks it.
+//! Rendering tests for every screen: snapshots at four sizes, monochrome and ASCII output, and robustness at any size.
 
 use crate::screens::{
     self, ENTER, cluster, frame, others, press, probes, rolling_update, runs, styles, text, type_text,
@@ -57,6 +57,7 @@ fn keyed(mut model: Model, keys: &str) -> Model {
     model
 }
 
+/// Types `keys`, then presses Enter to open the detail page.
 fn detail(mut model: Model, keys: &str) -> Model {
     type_text(&mut model, keys);
     press(&mut model, &[ENTER]);
@@ -240,7 +241,7 @@ fn an_unfinished_run_is_named_beside_whoever_holds_the_lock() {
     assert!(screen.lines().take(2).any(|line| line.contains("1 interrupted run: 5 open")), "{screen}");
 }
 
-/// Sixty workers: more than any screen shows.
+/// Returns a model with 60 workers, which is more than fit on any screen.
 fn crowded(width: u16, height: u16) -> Model {
     let mut model = cluster::connected();
     let rows = (1..=60).map(|number| cluster::node(&format!("worker-{number}")));
@@ -296,7 +297,7 @@ fn a_click_is_on_what_is_drawn_there() {
     }
 }
 
-/// Writes every screen as a picture into a directory, for people who want to look.
+/// Writes every screen as an SVG file for manual review, if `PICTURES_DIR` is set.
 #[test]
 fn pictures_of_all_screens_on_demand() {
     let Some(dir) = std::env::var_os("PICTURES_DIR") else { return };
@@ -308,7 +309,7 @@ fn pictures_of_all_screens_on_demand() {
     }
 }
 
-/// The ways out of the budget that holds the drain up, as they are found.
+/// Returns a model that shows the remedies for the PDB blocking a drain.
 fn ways_out() -> Model {
     let mut model = runs::draining();
     let budget = BudgetKey { namespace: "payments".into(), name: "ledger".into() };
@@ -337,7 +338,7 @@ fn ways_out() -> Model {
     model
 }
 
-/// The three jobs, screen by screen.
+/// Returns the frames of the three animations in the documentation.
 fn films() -> [(&'static str, Vec<Model>); 3] {
     [
         (

@@ -1,5 +1,5 @@
-//! Ways out of a blocked eviction, each against the simulated cluster: what was asked of the server, in which order, and
-//! that the former state is back.
+//! Tests each remedy for a blocked eviction against the simulated cluster. Checks the API requests, their order and
+//! that temporary changes are reverted.
 
 mod bench;
 mod lapsed;

@@ -1,4 +1,4 @@
-//! Runs that were left and are taken up again, or put back: in memory, on the paused clock.
+//! Tests for resuming and aborting interrupted runs, in memory with a paused clock.
 
 use crate::stage::Stage;
 use pitstop::domain::cluster::ClusterState;
@@ -30,7 +30,7 @@ async fn begin(backends: &Backends) -> Run {
     start(backends.clone(), plan(&request(), &facts), permit.expect("a permit"), OpId(1), true)
 }
 
-/// Keeps what a run tells.
+/// Collects the view and the warnings from a run's events.
 #[derive(Default)]
 struct Told {
     view: Option<RunView>,
@@ -53,7 +53,7 @@ impl Told {
     }
 }
 
-/// Begins a reboot and stops it when a step of this kind begins.
+/// Starts a reboot, cancels it when a step of this kind starts and returns its journal.
 async fn left_at(stage: &Stage, kind: StepKind) -> Record {
     let mut run = begin(&stage.backends).await;
     let mut told = Told::default();
@@ -69,7 +69,7 @@ async fn left_at(stage: &Stage, kind: StepKind) -> Record {
     record(stage).await
 }
 
-/// The journal, once the run's task has let go of it.
+/// Waits for the run's task to release the journal, then returns it.
 async fn record(stage: &Stage) -> Record {
     loop {
         let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
@@ -94,7 +94,7 @@ async fn go_on(stage: &Stage, record: &Record) -> Result<Told, Report> {
     Ok(finished(resume(stage.backends.clone(), record, permit, OpId(2), true)?).await)
 }
 
-/// Until it is over; nobody decides about a failure.
+/// Consumes a run's events with the command channel closed, so that a failure ends the run.
 async fn finished(run: Run) -> Told {
     let Run { commands, mut events, .. } = run;
     drop(commands);
@@ -151,12 +151,12 @@ async fn a_living_run_and_another_context_s_are_refused() {
     assert!(refused.message.contains("belongs to context"), "{refused}");
 }
 
-/// kubeadm gives the contexts of all its clusters the same name.
+/// kubeadm gives every cluster the same context name.
 #[tokio::test(start_paused = true)]
 async fn a_run_of_another_cluster_is_neither_judged_nor_taken_up_by_this_one() {
     let stage = Stage::new("default");
     let Backends { cluster, settings, .. } = &stage.backends;
-    // one cluster may show two authorities: its nodes tell that it is the same
+    // One cluster can present two certificate authorities, so its nodes decide whether it is the same.
     let mut record = left_at(&stage, StepKind::Drain).await;
     record.header.cluster = "another authority".into();
     let left = open_changes::verify(cluster, &settings.lease_namespace, &record).await;
@@ -211,7 +211,7 @@ async fn a_node_that_somebody_uncordoned_meanwhile_is_not_cordoned_in_silence() 
     let cordon = told.view().steps.iter().find(|view| view.step.kind == StepKind::Cordon).expect("a step");
     let StepState::Ended(Outcome::Failed(report), _) = &cordon.state else { panic!("{cordon:?}") };
     assert!(report.message.contains("somebody uncordoned it"), "{report}");
-    // a second time is the engineer's word
+    // Resuming a second time counts as the user's confirmation.
     let record = self::record(&stage).await;
     assert_eq!(go_on(&stage, &record).await.expect("taken up").view().state, RunState::Done);
 }
@@ -257,7 +257,7 @@ fn drain_of(nodes: &[&str], parallel: usize) -> Request {
     }
 }
 
-/// Starts a drain and ends its process, as it were, once so many pods were let go.
+/// Starts a drain and cancels it after `evictions` pods were evicted, to simulate a killed process.
 async fn killed_after(stage: &Stage, request: &Request, evictions: usize) -> Record {
     let facts = PlanInput::read(&stage.backends).await.expect("facts");
     let world = GuardInput::of(&facts.cluster);
@@ -272,7 +272,7 @@ async fn killed_after(stage: &Stage, request: &Request, evictions: usize) -> Rec
     record(stage).await
 }
 
-/// The pods that the server let go, in order.
+/// Returns the request paths of the successful evictions, in order.
 fn evicted(stage: &Stage) -> Vec<String> {
     let history = stage.sim.store().history();
     let gone = history.iter().filter(|line| line.path.ends_with("/eviction") && line.code < 300);

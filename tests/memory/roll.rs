@@ -1,4 +1,4 @@
-//! Rolling many nodes: order, how many are away at a time, what happens when one does not go well, and what is put back.
+//! Tests for rolls: node order, concurrency limits, failure handling and undo.
 
 mod left;
 mod turns;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use watch::Watch;
 
-/// A roll under way, looked at from the server's side.
+/// A roll in progress, together with a watcher that observes it from the API server's side.
 struct Rolling {
     run: Run,
     view: Option<RunView>,
@@ -55,7 +55,7 @@ impl Rolling {
             Some(view) => view.apply(&event),
             None => self.view = RunView::begin(&event),
         }
-        // the steps of an abort are confirmed one by one
+        // Each undo step of an abort needs its own confirmation.
         if matches!(event.change, RunChange::State { state: RunState::Waiting, .. })
             && let Some(index) = self.view().current()
             && self.view().steps[index].is_undo
@@ -82,7 +82,8 @@ impl Rolling {
         }
     }
 
-    /// Brings it to its end; nobody decides anything when it stops on the way.
+    /// Runs the roll to its end. Closes the command channel if the roll fails or waits for input, unless it is being
+    /// undone.
     async fn end(mut self) -> (RunView, Watch) {
         while let Some(event) = self.next().await {
             let is_undoing = self.view().steps.iter().any(|step| step.is_undo);
@@ -98,6 +99,7 @@ impl Rolling {
     }
 }
 
+/// Formats the state of the roll and its steps for assertion messages.
 fn told(view: &RunView) -> String {
     let step = |step: &pitstop::domain::run::StepView| {
         let node = step.step.node.as_ref().map_or("", NodeName::as_str);
@@ -132,7 +134,7 @@ async fn two_workers_one_after_the_other() {
     assert!(view.has_done(StepKind::Components));
 }
 
-/// Every node of a cluster of fifty, once.
+/// Reboots each node of a 50-node cluster exactly once.
 #[tokio::test(start_paused = true)]
 async fn a_fleet_is_rolled_without_ever_taking_too_much_away() {
     let stage = Stage::new("fleet");
@@ -169,7 +171,7 @@ fn ended<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
     }
 }
 
-/// A cluster whose second worker does not come back.
+/// A cluster whose second worker never returns from a reboot.
 const LOST: &str = r#"
 description = "worker-2 never returns"
 [[node]]
@@ -205,7 +207,8 @@ async fn with_keep_going_the_others_are_still_rolled_as_far_as_there_is_room() {
     assert_eq!(watch.unsettled(), ["worker-2"]);
 }
 
-/// A budget that never lets its only pod go, until its owner adds one.
+/// Returns a scenario in which a PDB blocks the eviction of its only pod. `extra` is appended, for example to scale up
+/// the owner later.
 fn blocked(relief: &str) -> String {
     format!(
         r#"
@@ -329,13 +332,13 @@ async fn the_pause_can_be_changed_while_the_roll_goes() {
     assert_eq!(roll.options.node_interval, Duration::from_secs(7));
 }
 
-/// A process ends in the middle; another one goes on with the roll, and with the run of the node that was in work.
+/// The process stops mid-roll. Another one resumes both the roll and the node run that was in progress.
 #[tokio::test(start_paused = true)]
 async fn a_roll_that_was_left_is_gone_on_with() {
     let stage = Stage::new("default");
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
     let mut roll = Rolling::start(&stage, &nodes, RollOptions::default(), flag()).await;
-    // the second node was asked to reboot
+    // Wait until the second node's reboot has been requested.
     let mut asked = 0;
     while asked < 2 {
         let event = roll.next().await.expect("told");
@@ -367,7 +370,7 @@ async fn a_roll_that_was_left_is_gone_on_with() {
         assert_eq!(reboots(node), 1, "{node}");
     }
     assert_eq!(watch.unsettled(), Vec::<&str>::new());
-    // the run of a node is not gone on with alone
+    // A node run cannot be resumed on its own.
     let child = journal::list_all(&stage.backends.settings.state_dir)
         .into_iter()
         .flatten()

@@ -1,5 +1,5 @@
-//! Rolls that others drive, on the simulated cluster: what is read off its objects, second by second, and what the console
-//! shows of it.
+//! Tests for observing rolling updates that other tools drive on the simulated cluster, and for how the console shows
+//! them.
 
 use crate::desk;
 use crate::stage::Stage;
@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Follows a scenario's roll until `is_over`, at most for so long; `look` sees it after each change and each second.
+/// Tracks the scenario's rolling update until `is_done` returns true or `timeout` elapses. Calls `inspect` after every
+/// change and once per second.
 async fn follow(
     scenario: &str,
     most: Duration,
@@ -66,7 +67,7 @@ fn how(rolling_update: &RollingUpdate) -> Option<RollEnd> {
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// When the event was told first.
+/// Returns the time of the first timeline entry for `event` on `node`.
 fn at(rolling_update: &RollingUpdate, event: Event, node: &str) -> Option<Stamp> {
     let is_it = |line: &&pitstop::domain::rolling_update::TimelineEntry| {
         line.event == event && line.node.as_ref().is_none_or(|on| on.as_str() == node)
@@ -96,7 +97,7 @@ fn a_roll_of_kops_is_followed_to_its_end() {
         assert_eq!(rolling_update.driver.as_deref(), Some("kops"));
         let account = rolling_update.account().expect("it is over");
         assert!(account.nodes.iter().all(|node| node.took.is_some() && node.replaces.is_some()));
-        // the end was forecast within a fifth of the whole, from a third of the nodes on
+        // Once a third of the nodes are done, the estimated end is within 20% of the total duration.
         let settled: Vec<_> = forecast.iter().filter(|(done, _)| *done >= 4).collect();
         assert!(settled.len() > 100);
         let most = account.took / 5;
@@ -104,9 +105,9 @@ fn a_roll_of_kops_is_followed_to_its_end() {
             let off = ends.since(account.ended).max(account.ended.since(*ends));
             assert!(off <= most, "{off:?} off with {done} done, of {:?}", account.took);
         }
-        // the block was named when the node that it blocks was cordoned
+        // The blocking PDB is reported as soon as the affected node is cordoned.
         let begun = |event| at(&rolling_update, event, "worker-4");
-        // its first pods may go in the same moment
+        // The first pods may be evicted in the same instant as the cordon.
         let cordoned = begun(Event::Cordoned).or(begun(Event::Draining)).expect("out of scheduling");
         let blocked = at(&rolling_update, Event::Blocked, "worker-4").expect("blocked");
         assert!(blocked.since(cordoned) <= Duration::from_secs(1), "{:?}", blocked.since(cordoned));

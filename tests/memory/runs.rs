@@ -1,4 +1,4 @@
-//! How a run is driven: confirmations, pauses, retries, interruption, breakdowns, and the journal it leaves.
+//! Tests for controlling a run: confirmation, pause, retry, interruption, panics and the journal.
 
 mod aborts;
 mod moves;
@@ -18,7 +18,7 @@ use pitstop::sim::store::resources::{LEASES, NODES};
 use serde_json::json;
 use std::time::Duration;
 
-/// A run, and what it told so far.
+/// A run under test, with a view built from the events received so far.
 struct Driven {
     run: Run,
     view: Option<RunView>,
@@ -46,7 +46,7 @@ impl Driven {
             Some(view) => view.apply(&event),
             None => self.view = RunView::begin(&event),
         }
-        // the steps of an abort are confirmed one by one
+        // Each undo step of an abort needs its own confirmation.
         if matches!(event.change, RunChange::State { state: RunState::Waiting, .. })
             && let Some(index) = self.view.as_ref().and_then(RunView::current)
             && self.view().steps[index].is_undo
@@ -56,7 +56,7 @@ impl Driven {
         Some(event)
     }
 
-    /// Goes on until something is told.
+    /// Consumes events until one matches `predicate`, and returns it.
     async fn until(&mut self, wanted: impl Fn(&RunChange) -> bool) -> RunEvent {
         loop {
             let event = self.next().await.expect("it was never told");
@@ -137,7 +137,7 @@ async fn automatic_stops_when_something_is_not_green() {
                 assert!(matches!(driven.outcome(StepKind::Predict), Outcome::Warned(_)));
                 break;
             }
-            // a pod that is refused outright ends the forecast earlier, which is as good a stop
+            // A pod that cannot be evicted at all fails the prediction step, which also counts as stopping.
             RunChange::State { state: RunState::Failed, .. } => {
                 assert_eq!(driven.current(), StepKind::Predict);
                 break;
@@ -190,7 +190,7 @@ async fn a_failed_step_is_tried_again_when_the_world_has_changed() {
     driven.until_state(RunState::Waiting).await;
     assert_eq!(driven.current(), StepKind::Lock);
     assert_eq!(driven.view().steps[0].attempts, 2);
-    // a decision after a failure is made step by step
+    // After a failure the run is in step-by-step mode.
     driven.tell(RunCommand::Automatic).await;
     assert_eq!(driven.end().await, RunState::Done);
 }
@@ -297,7 +297,7 @@ async fn a_cordon_that_is_stopped_while_it_reads_sends_no_patch() {
         let mut driven = Driven::start(&stage, Kind::Cordon, "worker-1", true).await;
         stage.sim.faults().add(slow);
         driven.until_step(StepKind::Cordon).await;
-        // the step reads, then the change itself reads once more
+        // The step reads the node, and the cordon call then reads it again.
         tokio::time::sleep(Duration::from_millis(600)).await;
         if aborts {
             driven.tell(RunCommand::Abort).await;
@@ -404,7 +404,7 @@ async fn a_second_try_takes_over_what_the_first_left_behind() {
 #[tokio::test(start_paused = true)]
 async fn a_gate_is_accepted_only_with_a_reason_and_never_what_makes_a_reboot_unsafe() {
     let stage = Stage::new("default");
-    // a right that this run does not come to use: it creates the lease
+    // Deny a permission that this run never uses, because it creates the Lease instead of updating it.
     let updates =
         Matching { verbs: vec!["update".into()], resource: Some("leases".into()), ..Matching::default() };
     stage.sim.faults().add(Rule::always(updates, Effect::Forbid));

@@ -1,7 +1,7 @@
-//! Whole runs on the simulated cluster, in memory and on a paused clock: each file in `scenarios/` says what is asked
-//! for, what befalls the run, how its steps must end, and how the world must look afterwards.
+//! End-to-end runs against the in-memory simulated cluster, on a paused clock. Each file in `scenarios/` defines a
+//! request, the faults to inject, the expected step outcomes and the expected final state.
 //!
-//! The engine and the back ends are the real ones; they speak HTTP, gRPC over TLS, and SSH with the simulation.
+//! The real engine and backends are used. They connect to the simulator over HTTP, gRPC with TLS, and SSH.
 
 mod checks;
 mod clusters;

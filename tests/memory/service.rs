@@ -1,5 +1,5 @@
-//! Who reboots a node, and what runs before: each executor, the patch command, more time by a key, a node that does not return.
-//! On the simulated cluster, with a paused clock.
+//! Tests for reboot methods, the patch command, hooks, timeout extensions and nodes that do not return. They run on the
+//! simulated cluster, mostly with a paused clock.
 
 use crate::stage::Stage;
 use pitstop::backend::power::{Bmc, PasswordFrom, Protocol};
@@ -19,7 +19,7 @@ control_planes = 3
 workers = 1
 ";
 
-/// Starts an automatic reboot and hands each event to `hear`, which may answer.
+/// Runs an automatic reboot and passes each event to `on_event`, which may return a command for the run.
 async fn reboot(stage: &Stage, node: &str, mut hear: impl FnMut(&RunEvent) -> Option<RunCommand>) -> RunView {
     let request =
         Request { lock: LockChoice::default(), ..Request::new(Kind::Reboot, vec![NodeName::from(node)]) };
@@ -36,7 +36,7 @@ async fn reboot(stage: &Stage, node: &str, mut hear: impl FnMut(&RunEvent) -> Op
         }
         let is_failed = matches!(event.change, RunChange::State { state: RunState::Failed, .. });
         match hear(&event) {
-            // the whole run is dropped, as by a signal
+            // Cancel the whole run, as a signal would.
             Some(RunCommand::Abort) => run.cancel.cancel(),
             Some(command) => run.commands.send(command).await.expect("the run listens"),
             None if is_failed => run.cancel.cancel(),
@@ -117,7 +117,7 @@ async fn a_reboot_by_hand_is_proven_by_the_boot_id() {
     assert_eq!(view.state, RunState::Done, "{}", outcome(&view, StepKind::Back));
     assert_ne!(machine.boot_id(), before);
 
-    // done before it was confirmed: it is said, and not asked for
+    // A reboot that happened before the step is reported instead of being requested again.
     let mut stage = Stage::new(SMALL);
     stage.backends.settings.service.executor = RebootMethod::Manual;
     let machine = stage.sim.machine("worker-1").expect("the machine");
@@ -144,7 +144,7 @@ async fn a_reboot_by_hand_is_proven_by_the_boot_id() {
     assert!(words.contains(&format!("instead of {before}); it is not asked again")), "{words}");
     assert_eq!((asked, machine.reboots()), (Vec::new(), 1));
 
-    // not done: it is seen
+    // A reboot that never happens times out.
     let mut stage = Stage::new(SMALL);
     stage.backends.settings.service.executor = RebootMethod::Manual;
     let view = reboot(&stage, "worker-1", silent).await;
@@ -203,7 +203,7 @@ async fn a_node_that_does_not_become_ready_is_reported_with_its_kubelet_s_last_w
 
 #[tokio::test]
 async fn a_program_reboots_with_the_nodes_own_words_and_its_failure_is_told() {
-    // a real program needs a real clock
+    // A real process needs a real clock.
     let mut stage = Stage::new(SMALL);
     let said = stage.dir.path().join("said");
     let script = format!("echo asked for \"$1\" at \"$2\" | tee {}; exit 7", said.display());
@@ -227,7 +227,7 @@ async fn a_program_that_failed_may_have_asked_and_is_not_run_again_before_the_bo
     stage.backends.settings.service.executor =
         RebootMethod::Command(["sh", "-c", &script].map(str::to_owned).to_vec());
     stage.backends.settings.timing.etcd_sample_interval = Duration::from_millis(50);
-    // no host answers for itself: the Node object says the old boot whatever has happened
+    // Without host access only the Node object is available, and it shows the old boot ID whatever has happened.
     stage.backends.hosts = None;
     let mut waited = false;
     let view = reboot(&stage, "worker-1", |event| match &event.change {
@@ -273,7 +273,7 @@ async fn a_step_may_be_given_more_time_while_it_waits() {
     assert_eq!(last.since(*first), Duration::from_mins(5), "the count-down shows it");
     let words = outcome(&view, StepKind::Back);
     assert!(words.contains("did not come back with a new boot within 15:00"), "{words}");
-    // last words, and the ways on
+    // The failure includes diagnostics and suggested next steps.
     for part in [
         "the API server reports it",
         "its management controller was asked",
@@ -288,7 +288,7 @@ async fn a_step_may_be_given_more_time_while_it_waits() {
 
 fn writes(word: &str, file: &std::path::Path) -> Patch {
     let argv = ["sh", "-c", "echo $0 >> $1", word, &file.display().to_string()].map(str::to_owned).to_vec();
-    // the clock of a test runs while the program does
+    // The paused clock jumps ahead while the process runs, so the timeout must be huge.
     Patch { argv, limit: Duration::from_hours(1000) }
 }
 

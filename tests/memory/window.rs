@@ -1,4 +1,4 @@
-//! A run in automatic mode at the end of its maintenance window, on a paused clock.
+//! Tests for automatic runs that reach the end of their maintenance window, on a paused clock.
 
 use crate::stage::Stage;
 use pitstop::backend::clock::now;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// A moment on a full minute, `left` from now: waits until the clock shows it so.
+/// Sleeps until a full minute is exactly `remaining` ahead, and returns that minute.
 async fn in_time(left: Duration) -> Stamp {
     let goal = i64::try_from(left.as_millis()).expect("a span of a test");
     let rest = (-(now().0 + goal)).rem_euclid(60_000);
@@ -23,7 +23,7 @@ async fn in_time(left: Duration) -> Stamp {
     Stamp((at + 30_000) / 60_000 * 60_000)
 }
 
-/// `HH:MM` in UTC.
+/// Formats `at` as `HH:MM` in UTC.
 fn clock(at: Stamp) -> String {
     let minutes = at.0.div_euclid(60_000).rem_euclid(24 * 60);
     format!("{:02}:{:02}", minutes / 60, minutes % 60)
@@ -60,7 +60,8 @@ impl Driven {
         Some(event)
     }
 
-    /// The event that is wanted; the steps that began before it, with whether each changes something.
+    /// Consumes events until one matches `predicate`. Also returns the start time of each step until then and whether
+    /// that step makes changes.
     async fn until(&mut self, wanted: impl Fn(&RunChange) -> bool) -> (RunEvent, Vec<(Stamp, bool)>) {
         let mut begun = Vec::new();
         loop {
@@ -94,7 +95,7 @@ fn is_state(wanted: RunState) -> impl Fn(&RunChange) -> bool {
 #[tokio::test(start_paused = true)]
 async fn nothing_that_changes_begins_by_itself_after_the_end_of_the_window() {
     let stage = Stage::new("default");
-    // before the drain of the node can be over
+    // The window closes before the drain can finish.
     let closes = in_time(Duration::from_mins(1)).await;
     let opens = Stamp(closes.0 - 3_600_000);
     let mut run = Driven::start(
@@ -115,13 +116,13 @@ async fn nothing_that_changes_begins_by_itself_after_the_end_of_the_window() {
     run.until(is_state(RunState::Waiting)).await;
     assert_eq!(run.view().held.as_ref(), Some(why));
 
-    // by itself it does not go on, and says so again
+    // Automatic mode is rejected, with another warning.
     run.order(RunCommand::Automatic).await;
     let (noted, begun) = run.until(|change| matches!(change, RunChange::Noted { warn: true, .. })).await;
     assert!(format!("{noted:?}").contains("window closed"), "{noted:?}");
     assert!(begun.is_empty());
 
-    // by hand it goes on to its end, each step confirmed
+    // The run can still be completed by confirming each step.
     loop {
         let Some(event) = run.next().await else { break };
         if let RunChange::State { state: RunState::Waiting, automatic } = event.change {
@@ -163,7 +164,7 @@ async fn a_drain_of_several_nodes_stops_between_them() {
     assert!(begun.iter().all(|(at, changes)| !changes || *at < closes), "{begun:?}");
     run.until(is_state(RunState::Paused)).await;
     assert!(held.at >= closes);
-    // nobody is there: it is left as it is
+    // Closing the command channel interrupts the run without undoing anything.
     run.run.commands = tokio::sync::mpsc::channel(1).0;
     run.until(|change| matches!(change, RunChange::Finished { state: RunState::Interrupted, .. })).await;
 }

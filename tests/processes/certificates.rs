@@ -1,5 +1,6 @@
-//! The API server's certificate changes in the middle of a run, by a real process over real sockets: a new one of the same
-//! authority is nothing, one of another authority stops the run with a reason, and it is gone on with when that is over.
+//! Tests API server certificate rotation during a run, with a real process and real sockets. A new certificate from the
+//! same CA has no effect. One from another CA fails the run with an explanation, and the run can be resumed once that
+//! is fixed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -41,7 +42,7 @@ fn identity(authority: &Authority) -> Arc<ServerConfig> {
     Arc::new(config.expect("an identity"))
 }
 
-/// Stands before the simulated API server with a certificate that can be changed.
+/// A TLS proxy in front of the simulated API server, with a replaceable certificate.
 struct Front {
     port: u16,
     identity: Arc<Mutex<Arc<ServerConfig>>>,
@@ -77,7 +78,7 @@ impl Front {
         Self { port, identity, turn }
     }
 
-    /// Another certificate from now on; every open connection breaks.
+    /// Switches to a new certificate and closes all open connections.
     fn show(&self, identity: Arc<ServerConfig>) {
         *self.identity.lock().expect("whole") = identity;
         self.turn.send_modify(|turn| *turn += 1);
@@ -126,7 +127,8 @@ impl Lab {
         command
     }
 
-    /// Runs it to its end; `meanwhile` happens when the step of this number begins. Its events and what it said besides.
+    /// Runs pitstop to completion and calls `on_step` when the step with index `step` starts. Returns the exit status,
+    /// the events and stderr.
     async fn run(
         &self,
         args: &[&str],
@@ -159,7 +161,7 @@ impl Lab {
         file.file_stem().expect("a name").to_string_lossy().into_owned()
     }
 
-    /// One reboot, and no pod evicted twice.
+    /// Asserts that only cp-1 rebooted, exactly once, and that no pod was evicted twice.
     fn judge(&self) {
         for machine in self.cluster.machines() {
             assert_eq!(machine.reboots(), u32::from(machine.name() == "cp-1"), "{}", machine.name());
@@ -174,7 +176,7 @@ impl Lab {
     }
 }
 
-/// The way from the front to the real one, with the operator's certificate.
+/// Returns the proxy's connector to the API server, which uses the operator's client certificate.
 fn behind(credentials: &Credentials) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(credentials.api_ca().as_bytes()) {

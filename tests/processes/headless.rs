@@ -1,4 +1,5 @@
-//! The real binary without a screen, against a simulated cluster that another process of it serves on loopback.
+//! Tests the non-interactive commands of the real binary against a simulated cluster that a second process serves on
+//! loopback.
 
 use crate::served::{Served, pitstop};
 use k8s_openapi::api::core::v1::Node;
@@ -8,7 +9,7 @@ use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
-/// Runs the binary on a served cluster.
+/// Runs the binary against a served cluster.
 fn run(served: &Served, args: &[&str]) -> Output {
     served.command().args(args).output().expect("pitstop runs")
 }
@@ -38,7 +39,7 @@ fn serve(scenario: &str) -> Served {
     Served::start(file.to_str().expect("a path"))
 }
 
-/// A reboot that is in its drain for half a minute yet: its pods take their time.
+/// Starts a reboot whose drain takes about half a minute, and returns once the node is cordoned.
 fn held_reboot() -> (Served, Child, Lines<BufReader<ChildStdout>>) {
     let served = serve(
         "[size]\ncontrol_planes = 3\nworkers = 2\n\n[[workload]]\nkind = \"Deployment\"\nnamespace = \"lab\"\n\
@@ -246,7 +247,7 @@ fn texts_that_need_no_cluster() {
     says(&["--version"], env!("CARGO_PKG_VERSION"));
 }
 
-/// A place that takes posts: each request's body as it comes.
+/// Starts a webhook server and returns its URL and a channel that receives each request body.
 fn chat_room() -> (String, std::sync::mpsc::Receiver<String>) {
     use std::io::{Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -311,7 +312,7 @@ fn what_is_confirmed_beforehand_is_not_begun_outside_of_the_window() {
     let served = Served::start("minimal");
     let config = served.home().join("sim/config.toml");
     let mut text_of = std::fs::read_to_string(&config).expect("the configuration");
-    // the one hour that is farthest from now
+    // Open the window for the hour that is farthest from now.
     let hour =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a time").as_secs() / 3600;
     let (from, to) = ((hour + 11) % 24, (hour + 12) % 24);
@@ -333,7 +334,7 @@ fn a_full_disk_stops_a_run_before_the_change() {
     let served = Served::start("default");
     let command = served.command();
     let words: Vec<String> = command.get_args().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    // no file of this process may grow beyond a block, as on a disk that is full
+    // Simulate a full disk by limiting the process's files to one block.
     let script = format!(
         "trap '' XFSZ; ulimit -f 1; exec {} {} run cordon worker-1 --yes",
         env!("CARGO_BIN_EXE_pitstop"),
@@ -401,7 +402,7 @@ fn a_plan_foretells_the_drain() {
     }
 }
 
-/// What a path of the documentation leads to: `forecast.nodes[].pods[]`.
+/// Resolves a path in the documentation's notation, such as `forecast.nodes[].pods[]`.
 fn found<'a>(page: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(page, |at, part| match part.strip_suffix("[]") {
         Some(list) => at.get(list)?.as_array().map(|list| list.first().unwrap_or(&Value::Null)),

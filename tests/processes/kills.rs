@@ -1,5 +1,6 @@
-//! A control-plane reboot whose process is killed with SIGKILL, at every step's end and in the middle of every step, and
-//! resumed each time: the cluster, which another process serves, must not notice.
+//! Crash recovery tests for a control-plane reboot. The process is killed with SIGKILL at the end and in the middle of
+//! every step and resumed each time. The result in the cluster, which another process serves, must be that of an
+//! uninterrupted run.
 
 mod loopback;
 mod replace;
@@ -14,12 +15,13 @@ use std::process::Stdio;
 
 const STEPS: usize = 17;
 
-/// The cluster on which a run is killed again and again.
+/// A served cluster on which a run is killed repeatedly.
 struct Stage {
     served: Served,
 }
 
-/// The default cluster, whose machines take long to boot: however busy this one is, a run that waits for them has to wait.
+/// The default cluster with a long boot time, so that the run has to wait for the node however loaded the test machine
+/// is.
 const SLOW: &str =
     concat!(include_str!("../../assets/scenarios/default.toml"), "\n[timings]\nboot = \"10m\"\n");
 
@@ -30,7 +32,7 @@ impl Stage {
 
     fn serving(scenario: &str) -> Self {
         let served = Served::start(scenario);
-        // a host that was asked is gone within 2 s here, as the cluster is that much faster than life
+        // The simulated cluster is sped up, so a host goes down within 2 seconds of a reboot request.
         let config = served.sim().join("config.toml");
         let text = std::fs::read_to_string(&config).expect("its configuration");
         let text = text.replace("settle = ", "gone = \"3s\"\nsettle = ");
@@ -38,7 +40,7 @@ impl Stage {
         Self { served }
     }
 
-    /// Runs it until it ends or the hook kills it; whether it was killed.
+    /// Runs pitstop until it exits or the `PITSTOP_DIE_AT` hook kills it. Returns whether it was killed.
     fn run(&self, args: &[&str], die_at: Option<&str>) -> bool {
         let mut command = self.served.command();
         command.args(args);
@@ -57,7 +59,7 @@ impl Stage {
         killed
     }
 
-    /// Runs it and kills it from outside as soon as it tells of progress in a step.
+    /// Runs pitstop and kills it as soon as it reports progress in `step`.
     fn run_until_progress(&self, args: &[&str], step: usize) -> bool {
         let mut child = self
             .served
@@ -114,13 +116,14 @@ fn is_killed(status: std::process::ExitStatus) -> bool {
 
 #[derive(Debug, Clone)]
 enum Death {
-    /// When this text is on the disk.
+    /// Kill the process once this text has been written to the journal.
     At(String),
-    /// From outside, when it tells of progress in this step.
+    /// Kill the process from outside when it reports progress in this step.
     InProgressOf(usize),
 }
 
-/// One run, killed at each of the points in turn and resumed by the next process; the last one brings it to its end.
+/// Reboots `node`, killing the process at each kill point and resuming in a new one. The last process completes the
+/// run.
 async fn killed_again_and_again(served: Stage, node: &str, deaths: &[Death]) {
     let before = served.boot_id(node).await;
     let mut kills = Vec::new();
@@ -147,7 +150,7 @@ fn id(served: &Stage, count: usize) -> Option<String> {
     (count > 0).then(|| served.journal().file_stem().expect("a name").to_string_lossy().into_owned())
 }
 
-/// What the server saw: one reboot, no pod evicted twice, the lock free, the node as it was found.
+/// Asserts that the node rebooted once, no pod was evicted twice, the lock is free and the node is restored.
 async fn untouched(served: &Stage, node: &str, before: &str) {
     assert_ne!(served.boot_id(node).await, before, "it has rebooted");
     let events = served.get("/api/v1/events").await;
@@ -187,7 +190,7 @@ async fn untouched(served: &Stage, node: &str, before: &str) {
     assert!(!notes.keys().any(|key| key.starts_with("pitstop.dev/")), "{notes:?}");
 }
 
-/// The journal and the report tell of every process, every step and every change.
+/// Asserts that the journal and the report cover every process, step and change.
 fn accounted_for(served: &Stage, kills: usize) {
     let text = std::fs::read_to_string(served.journal()).expect("the journal");
     let headers = text.lines().filter(|line| line.starts_with("{\"line\":\"header\"")).count();
@@ -233,7 +236,7 @@ async fn at_the_beginning_of_every_step() {
     killed_again_and_again(Stage::start(), "cp-2", &deaths).await;
 }
 
-/// Right before and right after each request that changes something.
+/// Kills the process immediately before and after each mutating request.
 #[tokio::test(flavor = "multi_thread")]
 async fn around_every_change() {
     let node = "cp-3";
@@ -249,17 +252,17 @@ async fn around_every_change() {
     ];
     let lines = |change: &String| {
         let of = |line: &str| Death::At(format!("\"line\":\"{line}\"&\"change\":\"{change}"));
-        // what was asked for in vain is asked for again, so that each has an answer
+        // A request that was journaled but not sent is repeated on resume, so every intent gets a result.
         [of("intent"), of("result")]
     };
     let mut deaths: Vec<Death> = changes.iter().flat_map(lines).collect();
-    // noted as asked for, and not yet announced
+    // The reboot is recorded as requested, but its intent is not journaled yet.
     let noted = Death::At("\"line\":\"memory\"&\"reboot_requested\":1".to_owned());
     deaths.insert(10, noted);
     killed_again_and_again(Stage::start(), node, &deaths).await;
 }
 
-/// From outside, while it waits for something. (A host that goes down at once is not waited for.)
+/// Kills the process from outside while a step is waiting. There is no wait for a host that goes down immediately.
 #[tokio::test(flavor = "multi_thread")]
 async fn while_a_step_waits() {
     let deaths: Vec<Death> = [0, 2, 6, 8, 11, 12, 14].map(Death::InProgressOf).to_vec();
@@ -269,14 +272,14 @@ async fn while_a_step_waits() {
     killed_again_and_again(Stage::serving(slow.to_str().expect("a path")), "cp-1", &deaths).await;
 }
 
-/// What `runs list` tells of the one run, before and after it was put back.
+/// Returns the JSON output of `runs list` for the only run.
 fn listed(stage: &Stage) -> Value {
     let output = stage.served.command().args(["runs", "list", "-o", "json"]).output().expect("a list");
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).expect("one run")
 }
 
-/// A run that was killed is put back by another process: the account tells of both, and the codes are those of the manual.
+/// Another process undoes a killed run. The report covers both processes, and the exit codes match the documentation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_run_is_put_back_and_accounted_for() {
     let stage = Stage::start();

@@ -1,5 +1,5 @@
-//! kubectl and pitstop get the same arguments and files, where kubectl is installed: what one refuses, the other refuses, and
-//! what both take means the same nodes and the same server.
+//! Differential tests against kubectl, if it is installed. Given the same arguments and files, both tools must reject
+//! the same input and otherwise select the same nodes and server.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use served::{Served, pitstop};
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
-/// `None` = it is not installed.
+/// Runs kubectl, or returns `None` if it is not installed.
 fn kubectl(args: &[&str]) -> Option<Output> {
     Command::new("kubectl").env("KUBECONFIG", "/dev/null").args(args).output().ok()
 }
@@ -21,7 +21,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Does the same with every case at the same time: each starts programs.
+/// Checks all cases concurrently, since each one spawns processes.
 fn each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
     std::thread::scope(|scope| {
         for case in cases {
@@ -53,13 +53,13 @@ fn a_selector_is_refused_when_kubectl_refuses_it() {
     each(&cases, |typed| {
         let args = ["create", "pdb", "x", "--min-available=1", "--dry-run=client", "--selector", typed];
         let Some(output) = kubectl(&args) else { return };
-        // what a budget cannot have is a selector all the same
+        // A selector can be valid even if a PDB cannot express it, so only parse errors count.
         let is_refused = text(&output.stderr).contains("couldn't parse the selector string");
         assert_eq!(selector::parse(typed).is_err(), is_refused, "{typed}: {}", text(&output.stderr));
     });
 }
 
-/// The nodes that `kubectl drain` would drain; `None` = it refuses.
+/// Returns the nodes that `kubectl drain` would drain, or `None` if it rejected the arguments.
 fn drained_by_kubectl(output: &Output) -> Option<BTreeSet<String>> {
     let told = text(&output.stdout);
     let nodes = told.lines().filter(|line| line.contains("cordoned"));
@@ -109,7 +109,7 @@ fn a_drain_means_the_nodes_that_kubectl_means() {
     });
 }
 
-/// A kubeconfig with something odd in it, and whether kubectl reads it.
+/// Unusual or malformed kubeconfig fragments.
 const KUBECONFIGS: [&str; 12] = [
     "contexts: [{}, {name: a, context: {cluster: c, user: u}}]",
     "contexts: [{context: {cluster: c}}, {name: a, context: {cluster: c, user: u}}]",

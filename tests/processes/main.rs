@@ -1,4 +1,5 @@
-//! The real binary as a process of its own: without a screen, in a terminal, and killed at any moment.
+//! Tests that run the real binary as a separate process: non-interactively, in a terminal, and killed at arbitrary
+//! points.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 

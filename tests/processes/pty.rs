@@ -1,4 +1,4 @@
-//! The real program in a real terminal.
+//! Tests the real binary in a pseudoterminal.
 
 use crate::steps::STEPS;
 use crate::terminal::Terminal;
@@ -60,7 +60,7 @@ fn a_missing_kubeconfig_is_shown_and_the_console_stays() {
 fn a_server_that_is_not_there_is_named() {
     let home = home();
     let config = home.path().join("kubeconfig");
-    // the discard port of the loopback interface: nothing listens there
+    // Nothing listens on the loopback interface's discard port.
     let text = "apiVersion: v1\nkind: Config\ncurrent-context: lab\n\
         clusters: [{name: lab, cluster: {server: 'https://127.0.0.1:9'}}]\n\
         users: [{name: me, user: {token: t}}]\n\
@@ -163,7 +163,7 @@ fn a_console_ends_when_its_terminal_takes_nothing_any_more() {
     command.env("XDG_STATE_HOME", home.path().join("state"));
     let mut child = pair.slave.spawn_command(command).expect("the program starts");
     drop(pair.slave);
-    // up to its first frame, and nothing after it
+    // Read up to the first frame, then stop reading.
     let mut reader = pair.master.try_clone_reader().expect("a reader");
     let (mut read, mut byte) = (Vec::new(), [0]);
     while !read.ends_with(b"\x1b[?2026h") {

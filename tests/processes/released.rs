@@ -1,4 +1,5 @@
-//! A reboot that 8add88d began, and whose process was killed after the drain: it is shown, gone on with, and put back.
+//! Compatibility tests for a journal written by commit 8add88d, whose reboot was killed after the drain. The run must
+//! be listed, resumed and aborted correctly.
 
 use crate::roll_kills::client;
 use crate::served::Served;
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const RUN: &str = "reboot-worker-1-20261218T153742-dc3e";
-/// What the journal says of a node that this cluster has too.
+/// The node UID in the recorded journal, replaced with that of the simulated node.
 const UID: &str = "c2ceb123-c395-461c-8d68-1c1682812a6a";
 const BOOT: &str = "73053423-62c3-4637-b59a-74d9f33fc64b";
 
@@ -17,7 +18,7 @@ struct Killed {
 }
 
 impl Killed {
-    /// The journal, and a cluster as the process had left it.
+    /// Installs the journal and recreates the cluster state that the killed process left.
     async fn new() -> Self {
         let served = Served::start("default");
         let client = client(&served).await;
@@ -53,7 +54,7 @@ impl Killed {
         killed
     }
 
-    /// The journal with the hashes of the static pods that run here.
+    /// Returns `journal` with its static pod hashes replaced by those of the simulated cluster.
     async fn with_manifests(&self, journal: &str) -> String {
         let pods = self.send("GET", "/api/v1/namespaces/kube-system/pods", &Value::Null).await;
         let hash = |pod: &Value| {
@@ -92,7 +93,8 @@ impl Killed {
         said.concat()
     }
 
-    /// Whether the node reboots, is schedulable, and carries no mark of pitstop.
+    /// Asserts that the node rebooted if and only if `rebooted` is set, is schedulable and has no pitstop annotations,
+    /// and that the lock is free.
     async fn ends(&self, reboots: bool) {
         let node = self.node().await;
         assert_eq!(node["status"]["nodeInfo"]["bootID"] != self.boot.as_str(), reboots);

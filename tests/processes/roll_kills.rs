@@ -1,5 +1,6 @@
-//! A roll over a whole cluster whose process is killed with SIGKILL again and again, and resumed each time: every node reboots
-//! exactly once, and never more are away than allowed. The cluster is served by another process, which keeps the history.
+//! Crash recovery test for a roll of the whole cluster, which is killed with SIGKILL and resumed repeatedly. Every node
+//! must reboot exactly once, within the unavailability limits. Another process serves the cluster and records its
+//! history.
 
 use crate::served::Served;
 use serde_json::Value;
@@ -8,7 +9,7 @@ use std::os::unix::process::ExitStatusExt;
 
 const NODES: [&str; 6] = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
 
-/// Runs it until it ends or the hook kills it; whether it was killed.
+/// Runs pitstop until it exits or the `PITSTOP_DIE_AT` hook kills it. Returns whether it was killed.
 fn run(served: &Served, args: &[&str], die_at: Option<&str>) -> bool {
     let mut command = served.command();
     command.args(args);
@@ -27,7 +28,7 @@ fn run(served: &Served, args: &[&str], die_at: Option<&str>) -> bool {
     killed
 }
 
-/// The id of the roll, by its journal.
+/// Returns the roll's run ID, taken from the name of its journal.
 pub(super) fn roll(served: &Served) -> String {
     let runs = served.home().join("state/pitstop/runs");
     let names = std::fs::read_dir(runs).expect("journals").map(|entry| entry.expect("one").file_name());
@@ -39,7 +40,7 @@ pub(super) fn roll(served: &Served) -> String {
     rolls.remove(0)
 }
 
-/// A client of the API server.
+/// Returns a client for the served API server.
 pub(super) async fn client(served: &Served) -> kube::Client {
     use kube::config::{KubeConfigOptions, Kubeconfig};
     let text = std::fs::read_to_string(served.sim().join("kubeconfig")).expect("a kubeconfig");
@@ -48,6 +49,7 @@ pub(super) async fn client(served: &Served) -> kube::Client {
     kube::Client::try_from(config.expect("usable")).expect("a client")
 }
 
+/// Fetches `path` from the served API server.
 pub(super) async fn get(served: &Served, path: &str) -> Value {
     let request = http::Request::get(path).body(Vec::new()).expect("a request");
     client(served).await.request(request).await.expect("an answer")
@@ -58,11 +60,11 @@ async fn a_roll_survives_every_death() {
     let served = Served::start("default");
     let config = served.sim().join("config.toml");
     let text = std::fs::read_to_string(&config).expect("its configuration");
-    // a host that was asked is gone within 2 s here, as the cluster is that much faster than life
+    // The simulated cluster is sped up, so a host goes down within 2 seconds of a reboot request.
     std::fs::write(&config, text.replace("settle = ", "gone = \"3s\"\nsettle = ")).expect("written");
 
     let deaths = [
-        // a turn has begun, its run has not
+        // The roll's step for a node has started, but its node run has not.
         "\"run\":\"roll-&\"event\":\"step_started\",\"step\":5",
         "\"event\":\"turn_began\"",
         "\"line\":\"header\"&\"parent\":",
@@ -99,7 +101,7 @@ async fn a_roll_survives_every_death() {
     bounds(&served).await;
 }
 
-/// Every node rebooted once and is as it was; nothing is left.
+/// Asserts that every node rebooted once and is restored, and that there are no leftovers.
 async fn whole(served: &Served) {
     let events = get(served, "/api/v1/events").await;
     let mut reboots: BTreeMap<String, u64> = BTreeMap::new();
@@ -130,7 +132,7 @@ async fn whole(served: &Served) {
     assert_eq!(report["turns"].as_array().expect("turns").len(), NODES.len());
 }
 
-/// By the server's history: who was cordoned at the same time, and no pod was evicted twice.
+/// Asserts from the server's history that the unavailability limits held and that no pod was evicted twice.
 async fn bounds(served: &Served) {
     let history = get(served, "/sim/history").await;
     let (mut away, mut evicted): (BTreeSet<String>, BTreeMap<String, usize>) = Default::default();

@@ -1,4 +1,5 @@
-//! An upgrade whose process is killed with SIGKILL in every phase, and resumed each time: kubeadm and each package are run once.
+//! Crash recovery test for an upgrade that is killed with SIGKILL in every phase and resumed each time. kubeadm and
+//! each package installation must run only once.
 
 use crate::roll_kills::{get, roll};
 use crate::served::Served;
@@ -23,7 +24,7 @@ const UPGRADE: [&str; 14] = [
     "--yes",
 ];
 
-/// Runs it until it ends or the hook kills it; whether it was killed.
+/// Runs pitstop until it exits or the `PITSTOP_DIE_AT` hook kills it. Returns whether it was killed.
 fn run(served: &Served, args: &[&str], die_at: Option<&str>) -> bool {
     let mut command = served.command();
     command.args(args);
@@ -37,7 +38,7 @@ fn run(served: &Served, args: &[&str], die_at: Option<&str>) -> bool {
     is_killed
 }
 
-/// How often each command was carried out on a host, by the journals of all runs.
+/// Counts how often each host command completed, according to the journals of all runs.
 fn carried_out(served: &Served) -> BTreeMap<String, usize> {
     let runs = std::fs::read_dir(served.home().join("state/pitstop/runs")).expect("journals");
     let mut times = BTreeMap::new();
@@ -63,7 +64,7 @@ async fn an_upgrade_survives_every_death() {
         "\"line\":\"intent\"&sed -E",
         "\"line\":\"result\"&install 'kubeadm",
         "\"line\":\"intent\"&kubeadm upgrade apply",
-        // kubeadm goes on while nobody is there
+        // kubeadm keeps running while pitstop is dead.
         "\"event\":\"noted\"&Preparing for \\\"kube-apiserver",
         "\"line\":\"result\"&install 'kubelet",
         "\"line\":\"result\"&restart kubelet",
@@ -75,7 +76,7 @@ async fn an_upgrade_survives_every_death() {
         let args = again.as_ref().map_or(&UPGRADE[..], |again| &again[..]);
         assert_eq!(run(&served, args, death), death.is_some(), "process {count} at {death:?}");
     }
-    // one that was begun right before a death may lack its line, and is found to be done
+    // A command that started just before a kill may have no result line, because the resumed run finds it already done.
     let times = carried_out(&served);
     for words in ["kubeadm upgrade", "install 'kubeadm", "install 'kubelet", "restart kubelet"] {
         let twice = times.iter().find(|(change, many)| change.contains(words) && **many > 1);

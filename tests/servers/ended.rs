@@ -1,10 +1,11 @@
-//! A run to its end, when nobody decides about a failure, and how each step ended in words.
+//! Helpers to drive a run to completion without user input and to describe its step outcomes.
 
 use pitstop::domain::plan::StepKind;
 use pitstop::domain::run::{Outcome, RunView, StepState};
 use pitstop::engine::Run;
 use std::time::Duration;
 
+/// Closes the run's command channel, consumes its events and returns the final view.
 pub async fn to_its_end(run: Run) -> RunView {
     let Run { commands, mut events, .. } = run;
     drop(commands);
@@ -19,7 +20,7 @@ pub async fn to_its_end(run: Run) -> RunView {
     view.expect("a run")
 }
 
-/// How a step ended: `done: words`, `failed: words`.
+/// Describes the outcome of a step as `done: MESSAGE` or `failed: MESSAGE`.
 pub fn ended(view: &RunView, kind: StepKind) -> String {
     let step = view.steps.iter().find(|step| step.step.kind == kind).expect("a step");
     match &step.state {
@@ -29,7 +30,7 @@ pub fn ended(view: &RunView, kind: StepKind) -> String {
     }
 }
 
-/// Every step with how it ended.
+/// Describes the outcome of every step, one per line.
 pub fn all(view: &RunView) -> String {
     let lines =
         view.steps.iter().map(|step| format!("{:?} {}\n", step.step.kind, ended(view, step.step.kind)));

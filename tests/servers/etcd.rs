@@ -1,4 +1,5 @@
-//! The etcd port against real etcd members (mutual TLS on loopback), and against one that lies.
+//! Tests the etcd backend against real members (mutual TLS on loopback) and against a mock that sends corrupt
+//! snapshots.
 
 mod defrag;
 mod large;
@@ -63,7 +64,7 @@ async fn a_healthy_cluster_is_seen_as_it_is() {
     assert_eq!(Some(said.term), status["raftTerm"].as_u64());
     assert_eq!(Some(said.leader), status["leader"].as_u64());
     assert!(said.db_size > 0 && said.db_in_use <= said.db_size, "{said:?}");
-    // told since 3.6: the default
+    // etcd reports the quota since 3.6. This is its default value.
     assert!(said.quota.is_none_or(|quota| quota == 2 << 30), "{said:?}");
     assert!(view.members.iter().all(|member| member.lag.is_some_and(|lag| lag < 10)), "{view:?}");
 
@@ -133,9 +134,9 @@ async fn a_stopped_member_costs_the_margin_and_a_hung_one_falls_silent_in_time()
 
     let hung = members.index_of(&followers[0]);
     members.signal(hung, "-STOP");
-    // its threads stop one after the other: one more answer may be on its way
+    // The member's threads stop one by one, so one more response may be in flight.
     members.until(&etcd, |view| healthy(view) == 2).await;
-    // it hangs until this look has ended
+    // The member stays frozen for the whole of this fetch.
     let view = etcd.look().await.expect("view");
     let silent = view.on_node(&followers[0].as_str().into()).expect("still in the view");
     let MemberHealth::Silent(report) = &silent.health else { panic!("{silent:?}") };
@@ -314,7 +315,7 @@ async fn an_honest_stream_passes_and_a_cancelled_one_leaves_nothing_behind() {
     let dir = tempfile::tempdir().expect("dir");
     let cancel = CancellationToken::new();
     let hanging = serve(Lie::Hanging).await;
-    // cancelled when the first bytes have come
+    // Cancel as soon as the first bytes arrive.
     let progress = |_, _| cancel.cancel();
     let error = hanging.snapshot(None, dir.path(), progress, &cancel, &permit).await.expect_err("cancelled");
     assert_eq!(error.kind, FailureKind::Cancelled);

@@ -1,4 +1,4 @@
-//! Against real servers on loopback: etcd, OpenSSH, management controllers, object stores. `tests/run` installs them.
+//! Tests against real servers on loopback: etcd, OpenSSH, BMCs and object stores. `tests/run` installs them.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 

@@ -1,5 +1,5 @@
-//! Power through management controllers: IPMI against a real simulator (Debian's `ipmi_sim`) by a real `ipmitool`, Redfish against a
-//! TLS server of the test. Planted passwords must be nowhere.
+//! Tests power control through BMCs: IPMI with a real `ipmitool` against Debian's `ipmi_sim`, and Redfish against a
+//! mock TLS server. Passwords must never appear in errors.
 
 mod ipmi;
 pub mod redfish;
@@ -32,7 +32,7 @@ fn file(dir: &Path, text: &str) -> PasswordFrom {
     PasswordFrom::File(path)
 }
 
-/// What stands in an error, in any form that may be shown or kept.
+/// Renders an error in every form in which it can be displayed or stored.
 fn all_of(error: &Error) -> String {
     let report = serde_json::to_string(&error.report()).expect("plain data");
     format!("{error} {error:?} {report}")
@@ -73,7 +73,7 @@ async fn ipmi_tells_and_changes_the_power() {
     good.off(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect_err("another's permit");
     good.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("on again");
 
-    // by a program that prints the password
+    // Read the password from a command's output.
     let command = PasswordFrom::Command(vec!["printf".into(), ipmi::PASSWORD.into()]);
     assert_eq!(bmc(command).status(&node()).await.expect("status"), PowerState::On);
 
@@ -131,7 +131,7 @@ async fn redfish_tells_and_changes_the_power() {
         );
         assert!(!all_of(&wrong).contains(PLANTED));
 
-        // another certificate, and none at all: the password is not sent
+        // The password is not sent if the certificate does not match or no trust anchor is configured.
         let heard = server.requests();
         let other = bmc(PLANTED, Some("ab".repeat(32)), false).status(&node()).await.expect_err("another");
         assert_eq!(other.kind, FailureKind::Identity, "{other}");
@@ -141,6 +141,7 @@ async fn redfish_tells_and_changes_the_power() {
     }
 }
 
+/// The behavior of a typical Redfish BMC.
 pub const COMMON: Ways = Ways {
     wants_slash: false,
     tells: Tells::InAction,
@@ -188,7 +189,7 @@ async fn controllers_of_all_vendors_cycle_the_power() {
     }
 }
 
-/// A controller behind a program that answers as `ipmitool` does.
+/// Returns a BMC whose `ipmitool` is replaced by `script`.
 fn answering(dir: &Path, script: &str) -> Bmc {
     let program = dir.join("ipmitool");
     std::fs::write(&program, format!("#!/bin/sh\ncd {}\n{script}\n", dir.display())).expect("write");

@@ -1,5 +1,5 @@
-//! Nothing that gives access is ever written where people look: every secret around a simulated cluster is looked for in everything
-//! that a reboot with backup and copy, a power cycle, failures and a recorded session of the console leave behind and say.
+//! Tests that credentials never leak. Searches for every known secret in all output and files from a reboot with backup
+//! and upload, a power cycle, several failures and a recorded console session.
 
 mod planted;
 
@@ -7,6 +7,7 @@ use crate::terminal::Terminal;
 use planted::{PASSPHRASE, Site, WRONG_KEY, files};
 use std::process::{Child, Output, Stdio};
 
+/// Captured output, as pairs of a source description and its bytes.
 type Said = Vec<(String, Vec<u8>)>;
 
 fn begin(site: &Site, arguments: &[&str], environment: &[(&str, &str)]) -> Child {
@@ -42,7 +43,7 @@ fn terminal(site: &Site, arguments: &[&str]) -> Terminal {
     Terminal::start_with(site.served.home(), 140, 45, &arguments, site.environment())
 }
 
-/// A reboot with all that belongs to it; the key of SSH asks for its passphrase.
+/// Runs a complete reboot, entering the SSH key's passphrase at the prompt.
 fn reboot(site: &Site, said: &mut Said) {
     let mut terminal = terminal(site, &["run", "reboot", "cp-2", "--yes"]);
     terminal.see("passphrase of the key");
@@ -58,7 +59,7 @@ fn reboot(site: &Site, said: &mut Said) {
     }
 }
 
-/// The console: a passphrase in its masked field, a management controller asked, and all of it recorded.
+/// Runs a console session that enters a passphrase in the masked field, queries a BMC and saves a recording.
 fn console(site: &Site, said: &mut Said) {
     let mut terminal = terminal(site, &[]);
     terminal.see("can lose 1");
@@ -79,7 +80,7 @@ fn console(site: &Site, said: &mut Said) {
     said.push(("the terminal of the console".to_owned(), terminal.bytes()));
 }
 
-/// What does not work says so without what it was tried with.
+/// Runs commands that fail, to capture error messages that could contain the credentials they used.
 fn failures(site: &Site, said: &mut Said) {
     let begun = [
         (

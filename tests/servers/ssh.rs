@@ -1,5 +1,5 @@
-//! The host port against a real OpenSSH server on loopback. Nothing here can reboot the machine that runs it: where a
-//! reboot is asked for, the server runs a script of the test instead of any command.
+//! Tests the host backend against a real OpenSSH server on loopback. These tests cannot reboot the test machine:
+//! whenever a reboot is requested, the server runs a test script instead of the command.
 
 mod login;
 mod machine;
@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-/// The node whose host the server is.
+/// Returns the node that the test server represents.
 fn node() -> NodeRow {
     rows::node("cp-1", "127.0.0.1")
 }
@@ -86,7 +86,7 @@ async fn an_agent_logs_in_and_holds_the_key_of_a_locked_file() {
     let error = whoami(options(vec![server.path("none")])).await.expect_err("no keys");
     assert!(error.to_string().contains("agent: holds no keys"), "{error}");
 
-    // more keys than a server lets one try, the right one last: the file's public half says which it is
+    // Load more keys than the server allows attempts, with the right one last. The public key file identifies it.
     for number in 0..8 {
         agent.add(&generate(server.dir.path(), &format!("other{number}"), "ed25519", ""));
     }
@@ -131,13 +131,13 @@ async fn hosts_are_trusted_as_openssh_trusts_them() {
         (format!("@revoked {name} {ed}\n{name} {ed}\n"), "is revoked"),
         (format!("@cert-authority {name} {ed}\n"), "shows a plain key"),
     ];
-    // what OpenSSH's own look-up finds is never called unknown here, and what it does not find is
+    // A host must be reported as unknown exactly when `ssh-keygen -F` does not find it.
     let file = server.path("known_hosts").display().to_string();
     let is_found = || run("ssh-keygen", &["-F", &name, "-f", &file]).status.success();
     for text in &trusted {
         server.know(text);
         assert!(server.does_ssh_trust(), "OpenSSH itself: {text}");
-        // a line without a port holds for every port, as far as its key is the one that is shown
+        // An entry without a port applies to every port, provided that its key matches.
         assert!(is_found() || text.starts_with("127.0.0.1 "), "ssh-keygen -F: {text}");
         assert_eq!(whoami(server.options()).await.expect(text), server.user);
     }
@@ -149,13 +149,13 @@ async fn hosts_are_trusted_as_openssh_trusts_them() {
         assert_eq!(error.kind, FailureKind::Identity, "{error}");
         assert!(error.to_string().contains(words), "{words}: {error}");
     }
-    // hashed by ssh-keygen, found by ssh-keygen, trusted by both
+    // Both clients trust an entry that ssh-keygen has hashed.
     server.know(&format!("{name} {ed}\n"));
     must("ssh-keygen", &["-q", "-H", "-f", &file]);
     assert!(std::fs::read_to_string(&file).expect("file").starts_with("|1|") && is_found());
     assert!(server.does_ssh_trust());
     assert_eq!(whoami(server.options()).await.expect("hashed"), server.user);
-    // stricter than OpenSSH: a broken line for the host refuses it
+    // Stricter than OpenSSH: a malformed entry for the host rejects it.
     server.know(&format!("{name} ssh-ed25519 AAAA\n{name} {ed}\n"));
     let error = whoami(server.options()).await.expect_err("broken line");
     assert!(error.to_string().contains("known_hosts:1 cannot be read"), "{error}");
@@ -192,7 +192,7 @@ async fn commands_keep_their_words_their_streams_and_their_status() {
     assert_eq!((output.stdout.len(), output.status), (1024 * 1024, Some(0)));
 }
 
-/// Counts connections and keeps a hand on the newest, to cut it.
+/// Returns a dialer, its connection count, and a token that closes its most recent connection.
 fn counting() -> (Dialer, Arc<AtomicUsize>, Arc<std::sync::Mutex<CancellationToken>>) {
     let count = Arc::new(AtomicUsize::new(0));
     let cut: Arc<std::sync::Mutex<CancellationToken>> = Arc::default();
@@ -228,7 +228,7 @@ async fn one_connection_is_kept_and_replaced_when_lost() {
     cut.lock().expect("lock").cancel();
     assert_eq!(hosts.run(&node, &["true"]).await.expect("on a new connection").status, Some(0));
     assert_eq!(count.load(Ordering::SeqCst), 2);
-    // lost in the middle: no status, and nothing is run again
+    // If the connection drops mid-command, there is no exit status and the command is not rerun.
     let marks = server.path("marks");
     let script = format!("echo x >> {}; sleep 30", marks.display());
     let argv = ["sh", "-c", &script];
@@ -275,7 +275,7 @@ async fn a_host_that_falls_silent_is_noticed_while_a_command_runs() {
     let begun = tokio::time::Instant::now();
     let error = hosts.run(&node, &["true"]).await.expect_err("nobody there");
     assert!(error.kind.is_passing(), "{error}");
-    // a command under way is given up by the questions that go unanswered, before its own time is up
+    // Unanswered keepalives abort a running command before its own timeout.
     server.signal_all("-CONT");
     hosts.run(&node, &["true"]).await.expect("ran again");
     let marks = server.path("marks");
@@ -341,7 +341,7 @@ async fn tunnels_carry_bytes_and_their_refusals_are_told_apart() {
 
 #[tokio::test]
 async fn archives_are_whole_private_and_described() {
-    // without sudo's part, so that the test needs none
+    // Strip the sudo prefix so that the test does not need sudo.
     let server = Server::start("ForceCommand eval \"${SSH_ORIGINAL_COMMAND#sudo -n }\"");
     let source = server.path("kubernetes");
     std::fs::create_dir_all(source.join("pki")).expect("dirs");
@@ -381,7 +381,8 @@ async fn archives_are_whole_private_and_described() {
 
 const BOOT: &str = "11111111-2222-3333-4444-555555555555";
 
-/// A server that runs nothing but this script, whatever is asked for; `reboot` is what it does when asked to reboot.
+/// Starts a server that runs a stub script for every command. `on_reboot` is the shell code that handles a reboot
+/// request.
 fn rebooting(reboot: &str) -> Server {
     let dir = tempfile::tempdir().expect("dir").keep();
     let script = dir.join("answer");
@@ -447,7 +448,7 @@ async fn nobody_there_is_unreachable_and_silence_times_out() {
     homeless.address = None;
     let error = server.hosts().boot_id(&homeless).await.expect_err("no address");
     assert!(error.to_string().contains("ssh.addresses"), "{error}");
-    // a peer that accepts and says nothing
+    // A peer that accepts the connection but never responds.
     tokio::time::pause();
     let silent = Dialer::new(|_| {
         Box::pin(async {
@@ -477,6 +478,6 @@ async fn a_machine_that_gives_no_login_is_not_taken_for_one_without_power() {
     let accepts = || Ok(Box::new(tokio::io::duplex(1).0) as Stream);
     assert!(said("10.0.0.11", accepts).await.expect("it runs").contains("accepts"));
     assert_eq!(said("10.0.0.11", || Err(std::io::ErrorKind::HostUnreachable.into())).await, None);
-    // a port of this machine that leads to it: whoever refuses there is not the machine
+    // A refusal on a forwarded local port does not come from the machine itself.
     assert_eq!(said("127.0.0.1", refuses).await, None);
 }

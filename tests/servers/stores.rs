@@ -1,4 +1,5 @@
-//! Copies to an object store: a real S3 server, wrong credentials, lost and altering lines.
+//! Tests uploads to object storage against a real S3 server, including wrong credentials and connections that drop or
+//! corrupt data.
 
 mod blobs;
 mod clouds;
@@ -20,7 +21,7 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use tokio_util::sync::CancellationToken;
 
-/// Two parts, the last one short.
+/// Large enough for a two-part upload with a short last part.
 const SIZE: usize = 9 * 1024 * 1024 + 17;
 const NAME: &str = "etcd-1.db";
 
@@ -68,7 +69,7 @@ impl Bench {
         upload.copy(&self.file, |_, _| {}, &CancellationToken::new(), &permit()).await
     }
 
-    /// What lies in the bucket; the server's own notes begin with a dot.
+    /// Lists the objects in the bucket, skipping the server's dot-prefixed metadata files.
     fn objects(&self) -> Vec<String> {
         let mut names = Vec::new();
         let mut dirs = vec![self.dir.path().join("s3").join(BUCKET)];

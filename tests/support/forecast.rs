@@ -1,4 +1,4 @@
-//! What was forecast of a run's drains, held against what came of them.
+//! Compares the drain prediction for a run with the actual outcome.
 
 use super::Stage;
 use pitstop::domain::forecast::DrainVerdict;
@@ -7,7 +7,7 @@ use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunView, StepState};
 use pitstop::engine::forecast::{DrainForecast, forecast};
 
-/// The forecast for a request that drains; reading it changes nothing.
+/// Returns the prediction for a drain or reboot request, and asserts that computing it writes nothing.
 pub async fn before(stage: &Stage, request: &Request) -> Option<DrainForecast> {
     if !matches!(request.kind, Kind::Drain | Kind::Reboot) {
         return None;
@@ -18,13 +18,13 @@ pub async fn before(stage: &Stage, request: &Request) -> Option<DrainForecast> {
     told.ok()
 }
 
-/// Requests so far that were no reads.
+/// Returns the number of write requests so far.
 fn writes(stage: &Stage) -> usize {
     let is_read = |verb: &str| matches!(verb.to_ascii_lowercase().as_str(), "get" | "list" | "watch");
     stage.sim.store().history().iter().filter(|line| !is_read(&line.verb)).count()
 }
 
-/// Compares. In a run that somebody disturbed only a good end says something about the forecast.
+/// Asserts that the run's drains match the prediction. If faults were injected, only a successful drain is compared.
 pub fn after(name: &str, told: Option<&DrainForecast>, view: &RunView, was_disturbed: bool) {
     let Some(told) = told else { return };
     let verdict = told.verdict();
@@ -56,7 +56,7 @@ pub fn after(name: &str, told: Option<&DrainForecast>, view: &RunView, was_distu
             matches!(&verdict, DrainVerdict::Blocked { by } if by.iter().any(|block| block.refused));
         assert!(is_refusal, "{name}: refused, but foretold: {}", verdict.words());
     } else if let Some(words) = failed {
-        // what a webhook or a missing right refuses is not to be read from the cluster's objects
+        // Rejections by a webhook or by RBAC cannot be predicted from the cluster's objects.
         let is_foreseeable = words.contains("took longer than") && !words.contains("webhook");
         if !is_foreseeable {
             return;

@@ -1,11 +1,11 @@
-//! Leave to change things, for tests.
+//! Creates permits for tests.
 
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::Kind;
 
-/// Leave for a run on nodes, as `--yes` gives it.
+/// Returns a permit for a run on `nodes`, as `--yes` would grant it.
 pub fn permit(kind: Kind, nodes: &[&str]) -> Permit {
     let request = Request::new(kind, nodes.iter().map(|name| NodeName::from(*name)).collect());
     let world = GuardInput::default();

@@ -1,17 +1,18 @@
-//! Ports of loopback for servers that have to be told theirs.
+//! Allocates loopback ports for servers that need a port number in advance.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Below the ports that a system gives out by itself: none of them is taken by a connection while its server is away.
+/// The start of a range below the ephemeral ports, so that no outgoing connection takes a port while its server is
+/// down.
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 20_000;
 
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// A port on which nobody listens, and which no other test of this process gets.
+/// Returns an unused port that no other test in this process receives.
 pub fn free_port() -> u16 {
-    // other processes that test at the same time begin elsewhere
+    // Concurrent test processes start at different offsets.
     let begin = u16::try_from(std::process::id() % 200).expect("a small number") * 100;
     loop {
         let port = FIRST + (begin + NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT;

@@ -1,4 +1,4 @@
-//! Rows and permits that tests of the back ends hand in.
+//! Node rows and permits for backend tests.
 
 #[path = "permits.rs"]
 mod permits;
@@ -7,7 +7,7 @@ pub use permits::permit;
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::node::{NodeRow, Readiness};
 
-/// A control-plane node with an address.
+/// Returns a Ready control-plane node with the given address.
 pub fn node(name: &str, address: &str) -> NodeRow {
     NodeRow {
         uid: format!("uid-{name}"),

@@ -1,10 +1,10 @@
-//! A simulated cluster that another process of the binary serves on loopback, and the binary with a home of its own.
+//! Serves a simulated cluster on loopback from a separate process, and runs the binary with an isolated home directory.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// A served cluster; ends with the test.
+/// A simulated cluster in a child process, which is killed on drop.
 pub struct Served {
     child: Child,
     dir: tempfile::TempDir,
@@ -12,13 +12,14 @@ pub struct Served {
 
 impl Drop for Served {
     fn drop(&mut self) {
-        // it may have ended by itself
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 impl Served {
+    /// Starts the scenario at 50 times real speed and waits until it is ready.
     pub fn start(scenario: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let mut child = pitstop(dir.path())
@@ -33,16 +34,17 @@ impl Served {
         Self { child, dir }
     }
 
-    /// Where the binary keeps its files.
+    /// Returns the home directory of the binary under test.
     pub fn home(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Where the simulated cluster wrote how to reach it.
+    /// Returns the directory with the simulated cluster's kubeconfig and credentials.
     pub fn sim(&self) -> PathBuf {
         self.home().join("sim")
     }
 
+    /// Returns a pitstop command that is configured for this cluster.
     pub fn command(&self) -> Command {
         let mut command = pitstop(self.home());
         command.arg("--kubeconfig").arg(self.sim().join("kubeconfig"));
@@ -51,6 +53,7 @@ impl Served {
     }
 }
 
+/// Returns a pitstop command with a clean environment and the given home directory.
 pub fn pitstop(home: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pitstop"));
     command.env_clear().env("HOME", home).env("XDG_STATE_HOME", home.join("state"));

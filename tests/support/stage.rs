@@ -1,4 +1,5 @@
-//! Plays a story: builds the cluster, starts the run, lets things happen, and looks at the world afterwards.
+//! The in-memory test environment and the scenario runner, which builds a cluster, starts a run, injects actions and
+//! checks the final state.
 
 #[path = "forecast.rs"]
 mod forecast;
@@ -31,9 +32,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use witness::Witness;
 
+/// The identity under which test runs hold the maintenance lock.
 pub const HOLDER: &str = "ann@desk";
 
-/// A cluster and the back ends that reach it.
+/// A simulated cluster and the backends connected to it.
 pub struct Stage {
     pub sim: Arc<sim::Cluster>,
     pub backends: Backends,
@@ -41,15 +43,17 @@ pub struct Stage {
 }
 
 impl Stage {
+    /// Starts a cluster from the name of a built-in scenario or from scenario TOML.
     pub fn new(scenario: &str) -> Self {
         Self::acting(scenario, None)
     }
 
-    /// The same, with requests to the API by another user.
+    /// Starts a cluster whose API requests are made as `user`, if given.
     pub fn acting(scenario: &str, user: Option<&str>) -> Self {
         Self::paced(scenario, user, Pace::default())
     }
 
+    /// Starts a cluster that runs at the given pace, with API requests made as `user`, if given.
     pub fn paced(scenario: &str, user: Option<&str>, pace: Pace) -> Self {
         let scenario = if scenario.contains('\n') || scenario.is_empty() {
             Scenario::parse(scenario).expect("a scenario")
@@ -62,6 +66,7 @@ impl Stage {
         Self { sim, backends, dir }
     }
 
+    /// Returns all Node objects.
     pub fn nodes(&self) -> Vec<Arc<Value>> {
         self.sim.store().list(&NODES, None)
     }
@@ -132,6 +137,7 @@ fn backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>) -> Backends
     }
 }
 
+/// Builds the run request that a test case describes.
 pub fn request(story: &Story) -> Request {
     let usual = DrainOptions::default();
     Request {
@@ -152,6 +158,7 @@ fn span(text: &str) -> Duration {
     parse_span(text).expect("a duration")
 }
 
+/// Runs a test case and asserts all its expectations.
 pub async fn play(name: &str, story: &Story) {
     let stage = Stage::new(&story.sim);
     for deed in &story.before {
@@ -188,7 +195,7 @@ pub async fn play(name: &str, story: &Story) {
     check_world(name, story, &stage);
 }
 
-/// Follows a run, confirms its steps, and lets things happen, until it is over.
+/// Drives a run to its end, confirming steps and injecting the test case's actions.
 pub async fn follow(name: &str, story: &Story, stage: &Stage, mut run: Run) -> RunView {
     let mut view: Option<RunView> = None;
     let mut pending: Vec<_> = story.during.iter().collect();
@@ -219,7 +226,7 @@ pub async fn follow(name: &str, story: &Story, stage: &Stage, mut run: Run) -> R
             pending.into_iter().partition(|item| item.at == kind && item.failed == failed);
         pending = rest;
         if failed && due.is_empty() {
-            // nobody decides: the run is left as it failed
+            // No action handles this failure, so end the run in its failed state.
             run.commands = tokio::sync::mpsc::channel(1).0;
         }
         for item in due {
@@ -269,7 +276,7 @@ async fn act(stage: &Stage, run: Option<&Run>, deed: &Deed) {
             });
             store.create(&LEASES, lease).expect("a lease");
         }
-        // a file stands where the directory should be
+        // Put a file where the snapshot directory should be.
         Deed::NoRoom => std::fs::write(stage.dir.path().join("snapshots"), "").expect("a file"),
         Deed::PowerOff { node } => machine(node).power_off(),
         Deed::PowerOn { node } => machine(node).power_on(),
@@ -280,7 +287,7 @@ async fn act(stage: &Stage, run: Option<&Run>, deed: &Deed) {
     }
 }
 
-/// Deeds on objects that no client does.
+/// Applies the actions that edit the store directly, as no API client would.
 fn tamper(stage: &Stage, deed: &Deed) {
     let store = stage.sim.store();
     match deed {
@@ -406,7 +413,7 @@ fn check_world(name: &str, story: &Story, stage: &Stage) {
     }
 }
 
-/// What was asked to be evicted, in order; only the last try of each pod.
+/// Asserts the status codes, number and order of eviction requests. Only accepted evictions count for the order.
 fn check_evictions(name: &str, world: &Expected, stage: &Stage) {
     let audit = stage.sim.store().history();
     let asked: Vec<(&str, u16)> = audit

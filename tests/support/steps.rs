@@ -1,6 +1,6 @@
-//! The steps of a control-plane reboot that wait, as the screens tell them.
+//! The steps of a control-plane reboot that wait for the user, by their display labels.
 
-/// The steps that wait, in order, and whether each changes something and so asks.
+/// The label of each step that waits, in order, and whether it makes changes and therefore needs confirmation.
 pub const STEPS: [(&str, bool); 14] = [
     ("preflight", false),
     ("lock", true),

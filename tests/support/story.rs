@@ -1,4 +1,4 @@
-//! The shape of a story. An unknown key is an error.
+//! The schema of the TOML scenario files. Unknown keys are rejected.
 
 use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::{Kind, StepKind};
@@ -7,12 +7,13 @@ use pitstop::sim::scenario::Action;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
+/// A scenario file: the cluster, the request, the actions to inject and the expected results.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Story {
     #[expect(dead_code, reason = "for the reader of the file")]
     pub about: String,
-    /// A built-in scenario of the simulation, or the text of one.
+    /// The name of a built-in simulator scenario, or inline scenario TOML.
     pub sim: String,
     pub kind: Kind,
     #[serde(default)]
@@ -21,34 +22,40 @@ pub struct Story {
     pub drain: Drain,
     #[serde(default)]
     pub lock: LockChoice,
-    /// Confirm step by step (else the run is automatic).
+    /// Whether to confirm each step instead of running in automatic mode.
     #[serde(default)]
     pub step_by_step: bool,
+    /// Actions to apply before the run is planned.
     #[serde(default)]
     pub before: Vec<Deed>,
+    /// Actions to apply while the run is in progress.
     #[serde(default)]
     pub during: Vec<Disturbance>,
-    /// The request is denied before it starts, with these words.
+    /// If set, the request must be denied with a message that contains this text.
     #[serde(default)]
     pub denied: Option<String>,
-    /// What the forecast says beforehand: `finishes`, `waits`, `blocked`, `unclear`.
+    /// The expected drain prediction: `finishes`, `waits`, `blocked` or `unclear`.
     #[serde(default)]
     pub verdict: Option<String>,
+    /// The expected final state of the run.
     #[serde(default)]
     pub end: Option<RunState>,
-    /// How steps end, by kind: `done`, `warned`, `skipped`, `failed`, `aborted`, `pending`; a colon and words that
-    /// must be in it may follow.
+    /// The expected state of each kind of step: `done`, `warned`, `skipped`, `failed`, `aborted` or `pending`. It may
+    /// be followed by a colon and text that the step's message must contain.
     #[serde(default)]
     pub steps: BTreeMap<StepKind, String>,
+    /// The expected state of each undo step, in the same format as `steps`.
     #[serde(default)]
     pub undo: BTreeMap<StepKind, String>,
-    /// Words of each line about what was left changed, in order.
+    /// A substring of each expected leftover, in order.
     #[serde(default)]
     pub left: Vec<String>,
+    /// The expected state of the cluster after the run.
     #[serde(default)]
     pub world: World,
 }
 
+/// The drain options of the request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Drain {
@@ -59,26 +66,26 @@ pub struct Drain {
     pub parallel: Option<usize>,
 }
 
-/// Something that happens in the world.
+/// An action that a test case applies to the cluster or the run.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "do", deny_unknown_fields)]
 pub enum Deed {
     Abort,
     Interrupt,
-    /// A failed step is tried again.
+    /// Retries the failed step.
     Retry,
-    /// Somebody makes a node schedulable.
+    /// Uncordons a node, as another user would.
     Uncordon {
         node: String,
     },
-    /// Somebody makes a node unschedulable.
+    /// Cordons a node, as another user would.
     Cordon {
         node: String,
     },
     DeleteNode {
         node: String,
     },
-    /// Somebody changes an annotation of a node.
+    /// Sets an annotation on a node.
     Annotate {
         node: String,
         key: String,
@@ -87,89 +94,93 @@ pub enum Deed {
     ApiDown {
         lasts: String,
     },
-    /// Another holds the maintenance lease.
+    /// Creates the maintenance Lease for another holder.
     Lock {
         holder: String,
-        /// How long a renewal counts; an hour when absent.
+        /// The Lease duration. Defaults to one hour.
         #[serde(default)]
         lasts: Option<String>,
     },
-    /// The directory of snapshots cannot be used.
+    /// Makes the snapshot directory unusable.
     NoRoom,
-    /// A machine stays off from now on.
+    /// Powers a machine off and leaves it off.
     PowerOff {
         node: String,
     },
     PowerOn {
         node: String,
     },
-    /// Somebody puts a new machine in the place of a lost one.
+    /// Replaces a lost machine with a new one.
     NewMachine {
         node: String,
     },
-    /// Something that the simulation knows as an event of a scenario.
+    /// Applies one of the simulator's scenario actions.
     Sim {
         action: Action,
     },
     Wait {
         lasts: String,
     },
-    /// A budget's object is written by hand.
+    /// Edits a PDB object directly.
     Budget {
         namespace: String,
         name: String,
-        /// `disruptionsAllowed`.
+        /// The value for `disruptionsAllowed`.
         #[serde(default)]
         allowed: Option<i64>,
-        /// So many entries in `disruptedPods`.
+        /// The number of entries to add to `disruptedPods`.
         #[serde(default)]
         disrupted: u32,
-        /// Its spec is changed: two may be unavailable.
+        /// Whether to change the spec to `maxUnavailable: 2`.
         #[serde(default)]
         touched: bool,
     },
-    /// A namespace is being deleted, and its controller has not begun with the pods.
+    /// Marks a namespace as terminating without deleting its pods.
     Ending {
         namespace: String,
     },
-    /// Pods are taken away at once; the name may end in `*`.
+    /// Deletes pods immediately. The name may end in `*`.
     Remove {
         namespace: String,
         name: String,
     },
 }
 
-/// Something that happens during a step.
+/// An action that is triggered by a step of the run.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Disturbance {
-    /// When this step begins (or `failed`: when it has failed) …
+    /// The step whose start triggers the action, or whose failure does if `failed` is set.
     pub at: StepKind,
     #[serde(default)]
     pub failed: bool,
+    /// The delay between the trigger and the action.
     #[serde(default)]
     pub after: Option<String>,
     pub deed: Deed,
 }
 
+/// The expected state of the cluster after a run.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct World {
-    /// How often each machine rebooted; the others not at all.
+    /// The reboot count of each machine. Unlisted machines must not have rebooted.
     pub reboots: BTreeMap<String, u32>,
-    /// Nodes that are unschedulable; the others are schedulable.
+    /// The nodes that must be cordoned. All others must be schedulable.
     pub cordoned: Vec<String>,
-    /// Nodes that bear our notes; the others do not.
+    /// The nodes that must have pitstop annotations. All others must have none.
     pub noted: Vec<String>,
-    /// The maintenance lease: `absent`, `failure_note`, `foreign`.
+    /// The state of the maintenance Lease: `absent` (the default), `tombstone` or `foreign`.
     pub lease: Option<String>,
-    /// Nodes on which nothing but DaemonSet and static pods is left.
+    /// The nodes on which only DaemonSet and static pods may remain.
     pub drained: Vec<String>,
     pub snapshots: usize,
+    /// The maximum number of rejected evictions.
     pub refused_evictions: Option<usize>,
-    /// The codes with which evictions were refused, all of them.
+    /// The exact set of status codes with which evictions were rejected.
     pub refusals: Option<Vec<u16>>,
+    /// The maximum number of eviction requests.
     pub evictions: Option<usize>,
-    /// Pods that were evicted in this order, others between them; names may end in `*`.
+    /// Pods that must be evicted in this order, possibly with others in between. Names may end in `*`.
     pub order: Vec<String>,
 }

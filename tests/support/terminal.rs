@@ -1,4 +1,4 @@
-//! The real program in a real terminal: keys go in, what a person would see comes out.
+//! Runs the real binary in a pseudoterminal, sending it keys and reading the rendered screen.
 
 use portable_pty::{Child, CommandBuilder, MasterPty, PtySize, native_pty_system};
 use std::io::{Read, Write};
@@ -8,12 +8,12 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// A text that is not there after this time does not come any more.
+/// How long to wait for the screen to reach an expected state.
 const LIMIT: Duration = Duration::from_mins(2);
-/// A program that has not ended after this time waits for something that nobody gives it.
+/// How long to wait for the program to exit before treating it as hung.
 const END: Duration = Duration::from_mins(5);
 
-/// What the terminal shows, kept up to date by its reader.
+/// The terminal's contents, updated by the reader thread.
 struct Shown {
     parser: Mutex<vt100::Parser>,
     bytes: Mutex<Vec<u8>>,
@@ -21,6 +21,7 @@ struct Shown {
     changed: Condvar,
 }
 
+/// A pitstop process attached to a pseudoterminal. It is killed on drop.
 pub struct Terminal {
     shown: Arc<Shown>,
     master: Box<dyn MasterPty + Send>,
@@ -34,11 +35,12 @@ fn size(columns: u16, lines: u16) -> PtySize {
 }
 
 impl Terminal {
-    /// Starts the program with arguments; its state and home are in `home`.
+    /// Starts the program with `home` as its home directory and the parent of its state directory.
     pub fn start(home: &Path, columns: u16, lines: u16, arguments: &[&str]) -> Self {
         Self::start_with(home, columns, lines, arguments, &[])
     }
 
+    /// Starts the program like `start`, with extra environment variables.
     pub fn start_with(
         home: &Path,
         columns: u16,
@@ -76,21 +78,22 @@ impl Terminal {
         Self { shown, master: pair.master, keys, child, reader: Some(reader) }
     }
 
+    /// Writes `text` to the terminal as keyboard input.
     pub fn keys(&mut self, text: &str) {
         self.keys.write_all(text.as_bytes()).and_then(|()| self.keys.flush()).expect("the program listens");
     }
 
-    /// Everything that the program has written so far.
+    /// Returns everything that the program has written so far.
     pub fn bytes(&self) -> Vec<u8> {
         self.shown.bytes.lock().expect("the bytes").clone()
     }
 
-    /// Whether the program has the alternate screen.
+    /// Returns whether the alternate screen is active.
     pub fn is_alternate(&self) -> bool {
         self.shown.parser.lock().expect("the screen").screen().alternate_screen()
     }
 
-    /// Waits until the screen is as wished; never by time, except to give up.
+    /// Blocks until `predicate` holds for the screen's text. Panics with `description` on timeout.
     pub fn until(&self, what: &str, is_so: impl Fn(&str) -> bool) {
         let parser = self.shown.parser.lock().expect("the screen");
         let waits = |parser: &mut vt100::Parser| !is_so(&parser.screen().contents());
@@ -99,36 +102,37 @@ impl Terminal {
         assert!(is_so(&text), "never: {what}\n{text}");
     }
 
-    /// Waits until a text is on the screen.
+    /// Waits until `text` is on the screen.
     pub fn see(&self, text: &str) {
         self.until(&format!("{text:?} is shown"), |screen| screen.contains(text));
     }
 
+    /// Waits until `text` is no longer on the screen.
     pub fn gone(&self, text: &str) {
         self.until(&format!("{text:?} is gone"), |screen| !screen.contains(text));
     }
 
-    /// Waits until a dialog with this text can be confirmed.
+    /// Waits until a dialog that contains `text` accepts confirmation.
     pub fn see_armed(&self, text: &str) {
         self.until(&format!("{text:?} is armed"), |screen| {
             screen.contains(text) && !screen.contains("in a moment")
         });
     }
 
-    /// Makes the terminal another size.
+    /// Resizes the terminal.
     pub fn resize(&self, columns: u16, lines: u16) {
         self.shown.parser.lock().expect("the screen").screen_mut().set_size(lines, columns);
         self.master.resize(size(columns, lines)).expect("another size");
     }
 
-    /// Sends the program a signal by name.
+    /// Sends the named signal to the program.
     pub fn signal(&self, name: &str) {
         let pid = self.child.process_id().expect("a process").to_string();
         let sent = std::process::Command::new("kill").args(["-s", name, &pid]).status().expect("kill");
         assert!(sent.success());
     }
 
-    /// Waits for the program's end and its last output; the exit code.
+    /// Waits for the program to exit and its output to be read, and returns the exit code.
     pub fn end(&mut self) -> u32 {
         let parser = self.shown.parser.lock().expect("the screen");
         let goes_on = |_: &mut vt100::Parser| !self.shown.is_closed.load(Ordering::SeqCst);
@@ -150,12 +154,12 @@ impl Drop for Terminal {
     }
 }
 
-/// What the program writes before a frame; a command that writes lines never does.
+/// The prefix of the synchronized update sequences around a frame. Line-oriented commands never write it.
 const FRAME: &[u8] = b"\x1b[?2026";
-/// What the program writes after each frame: a frame is shown as a whole.
+/// The sequence that ends a synchronized update. Frames are applied only when complete.
 const FRAME_END: &[u8] = b"\x1b[?2026l";
 
-/// Feeds the screen, frame by frame, until the program's side is closed.
+/// Feeds output to the screen one frame at a time, until the program closes its side.
 fn follow(mut from: Box<dyn Read + Send>, shown: &Shown) {
     let (mut buffer, mut waiting) = ([0; 8192], Vec::new());
     while let Ok(count @ 1..) = from.read(&mut buffer) {
@@ -174,7 +178,7 @@ fn follow(mut from: Box<dyn Read + Send>, shown: &Shown) {
 }
 
 fn show(shown: &Shown, bytes: &[u8]) {
-    // a test that failed has poisoned it: the reader goes on, so that the program is not stopped by a full pipe
+    // A failed test poisons the lock. Keep reading, so that the program does not block on a full pipe.
     let mut parser = shown.parser.lock().unwrap_or_else(PoisonError::into_inner);
     parser.process(bytes);
     shown.changed.notify_all();

@@ -1,8 +1,8 @@
-//! Looks over the shoulder of the simulated server: what must hold for every eviction of every story.
+//! Observes the simulated API server and checks the invariants that hold for every eviction in every scenario.
 //!
-//! - It is for a pod of a node of the run, and pinned to that pod's uid; no name is evicted under two uids.
-//! - Nothing is sent before the node is unschedulable.
-//! - No Ready pod goes when fewer healthy pods than `desiredHealthy` would be left.
+//! - It targets a pod on one of the run's nodes and is pinned to that pod's UID. No name is evicted under two UIDs.
+//! - It is not sent before the node is cordoned.
+//! - It does not evict a Ready pod if fewer than `desiredHealthy` healthy pods would remain.
 
 use pitstop::sim::store::feed::{Change, ChangeKind, Subscription};
 use pitstop::sim::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS};
@@ -15,19 +15,20 @@ use tokio_util::sync::CancellationToken;
 
 type Key = (String, String);
 
-/// Where a pod of a uid was.
+/// The name and node of a pod.
 #[derive(Debug, Clone)]
 struct Home {
     key: Key,
     node: String,
 }
 
-/// Everything that was written since it began.
+/// Tracks changes to pods and PDBs and collects violations of the eviction invariants.
 pub struct Witness {
     store: Store,
     changes: Subscription,
     pods: BTreeMap<Key, Arc<Value>>,
     budgets: BTreeMap<Key, Arc<Value>>,
+    /// The location of every scheduled pod seen so far, by UID.
     homes: BTreeMap<String, Home>,
     violations: Vec<String>,
 }
@@ -76,7 +77,7 @@ impl Witness {
         }
     }
 
-    /// Looks until it is told to stop; what it saw comes back.
+    /// Spawns a task that records changes until `stop` is cancelled and then returns the checker.
     pub fn look(mut self, stop: CancellationToken) -> JoinHandle<Self> {
         tokio::spawn(async move {
             while let Some(Some(change)) = stop.run_until_cancelled(self.changes.next()).await {
@@ -105,7 +106,7 @@ impl Witness {
         }
     }
 
-    /// A Ready pod that begins to go by an eviction must leave enough healthy ones.
+    /// Checks that evicting a Ready pod leaves enough healthy pods, and that its node is cordoned.
     fn judge(&mut self, change: &Change) {
         let pod = &change.object;
         let begins = change.previous.as_ref().is_some_and(|before| !is_deleting(before))
@@ -144,8 +145,8 @@ impl Witness {
         }
     }
 
-    /// What was asked of the server, held against what was there. Where nodes are drained one after the other, a pod with a
-    /// name of its own may move again.
+    /// Checks the recorded eviction requests against the observed pods, and panics on any violation. Set
+    /// `may_move_again` if nodes are drained in sequence, where a pod with a stable name can be evicted again.
     pub fn verify(mut self, name: &str, nodes: &[String], may_move_again: bool) {
         let mut uids: BTreeMap<String, String> = BTreeMap::new();
         for line in self.store.history() {

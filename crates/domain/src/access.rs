@@ -1,20 +1,21 @@
-//! What each kind of run asks of the API server, as rules of a role, and which of them are missing.
+//! RBAC permissions that each kind of run requires, and detection of missing ones.
 
 use super::kinds::{Kind, LockUse};
 use super::lock::LockChoice;
 use super::report::{FailureKind, Report};
 use serde::{Deserialize, Serialize};
 
+/// Permission to perform one verb on one API resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Right {
-    /// `get`, `list`, `patch`, …
+    /// The API verb, such as `get`, `list` or `patch`.
     pub verb: String,
-    /// The API group; empty = the core group.
+    /// The API group. Empty for the core group.
     pub group: String,
     pub resource: String,
-    /// `eviction`, or empty.
+    /// The subresource, such as `eviction`. Empty if there is none.
     pub subresource: String,
-    /// Asked for in the namespace of the maintenance lease only; else everywhere.
+    /// Whether the permission is needed only in the namespace of the maintenance Lease, not cluster-wide.
     pub in_namespace: bool,
 }
 
@@ -30,17 +31,20 @@ impl Right {
         }
     }
 
+    /// Returns `true` if the permission applies to Leases.
     pub fn is_of_lease(&self) -> bool {
         self.resource == "leases"
     }
 
-    /// Whether a drain uses it before it has changed anything: the server's answer to that is as good. What the prediction
-    /// reads is such a right, and the cordon, which is the first change.
+    /// Returns `true` if a drain uses this permission before it has changed anything.
+    ///
+    /// This covers the reads for the forecast and the cordon, which is the first change. For these, the response to the
+    /// real request is as good as an access review.
     pub fn is_tried_first(&self) -> bool {
         self.subresource != "eviction" && !self.is_of_lease()
     }
 
-    /// As a rule of a role: `apiGroups: [""], resources: ["pods/eviction"], verbs: ["create"]`.
+    /// Formats the permission as an RBAC rule: `apiGroups: [""], resources: ["pods/eviction"], verbs: ["create"]`.
     pub fn rule(&self) -> String {
         let slash = if self.subresource.is_empty() { "" } else { "/" };
         format!(
@@ -49,21 +53,25 @@ impl Right {
         )
     }
 
-    /// `create pods/eviction`
+    /// Formats the permission as verb and resource, such as `create pods/eviction`.
     pub fn words(&self) -> String {
         let slash = if self.subresource.is_empty() { "" } else { "/" };
         format!("{} {}{slash}{}", self.verb, self.resource, self.subresource)
     }
 }
 
-/// What the API server said to a right: `None` = it allows it, else the missing rule in words.
+/// A permission and the result of its access review: `None` if it is allowed, otherwise a description of the missing
+/// rule.
 pub type AccessReview = (Right, Option<String>);
 
-/// Verb, API group (empty = the core group) and resource.
+/// A verb, an API group (empty for the core group) and a resource.
 pub type AccessRule = (&'static str, &'static str, &'static str);
 
+/// Rules required to read a node.
 pub const NODE: &[AccessRule] = &[("get", "", "nodes")];
+/// Rules required to cordon or uncordon a node.
 pub const CORDON: &[AccessRule] = &[("get", "", "nodes"), ("patch", "", "nodes")];
+/// Rules required to evict the pods of a node.
 pub const DRAIN: &[AccessRule] = &[
     ("list", "", "pods"),
     ("watch", "", "pods"),
@@ -71,6 +79,7 @@ pub const DRAIN: &[AccessRule] = &[
     ("list", "policy", "poddisruptionbudgets"),
     ("get", "apps", "daemonsets"),
 ];
+/// Rules required for the checks before and after a reboot.
 pub const REBOOT: &[AccessRule] = &[
     ("list", "", "events"),
     ("list", "storage.k8s.io", "volumeattachments"),
@@ -84,6 +93,7 @@ const LOCK: &[AccessRule] = &[
     ("patch", "coordination.k8s.io", "leases"),
 ];
 
+/// Returns the permissions that a run of `kind` requires, including those for the maintenance lock if the run takes it.
 pub fn needed(kind: Kind, lock: LockChoice) -> Vec<Right> {
     let rules = kind.rules();
     let is_locked = rules.lock == LockUse::Takes && lock != LockChoice::Without;
@@ -91,6 +101,7 @@ pub fn needed(kind: Kind, lock: LockChoice) -> Vec<Right> {
     rights.map(|(verb, group, resource)| Right::new(verb, group, resource)).collect()
 }
 
+/// Returns every permission that any kind of run requires, sorted and deduplicated.
 pub fn all() -> Vec<Right> {
     let mut all: Vec<Right> = Kind::ALL.iter().flat_map(|kind| needed(*kind, LockChoice::Take)).collect();
     all.sort();
@@ -98,13 +109,15 @@ pub fn all() -> Vec<Right> {
     all
 }
 
-/// Why a kind of run is not allowed, in words with the missing rule; `None` = it is, as far as was answered. The rights to
-/// the maintenance lease do not count: a run can go on without it, by the engineer's word.
+/// Describes the first denied permission that `kind` requires, or returns `None` if no review denies one.
+///
+/// Permissions for the maintenance Lease are ignored, because the user may choose to run without the lock.
 pub fn missing(answers: &[AccessReview], kind: Kind) -> Option<String> {
     first_missing(answers, kind).map(|(_, why)| why.to_owned())
 }
 
-/// The whole report that a kind of run is not allowed, with the rule that a role has to have; `None` = it is.
+/// Returns a `Forbidden` failure with the RBAC rule to add, or `None` if no review denies a permission that `kind`
+/// requires.
 pub fn refusal(answers: &[AccessReview], kind: Kind) -> Option<Report> {
     let (right, why) = first_missing(answers, kind)?;
     let report = Report::new(FailureKind::Forbidden, format!("{kind} is not allowed here: {why}"));
@@ -120,7 +133,7 @@ fn first_missing(answers: &[AccessReview], kind: Kind) -> Option<(&Right, &str)>
     asked.find_map(|(right, answer)| Some((right, answer.as_deref()?)))
 }
 
-/// Why the maintenance lock cannot be used, in words with the missing rule.
+/// Describes the first denied permission for the maintenance lock, if there is one.
 pub fn missing_lock(answers: &[AccessReview]) -> Option<String> {
     answers.iter().filter(|(right, _)| right.is_of_lease()).find_map(|(_, answer)| answer.clone())
 }

@@ -1,49 +1,51 @@
-//! Others who maintain nodes besides us, as far as their objects show it.
+//! Other tools and components that act on the cluster, as seen through their API objects.
 
 use super::ids::NodeName;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 
-/// What another tool is doing now.
+/// An operation that another node maintenance tool has in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor {
-    /// The tool: `kured`, `system-upgrade-controller`.
+    /// The name of the tool, such as `kured` or `system-upgrade-controller`.
     pub tool: String,
     pub kind: String,
-    /// Its namespace; empty = none.
+    /// The namespace of the object. Empty if it is cluster-scoped.
     pub namespace: String,
     pub name: String,
     pub node: Option<NodeName>,
+    /// A description of the operation.
     pub what: String,
     pub since: Option<Stamp>,
+    /// A command that clears the tool's lock, if one is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clear: Option<String>,
 }
 
-/// A DaemonSet as far as gates need it.
+/// The fields of a DaemonSet that checks need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DaemonRow {
     pub namespace: String,
     pub name: String,
-    /// Its pods use the node's network (`hostNetwork`).
+    /// Whether its pods use the node's network (`hostNetwork`).
     pub host_network: bool,
     pub priority_class: String,
-    /// Value of the label `k8s-app`, or `app`, of its pods.
+    /// The value of the `k8s-app` or `app` label of its pods.
     pub app: String,
-    /// `status.desiredNumberScheduled`: on so many nodes it has to have a pod.
+    /// The number of nodes that should run a pod (`status.desiredNumberScheduled`).
     #[serde(default)]
     pub desired: Option<usize>,
 }
 
-/// Who leads a component that elects a leader, by its Lease.
+/// The leader election state of a component, read from its Lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// The Lease's name: `kube-scheduler`.
+    /// The name of the Lease, such as `kube-scheduler`.
     pub component: String,
     pub namespace: String,
-    /// `holderIdentity`; empty = nobody leads.
+    /// The Lease's `holderIdentity`. Empty if there is no leader.
     pub holder: String,
     pub renewed: Option<Stamp>,
-    /// `leaseDurationSeconds`: others may take over after this time.
+    /// The time after which another candidate may take over (`leaseDurationSeconds`).
     pub lasts: std::time::Duration,
 }

@@ -1,4 +1,5 @@
-//! Control planes that run the same component with other flags or another version: what one of them does, the others may not.
+//! Detects control-plane nodes that run the same component with different flags or versions, and so may behave
+//! differently.
 
 use super::etcd::place::ControlPod;
 use super::gate::Offender;
@@ -8,11 +9,13 @@ use super::table::Table;
 use super::upgrade::Component;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// API server flags that are expected to differ between nodes.
 const OWN: [&str; 3] = ["--advertise-address", "--bind-address", "--etcd-servers"];
 
-/// What one says that the others do not: by component and flag, the nodes of each value.
+/// Maps a component and setting to each observed value and the nodes that have it.
 type Deviations = BTreeMap<(String, String), BTreeMap<String, BTreeSet<String>>>;
 
+/// Returns one offender for each component version or API server flag that differs between control-plane nodes.
 pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<NodeRow>) -> Vec<Offender> {
     let mut said = Deviations::new();
     let versions = components.iter().filter(|one| one.name.starts_with("kube-") && one.name != "kube-proxy");
@@ -44,7 +47,7 @@ fn flags(pod: &ControlPod) -> BTreeMap<&str, &str> {
     flags.map(|word| word.split_once('=').unwrap_or((word, "true"))).collect()
 }
 
-/// The value without what only names its host.
+/// Replaces the node's name and addresses in `value` with `{node}` and scrubs the result.
 fn plain(value: &str, row: &NodeRow) -> String {
     let own = row.addresses.iter().map(String::as_str).chain([row.name.as_str()]);
     scrub(&own.fold(value.to_owned(), |value, own| value.replace(own, "{node}")))

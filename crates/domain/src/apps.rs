@@ -1,4 +1,4 @@
-//! Applications: the workloads behind pods, how many of their pods are Ready, and why the others are not.
+//! Groups pods by workload, counts the Ready ones and explains why the others are not Ready.
 
 use super::gate::Offender;
 use super::ids::Text;
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-/// What keeps pods running, named as people know it: the Deployment, not its ReplicaSet.
+/// The top-level workload that manages a pod: a Deployment rather than its ReplicaSet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Application {
     pub namespace: Text,
@@ -18,7 +18,7 @@ pub struct Application {
 }
 
 impl Application {
-    /// The application of a pod; `None` = nothing keeps it running (a Job ends, a static pod is its node's).
+    /// Returns the workload that manages `pod`, or `None` for bare pods, Job pods and static pods.
     pub fn of(pod: &PodRow) -> Option<Self> {
         let owner = pod.owner.as_ref().filter(|owner| !matches!(owner.kind.as_str(), "Job" | "Node"))?;
         let name = pod.workload()?;
@@ -37,19 +37,20 @@ impl fmt::Display for Application {
     }
 }
 
-/// A pod that became Ready later after its creation had done so before: it does not say how long a start takes.
+/// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed to have
+/// been Ready before, and is not measured.
 pub const LONGEST_START: Duration = Duration::from_mins(15);
 
-/// How many pods an application wants, by its own word.
+/// The desired replica count of an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppSize {
     pub app: Application,
     pub wants: usize,
-    /// Why its pods cannot be created.
+    /// The reason why its pods cannot be created, if any.
     pub failure: Option<String>,
 }
 
-/// The pods of an application that are meant to run.
+/// The pods of an application that are neither finished nor terminating.
 #[derive(Debug, Clone, Default)]
 pub struct AppPods<'a> {
     pub ready: Vec<&'a PodRow>,
@@ -57,8 +58,9 @@ pub struct AppPods<'a> {
 }
 
 impl AppPods<'_> {
-    /// How long its pods take from their creation until they are Ready. One that was restarted, or whose node was away, became
-    /// Ready once more: the quickest tells.
+    /// Estimates how long a pod takes from creation to Ready, or returns zero if no pod can be measured.
+    ///
+    /// Uses the fastest pod, because one that restarted or whose node was down became Ready a second time.
     pub fn starts_in(&self) -> Duration {
         let first = self.ready.iter().filter(|pod| pod.restarts == 0);
         let spans = first.filter_map(|pod| Some(pod.ready_changed?.since(pod.created?)));
@@ -66,7 +68,7 @@ impl AppPods<'_> {
     }
 }
 
-/// An application as it was before its node was touched.
+/// The state of an application before its node was disrupted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppBefore {
     #[serde(flatten)]
@@ -84,6 +86,7 @@ pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
     baseline.extend(missing);
 }
 
+/// Groups pods by application, skipping finished and terminating pods.
 pub fn by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
     let mut apps: BTreeMap<Application, AppPods<'_>> = BTreeMap::new();
     for pod in pods.into_iter().filter(|pod| !pod.is_finished() && pod.deleting.is_none()) {
@@ -95,11 +98,12 @@ pub fn by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Applic
     apps
 }
 
+/// Builds the offender for an application that has fewer than `desired` Ready pods, with the likely cause and a hint.
 pub fn short(app: &Application, pods: &AppPods<'_>, needs: usize, failure: Option<&str>) -> Offender {
     let has = format!("has {} of {needs} pods Ready", pods.ready.len());
     let offender = |what: String| Offender::new(&app.kind, app.name.as_str(), what).within(&app.namespace);
     let namespace = &app.namespace;
-    // one that says why tells more than one that just starts
+    // Prefer a pod with a waiting reason over one that is only starting.
     let Some(pod) = pods.others.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
         let why = failure.map_or_else(|| "the others were not created".to_owned(), str::to_owned);
         return offender(format!("{has}: {why}")).hint(crate::cmd!(
@@ -138,7 +142,7 @@ pub fn short(app: &Application, pods: &AppPods<'_>, needs: usize, failure: Optio
         .hint(hint)
 }
 
-/// Since when a pod is not Ready.
+/// Returns the time since which an unready pod has not been Ready.
 pub fn since(pod: &PodRow) -> Option<Stamp> {
     pod.ready_changed.or(pod.created)
 }

@@ -1,23 +1,29 @@
-//! What was not in order before anything was touched: told at the beginning, kept apart, and not blamed on the run.
+//! Problems that existed before a run started. They are reported up front and not attributed to the run.
 
 use super::ids::NodeName;
 use super::text::count;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The pre-existing problems of a cluster, recorded before a run changes anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredBaseline")]
 pub struct Baseline {
-    /// Critical pods that were not Ready, or not placed: their names by workload (and node, where each has its own).
+    /// Names of critical pods that were not Ready or not scheduled, keyed by workload (and by node for per-node
+    /// workloads).
     pub pods: BTreeMap<String, BTreeSet<String>>,
+    /// Nodes that were not Ready.
     pub nodes: BTreeSet<NodeName>,
+    /// Nodes that were unstable.
     pub unsteady: BTreeSet<NodeName>,
     pub cordoned: BTreeSet<NodeName>,
+    /// The number of times that each node had already become NotReady.
     pub stops: BTreeMap<NodeName, u32>,
-    /// Workloads all of whose pods are excused: of a journal that was written before this told them apart.
+    /// Workloads whose pods are all ignored. Set only by older journals, which did not record individual pods.
     pub owners: BTreeSet<String>,
 }
 
+/// The serialized forms of `Baseline`, including the legacy list of workloads.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredBaseline {
@@ -45,12 +51,13 @@ impl From<StoredBaseline> for Baseline {
 }
 
 impl Baseline {
+    /// Returns how many of a node's `total` NotReady events occurred after the baseline was taken.
     pub fn stops_since(&self, node: &NodeName, total: u32) -> u32 {
-        // events are forgotten after an hour: fewer than before are all new
+        // Events expire after an hour, so if the count has dropped, all remaining events are new.
         total.checked_sub(self.stops.get(node).copied().unwrap_or(0)).unwrap_or(total)
     }
 
-    /// All of it in words, without what is only cordoned; empty = everything was in order.
+    /// Describes each pre-existing problem, ignoring cordons. Returns an empty list if there were none.
     pub fn words(&self) -> Vec<String> {
         let mut words: Vec<String> = self.nodes.iter().map(|node| format!("{node} is not Ready")).collect();
         let unsteady = self.unsteady.iter().filter(|node| !self.nodes.contains(*node));

@@ -1,4 +1,4 @@
-//! A disruption budget as a row, its arithmetic, and a plain word when it can never allow.
+//! PodDisruptionBudgets (PDBs): their status arithmetic, overlaps, and detection of PDBs that never allow an eviction.
 
 use super::feed::Row;
 use super::ids::{BudgetKey, PodKey};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// An int-or-percent field.
+/// A pod count or a percentage, as in `minAvailable` and `maxUnavailable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Amount {
@@ -18,7 +18,8 @@ pub enum Amount {
 }
 
 impl Amount {
-    /// The number of pods out of `total`, percentages rounded up (as the disruption controller rounds both fields).
+    /// Returns the number of pods out of `total`. Percentages round up, as the disruption controller does for both
+    /// fields.
     pub fn of(self, total: i32) -> i32 {
         match self {
             Self::Pods(count) => count,
@@ -39,6 +40,7 @@ impl fmt::Display for Amount {
     }
 }
 
+/// The availability constraint in the spec of a PDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Demand {
@@ -46,7 +48,7 @@ pub enum Demand {
     MinAvailable(Amount),
     /// `maxUnavailable`.
     MaxUnavailable(Amount),
-    /// Neither field is set: valid, and never allows.
+    /// Neither field is set. Such a PDB is valid but never allows an eviction.
     Nothing,
 }
 
@@ -60,16 +62,17 @@ impl fmt::Display for Demand {
     }
 }
 
-/// `unhealthyPodEvictionPolicy`.
+/// The `unhealthyPodEvictionPolicy` of a PDB.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnhealthyPolicy {
-    /// A pod that is not Ready may go only while the budget is met.
+    /// An unready pod may be evicted only while the PDB is satisfied.
     #[default]
     IfHealthyBudget,
-    /// A pod that is not Ready may always go.
+    /// An unready pod may always be evicted.
     AlwaysAllow,
 }
 
+/// The spec and status of a PodDisruptionBudget.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetRow {
     pub key: BudgetKey,
@@ -89,11 +92,11 @@ pub struct BudgetRow {
     pub expected: i32,
     /// `metadata.generation`.
     pub generation: i64,
-    /// `status.observedGeneration`: when lower, the numbers above are of an older spec.
+    /// `status.observedGeneration`. If it is below `generation`, the status describes an older spec.
     pub observed: i64,
-    /// Pods whose eviction was accepted and that are not gone yet (`status.disruptedPods`).
+    /// Pods whose eviction was accepted but that still exist (`status.disruptedPods`).
     pub disrupted: Vec<String>,
-    /// The message of condition `DisruptionAllowed=False/SyncFailed`.
+    /// The message of the `DisruptionAllowed=False` condition with reason `SyncFailed`, if set.
     pub sync_failed: Option<String>,
 }
 
@@ -105,19 +108,22 @@ impl Row for BudgetRow {
 }
 
 impl BudgetRow {
+    /// Returns `true` if the status is valid and allows at least one disruption.
     pub fn has_room(&self) -> bool {
         self.allowed > 0 && self.is_current() && self.sync_failed.is_none()
     }
 
+    /// Returns `true` if the controller has observed the current spec.
     pub fn is_current(&self) -> bool {
         self.observed >= self.generation
     }
 
-    /// Whether the numbers of its status speak of the pods as they are: of the present spec, and computed.
+    /// Returns `true` if the status was computed successfully for the current spec.
     pub fn is_counted(&self) -> bool {
         self.is_current() && self.sync_failed.is_none()
     }
 
+    /// Returns `true` if `pod` counts toward `status.currentHealthy`.
     pub fn counts(&self, pod: &PodRow) -> bool {
         self.covers(pod)
             && pod.ready
@@ -125,11 +131,13 @@ impl BudgetRow {
             && !self.disrupted.iter().any(|name| pod.key.name == *name)
     }
 
-    /// Why the budget will not allow an eviction however long one waits, in words; `None` when it may, or when that
-    /// cannot be told yet (a status of an older spec, an accepted eviction still under way).
+    /// Returns the reason why this PDB will never allow an eviction.
     ///
-    /// From the disruption controller's arithmetic (`disruption.go`): nothing is allowed while `desiredHealthy` is not
-    /// below `expectedPods`, while `expectedPods` is 0, or while it cannot compute (`SyncFailed`).
+    /// Returns `None` if it may allow one, or if that cannot be determined yet because the status is stale or an
+    /// accepted eviction is in progress.
+    ///
+    /// Follows the disruption controller (`disruption.go`), which allows nothing while `desiredHealthy` is at least
+    /// `expectedPods`, while `expectedPods` is 0, or after `SyncFailed`.
     pub fn never_allows(&self) -> Option<String> {
         if let Some(error) = &self.sync_failed {
             return Some(format!("cannot be computed: {error}"));
@@ -156,21 +164,22 @@ impl BudgetRow {
         None
     }
 
-    /// Whether the budget speaks of a pod: same namespace, matching selector.
+    /// Returns `true` if `pod` is in the PDB's namespace and matches its selector.
     pub fn covers(&self, pod: &PodRow) -> bool {
         self.key.namespace == pod.key.namespace && self.selector.matches(&pod.labels)
     }
 }
 
-/// Pods that the same two or more budgets cover.
+/// Pods that are covered by the same two or more PDBs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overlap {
     pub budgets: BTreeSet<BudgetKey>,
     pub pods: Vec<PodKey>,
 }
 
-/// Every overlap: each pod appears at most once, with all budgets that cover it. Finished pods do not count, as
-/// their eviction asks no budget.
+/// Finds pods that more than one PDB covers, grouped by the full set of covering PDBs.
+///
+/// Finished pods are ignored, because evicting them bypasses PDBs.
 pub fn overlaps<'a>(
     pods: impl IntoIterator<Item = &'a PodRow>,
     budgets: impl IntoIterator<Item = &'a BudgetRow>,
@@ -194,13 +203,13 @@ pub fn overlaps<'a>(
     found.into_iter().map(|(budgets, pods)| Overlap { budgets, pods }).collect()
 }
 
-/// A budget over the pods with `app=web` in `shop`, for tests.
+/// Builds a test PDB that covers pods labeled `app=web` in the `shop` namespace.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample(demand: Demand, healthy: i32, desired: i32, expected: i32) -> BudgetRow {
     sample_of("shop", "web", demand, [healthy, desired, expected])
 }
 
-/// The same over the pods with `app=NAME`: how many are healthy, desired and expected.
+/// Builds a test PDB that covers pods labeled `app=NAME`. `pods` holds the healthy, desired and expected counts.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample_of(namespace: &str, name: &str, demand: Demand, pods: [i32; 3]) -> BudgetRow {
     let [healthy, desired, expected] = pods;

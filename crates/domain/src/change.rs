@@ -1,4 +1,6 @@
-//! What a run asks of a cluster, a host or a disk. One type for permits, the journal, the undo, and what is left changed.
+//! Changes that a run makes to a cluster, a host or a disk.
+//!
+//! Permits, the journal, undo and leftover reporting all share the `Change` type.
 
 mod borrowed;
 mod patch;
@@ -8,12 +10,13 @@ pub use borrowed::{BudgetSpec, MARK, ObjectKey, TemporaryChange};
 pub use patch::{PatchHistory, PatchState};
 pub use recorded::RecordedChanges;
 
+/// The key of the taint that marks a node as out of service.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 use super::ids::{NodeName, PodKey};
 use serde::{Deserialize, Serialize};
 
-/// One change, as it is announced in the journal before it is asked for.
+/// A single change, which is written to the journal before it is requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -22,20 +25,22 @@ pub enum Change {
     Mark(NodeName),
     Unmark(NodeName),
     Evict {
-        /// Its node; `None` = an earlier version did not write it down.
+        /// The pod's node, or `None` in older journals, which did not record it.
         node: Option<NodeName>,
         pod: PodKey,
     },
     Delete {
-        /// Its node; `None` = an earlier version did not write it down.
+        /// The pod's node, or `None` in older journals, which did not record it.
         node: Option<NodeName>,
         pod: PodKey,
-        /// Why past its budget, in words; empty = it is a drain that was told to.
+        /// The reason for bypassing the PDB. Empty if the drain was configured to delete pods.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         why: String,
     },
+    /// Moves etcd leadership off the node.
     MoveLeader(NodeName),
     Defragment(String),
+    /// Runs a command on the node's host.
     Patch {
         node: NodeName,
         command: String,
@@ -51,27 +56,31 @@ pub enum Change {
         node: NodeName,
         member: u64,
     },
-    /// Declare this node, which is dead, out of service: its pods are given up.
+    /// Marks a dead node as out of service, which abandons its pods.
     OutOfService(NodeName),
     DeleteNode(NodeName),
     Provision {
         node: NodeName,
         program: String,
     },
+    /// Runs a hook command.
     Around(String),
     TakeLock,
     ReturnLock,
     ClearLock,
+    /// Applies a temporary change.
     Borrow(TemporaryChange),
+    /// Reverts a temporary change.
     Return(TemporaryChange),
     Restart(ObjectKey),
+    /// Writes or removes a file. Holds a description of the operation.
     File(String),
-    /// What an earlier version wrote down in words only.
+    /// A change that an older version recorded only as text.
     Earlier(String),
 }
 
 impl Change {
-    /// What is asked for, in words: `cordon worker-1`.
+    /// Describes the change as a command, such as `cordon worker-1`.
     pub fn words(&self) -> String {
         match self {
             Self::Cordon(node) => format!("cordon {node}"),
@@ -101,7 +110,9 @@ impl Change {
         }
     }
 
-    /// What takes it back. A [`TemporaryChange`] is kept with what was there before it, and has its own.
+    /// Returns the change that undoes this one, if there is one.
+    ///
+    /// A `TemporaryChange` has no inverse here, because it stores the previous value and is reverted separately.
     pub fn inverse(&self) -> Option<Self> {
         match self {
             Self::Cordon(node) => Some(Self::Uncordon(node.clone())),
@@ -115,7 +126,7 @@ impl Change {
         self.inverse().is_some() || matches!(self, Self::Uncordon(_) | Self::ReturnLock | Self::Patch { .. })
     }
 
-    /// Whether it is on one of these nodes, or on none at all.
+    /// Returns `true` if the change targets one of `nodes` or is not specific to a node.
     pub fn is_on(&self, nodes: &[NodeName]) -> bool {
         match self {
             Self::Cordon(node)
@@ -139,8 +150,10 @@ impl Change {
         }
     }
 
-    /// Whether nothing takes it back, and whoever goes on with the run has to know that it was asked for. Evictions are not of these:
-    /// what is known of the node is of this moment, so they do not wait, and the pod's uid keeps them from being repeated.
+    /// Returns `true` if the change cannot be undone, so that a resumed run must know that it was requested.
+    ///
+    /// Evictions are excluded. They rely on fresh node state and must not be delayed, and the pod's UID prevents them
+    /// from being repeated.
     pub fn is_for_good(&self) -> bool {
         matches!(
             self,
@@ -157,6 +170,7 @@ impl Change {
         )
     }
 
+    /// Returns the pod that the change evicts or deletes.
     pub fn pod(&self) -> Option<&PodKey> {
         match self {
             Self::Evict { pod, .. } | Self::Delete { pod, .. } => Some(pod),

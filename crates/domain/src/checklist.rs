@@ -1,7 +1,7 @@
-//! The checklist of components: how many of each run, of how many, before a maintenance and after it.
+//! Counts the Ready and expected pods of cluster components before and after maintenance.
 //!
-//! What a cluster needs is found by itself: static pods, DaemonSets and Deployments of a priority class that the API
-//! server reserves for the system, pod networks, `kube-proxy`, the name service. The configuration adds to it.
+//! Essential components are detected automatically: static pods, DaemonSets and Deployments with a system priority
+//! class, CNI plugins, `kube-proxy` and DNS. The configuration can add more.
 
 use super::actor::DaemonRow;
 use super::node::NodeRow;
@@ -12,14 +12,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+/// The number of pods that a configured component should have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpectedCount {
+    /// One pod per node.
     Nodes,
+    /// One pod per control-plane node.
     ControlPlanes,
     Count(usize),
 }
 
-/// A component that the configuration adds.
+/// An additional component declared in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentSpec {
     pub name: String,
@@ -28,26 +31,29 @@ pub struct ComponentSpec {
     pub expected: ExpectedCount,
 }
 
+/// The Ready and expected pod counts of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     pub ready: usize,
     pub expected: usize,
 }
 
+/// A checklist entry with the pod counts of one component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpectedComponent {
-    /// Its name: `kube-proxy`; with its namespace where that is not `kube-system`.
+    /// The name, such as `kube-proxy`, prefixed with the namespace unless that is `kube-system`.
     pub name: String,
     pub now: Count,
+    /// The counts before maintenance, if they were compared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Count>,
-    /// Nothing but its own pods says how many there have to be.
+    /// Whether the expected count is derived only from the pods that exist.
     #[serde(default)]
     pub is_counted: bool,
-    /// What stands for the template of its newest pod; empty = it has none, or it is not known.
+    /// Identifies the template of the newest pod. Empty if there is none or it is unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub template: String,
-    /// Its pods have another template than before: somebody has changed it meanwhile.
+    /// Whether the pod template has changed since the earlier count.
     #[serde(default)]
     pub is_changed: bool,
     /// Whether it is a group of static pods or a DaemonSet, which are counted without configuration.
@@ -72,16 +78,18 @@ impl ExpectedComponent {
         }
     }
 
+    /// Returns `true` if the component is complete or has at least as many Ready pods as before.
     pub fn is_fine(&self) -> bool {
         self.is_complete()
             || !self.is_unknown && self.before.is_some_and(|before| self.now.ready >= before.ready)
     }
 
+    /// Returns `true` if all expected pods are Ready.
     pub fn is_complete(&self) -> bool {
         !self.is_unknown && self.now.ready >= self.now.expected
     }
 
-    /// `kube-proxy 12 of 12, before 12 of 12`.
+    /// Formats the counts, such as `kube-proxy 12 of 12, before 12 of 12`.
     pub fn words(&self) -> String {
         let Count { ready, expected } = self.now;
         match self.before {
@@ -94,6 +102,7 @@ impl ExpectedComponent {
     }
 }
 
+/// Counts the pods of the detected components, sorted by name, followed by those in `specs`.
 pub fn count(
     specs: &[ComponentSpec],
     nodes: &Table<NodeRow>,
@@ -128,12 +137,13 @@ fn is_there(pod: &PodRow) -> bool {
     !pod.is_finished() && pod.deleting.is_none()
 }
 
-/// In `kube-system` the bare name.
+/// Returns `namespace/name`, or only the name in `kube-system`.
 fn named(namespace: &str, name: &str) -> String {
     if namespace == "kube-system" { name.to_owned() } else { format!("{namespace}/{name}") }
 }
 
-/// By their name without the node's: where most control planes run one, all have to.
+/// Counts static pods, grouped by name without the node suffix. A pod that runs on most control-plane nodes is expected
+/// on all of them.
 fn static_pods(nodes: &Table<NodeRow>, pods: &[&PodRow], masters: usize) -> Vec<ExpectedComponent> {
     let mut found: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     for pod in pods.iter().filter(|pod| pod.mirror && is_there(pod)) {
@@ -151,7 +161,7 @@ fn static_pods(nodes: &Table<NodeRow>, pods: &[&PodRow], masters: usize) -> Vec<
         .collect()
 }
 
-/// The DaemonSets that a cluster needs; how many there have to be is the DaemonSet controller's word.
+/// Counts the pods of essential DaemonSets, taking the expected count from the DaemonSet's status.
 fn daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> Vec<ExpectedComponent> {
     daemons
         .iter()
@@ -165,7 +175,7 @@ fn daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> Vec<Exp
             };
             let own: Vec<&PodRow> = pods.iter().copied().filter(own).collect();
             let (there, ready) = (own.len(), own.iter().filter(|pod| pod.ready).count());
-            // its own figure lags behind for a moment when it was just made
+            // The status of a new DaemonSet briefly lags behind its pods.
             let expected = daemon.desired.map_or(there, |desired| desired.max(there)).min(nodes.max(there));
             let component = ExpectedComponent::new(named(&daemon.namespace, &daemon.name), ready, expected);
             ExpectedComponent { template: newest(&own), ..component }
@@ -184,6 +194,7 @@ fn is_known(name: &str) -> bool {
         .any(|known| name.starts_with(known))
 }
 
+/// Counts the remaining workloads that provide DNS or have a system priority class.
 fn others(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
     let mut found: BTreeMap<String, Vec<&PodRow>> = BTreeMap::new();
     let is_needed = |pod: &&PodRow| {
@@ -206,7 +217,8 @@ fn others(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
     found.into_iter().map(one).collect()
 }
 
-/// Puts what was counted before beside what is counted now; what is gone altogether stays in the list.
+/// Annotates the current counts with those from `before`. Components that have disappeared stay in the list with no
+/// Ready pods.
 pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) -> Vec<ExpectedComponent> {
     for component in &mut now {
         let known = before.iter().find(|known| known.name == component.name);
@@ -231,7 +243,8 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
     now
 }
 
-/// All in a line: `11 components complete`, or the ones that are not; and those that somebody has changed meanwhile.
+/// Summarizes the checklist in one line: the number of complete components, the incomplete ones, and those whose
+/// template changed.
 pub fn summary(list: &[ExpectedComponent]) -> String {
     let short: Vec<String> =
         list.iter().filter(|one| !one.is_complete()).map(ExpectedComponent::words).collect();
@@ -247,6 +260,7 @@ pub fn summary(list: &[ExpectedComponent]) -> String {
     words
 }
 
+/// Describes each component that is incomplete and has fewer Ready pods than before, or has no earlier count.
 pub fn worse(list: &[ExpectedComponent]) -> Vec<String> {
     list.iter().filter(|one| !one.is_fine() && !one.is_unknown).map(ExpectedComponent::words).collect()
 }

@@ -1,10 +1,12 @@
-//! Two clusters side by side: what is where, and what differs. Pure.
+//! Compares the inventories of two clusters. Performs no I/O.
 
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What something is, in the order in which it matters for a move from one cluster to the other: first what keeps
-/// applications from being there at all, last what only tells how they are.
+/// The category of an inventory item, ordered by its importance for a migration.
+///
+/// Categories that can prevent applications from running come first, and those that only describe their state come
+/// last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Area {
@@ -22,6 +24,7 @@ pub enum Area {
 }
 
 impl Area {
+    /// Returns the display name of the category.
     pub fn word(self) -> &'static str {
         match self {
             Self::ControlPlane => "control plane",
@@ -39,32 +42,36 @@ impl Area {
     }
 }
 
-/// The fields of one thing, in words.
+/// The formatted field values of one inventory item, by field name.
 pub type Fields = BTreeMap<&'static str, String>;
 
+/// The items of one cluster, by category and name.
 pub type Inventory = BTreeMap<(Area, String), Fields>;
 
+/// A field whose value differs between the two clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Field {
     pub field: &'static str,
-    /// In the first cluster; `None` = it is not there.
+    /// The value in the first cluster, or `None` if the field is absent.
     pub a: Option<String>,
+    /// The value in the second cluster, or `None` if the field is absent.
     pub b: Option<String>,
 }
 
-/// Something that is not the same in both clusters.
+/// An item that differs between the two clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub area: Area,
     pub name: String,
-    /// Whether the first cluster has it.
+    /// Whether the item exists in the first cluster.
     pub in_a: bool,
+    /// Whether the item exists in the second cluster.
     pub in_b: bool,
-    /// What differs; nothing when only one of them has it.
+    /// The fields that differ. Empty if only one cluster has the item.
     pub fields: Vec<Field>,
 }
 
-/// What differs, what matters most first.
+/// Returns the differences between two inventories, most important first.
 pub fn compare(a: &Inventory, b: &Inventory) -> Vec<Difference> {
     let all: BTreeSet<&(Area, String)> = a.keys().chain(b.keys()).collect();
     let one = |key: &(Area, String)| {

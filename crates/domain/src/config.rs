@@ -1,53 +1,56 @@
-//! Choices that rules need, as plain data (the file that they are read from is not this room's matter).
+//! Settings that domain rules depend on, as plain data. The configuration file is parsed elsewhere.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Which contexts are protected, and whether anything may be changed at all.
+/// Defines which contexts are protected and whether changes are allowed at all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     pub read_only: bool,
+    /// Glob patterns for the names of protected contexts.
     pub protected: Vec<String>,
     pub context: String,
 }
 
 impl Policy {
+    /// Returns `true` if the context matches a protected pattern, ignoring case.
     pub fn is_protected(&self) -> bool {
         let context = self.context.to_lowercase();
         self.protected.iter().any(|glob| super::text::matches_glob(&glob.to_lowercase(), &context))
     }
 }
 
-/// How kubectl's drain flags are set.
+/// Options for a drain, mostly equivalent to the flags of `kubectl drain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainOptions {
-    /// Leave DaemonSet pods where they are (`--ignore-daemonsets`).
+    /// Leave DaemonSet pods on the node (`--ignore-daemonsets`).
     pub ignore_daemonsets: bool,
-    /// Move pods whose `emptyDir` data is lost (`--delete-emptydir-data`).
+    /// Evict pods even if they lose `emptyDir` data (`--delete-emptydir-data`).
     pub delete_emptydir_data: bool,
-    /// Move pods that nothing will create again (`--force`).
+    /// Evict pods that no controller will recreate (`--force`).
     pub force: bool,
-    /// Grace in seconds instead of the pod's own (`--grace-period`; -1 = own).
+    /// The termination grace period in seconds, or -1 to use the pod's own (`--grace-period`).
     pub grace_period: i64,
-    /// One deadline over the whole drain of a node (`--timeout`; zero = none, which is kubectl's
-    /// default; ours is 30 minutes, so that nothing hangs unnoticed).
+    /// The timeout for draining one node, or zero for none (`--timeout`). Unlike in kubectl, it defaults to 30 minutes
+    /// so that a drain cannot hang unnoticed.
     #[serde(rename = "timeout_seconds", alias = "timeout", with = "super::time::seconds")]
     pub timeout: Duration,
-    /// Only pods that match (`--pod-selector`, as typed).
+    /// An unparsed label selector that limits the drain to matching pods (`--pod-selector`).
     pub pod_selector: String,
-    /// DELETE instead of eviction (`--disable-eviction`): budgets are bypassed.
+    /// Delete pods instead of evicting them, bypassing PDBs (`--disable-eviction`).
     pub disable_eviction: bool,
-    /// Do not wait for pods deleted longer ago than this (`--skip-wait-for-delete-timeout`; zero = wait for all).
+    /// Do not wait for pods that have been terminating for longer than this. Zero waits for all pods
+    /// (`--skip-wait-for-delete-timeout`).
     #[serde(
         rename = "skip_wait_for_delete_seconds",
         alias = "skip_wait_for_delete",
         with = "super::time::seconds"
     )]
     pub skip_wait_for_delete: Duration,
-    /// A worker is rebooted with its pods on it (`--no-drain`).
+    /// Reboot a worker without draining it (`--no-drain`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip: bool,
-    /// How many of several nodes are drained at the same time (`--parallel`).
+    /// The number of nodes to drain concurrently (`--parallel`).
     #[serde(default = "one")]
     pub parallel: usize,
 }
@@ -57,6 +60,7 @@ fn one() -> usize {
 }
 
 impl DrainOptions {
+    /// Formats the options as command-line flags, each preceded by a space. Omits `--parallel`.
     pub fn flags(&self) -> String {
         let mut text = String::new();
         for (is_on, flag) in [

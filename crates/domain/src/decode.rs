@@ -1,13 +1,15 @@
-//! The bytes of a file that somebody wrote, as text: UTF-8, or UTF-16 as Windows saves it.
+//! Decodes user-written text files in UTF-8, or in UTF-16 as saved on Windows.
 
-/// Reads the text. A byte-order mark is dropped; lines may end as on an old Mac.
+/// Decodes `bytes` as text, dropping a byte order mark and converting CR-only line endings.
+///
+/// Returns an error message if the input is gzip-compressed or in another encoding.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0x1f, 0x8b, ..] => Err("it is compressed: unpack it first (gunzip)".to_owned()),
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // no text has the character NUL: half of one is there instead
+        // Text never contains NUL, so a zero byte must be half of a UTF-16 code unit.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
         [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
         _ => utf8(bytes),
@@ -15,7 +17,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
-/// What word processors and web pages put into a line of TOML or YAML that does not belong there; inside of quotes it is text.
+/// Describes a code fence, curly quote or invisible character that was pasted into a line of TOML or YAML. Quoted text
+/// and comments are ignored.
 pub fn stray(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
         return Some(

@@ -1,43 +1,48 @@
-//! What the API tells of one pod when it is asked for it: more than the tables keep.
+//! Pod details that are fetched on demand and not kept in the cluster tables.
 
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 
+/// The status of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerDetails {
     pub name: String,
     pub is_init: bool,
     pub image: String,
     pub ready: bool,
-    /// What it does: `running`, `waiting: CrashLoopBackOff`, `ended with code 1`.
+    /// The current state, such as `running`, `waiting: CrashLoopBackOff` or `ended with code 1`.
     pub state: String,
     pub since: Option<Stamp>,
     pub restarts: u32,
-    /// How it ended the last time; `None` = it has not ended before.
+    /// How the container last terminated, or `None` if it never has.
     pub last: Option<String>,
 }
 
+/// A Kubernetes event about a pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodEvent {
     pub at: Option<Stamp>,
     pub is_warning: bool,
-    /// `BackOff: back-off restarting failed container (x5)`.
+    /// The reason, message and count, such as `BackOff: back-off restarting failed container (x5)`.
     pub text: String,
 }
 
+/// The containers, conditions and events of a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodDetail {
-    /// Its containers, those that run first in front.
+    /// The containers, with init containers first.
     pub containers: Vec<ContainerDetails>,
-    /// The container that `kubectl logs` would choose.
+    /// The container that `kubectl logs` selects by default.
     pub main: String,
-    /// Conditions that do not hold: `Ready: ContainersNotReady: …`.
+    /// Conditions that are not met, such as `Ready: ContainersNotReady: …`.
     pub unmet: Vec<String>,
     pub events: Vec<PodEvent>,
+    /// The reason why events could not be fetched, if any.
     pub no_events: Option<String>,
 }
 
 impl PodDetail {
+    /// Returns the container after `name`, wrapping around, or the first one if `name` is not found.
     pub fn next(&self, name: &str) -> Option<&ContainerDetails> {
         let at = self.containers.iter().position(|container| container.name == name);
         self.containers.get(at.map_or(0, |at| (at + 1) % self.containers.len()))

@@ -1,4 +1,4 @@
-//! Which pods a drain moves, leaves or refuses: kubectl's filter chain with all reasons kept.
+//! Classifies pods for a drain using kubectl's filter chain, keeping every reason.
 
 use super::config::DrainOptions;
 use super::pod::PodRow;
@@ -6,24 +6,28 @@ use super::selector;
 use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 
-/// The class of a pod on a node to be drained; every pod is in exactly one.
+/// How a drain treats a pod on the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PodClass {
     Evict,
+    /// The pod stays on the node, for these reasons.
     Skip(Vec<String>),
+    /// The pod prevents the drain from starting, for these reasons.
     Refuse(Vec<String>),
-    /// Is being deleted already: only waited for.
+    /// The pod is already terminating, so the drain only waits for it.
     Terminating,
-    /// Has ended (Succeeded, Failed): is removed without asking a budget.
+    /// The pod has succeeded or failed, and is removed regardless of PDBs.
     Finished,
 }
 
-/// Classifies a pod as `kubectl drain` does (`kubectl/pkg/drain/filters.go`): selector, long deleted, DaemonSet, mirror,
-/// local storage, no controller, in this order. The first filter that holds a pod back decides between staying and
-/// refusing; unlike kubectl, the reasons of later filters that refuse as well are kept.
+/// Classifies a pod as `kubectl drain` does (`kubectl/pkg/drain/filters.go`).
 ///
-/// `daemonset_exists` matters only for pods with [`PodRow::is_daemon`]; `now` only with `skip_wait_for_delete`.
+/// The filters run in this order: selector, long-terminating, DaemonSet, mirror, local storage, no controller. The
+/// first filter that matches decides between skipping and refusing. Unlike in kubectl, the reasons of later filters
+/// that also refuse are kept.
+///
+/// `daemonset_exists` matters only for DaemonSet pods, and `now` only with `skip_wait_for_delete`.
 pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, now: Stamp) -> PodClass {
     match selector::parse(&options.pod_selector) {
         Err(error) => return PodClass::Refuse(vec![error]),
@@ -53,7 +57,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
     }
     if is_daemon && !daemonset_exists && !options.force && stays.is_empty() {
         let mut refused = vec!["its DaemonSet does not exist any more (--force moves it)".to_owned()];
-        // moved by force, a static pod would still stay
+        // A static pod would stay even with `--force`.
         if !pod.mirror {
             refused.extend(refusals(pod, options));
         }
@@ -76,7 +80,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
     }
 }
 
-/// The filters whose answer is yes or "use this option": local storage, no controller.
+/// Applies the local storage and no-controller filters. Each reason includes the flag that overrides it.
 fn refusals(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
     let mut refused = Vec::new();
     if pod.is_finished() {

@@ -1,4 +1,4 @@
-//! Tests of kubectl's filter chain: by cases, and against a table of its documented rules.
+//! Tests for the drain filter chain, by example and against a table of kubectl's documented rules.
 
 use super::*;
 use crate::pod::{Owner, PodPhase, sample};
@@ -91,7 +91,7 @@ fn a_selector_hides_the_other_pods() {
     assert!(matches!(classify(&pod("a", "web"), &broken, true, NOW), PodClass::Refuse(_)));
 }
 
-/// `kubectl drain`'s rules as its documentation and messages give them, first match decides.
+/// A reference model of the rules in the documentation and messages of `kubectl drain`. The first match wins.
 #[expect(
     clippy::too_many_arguments,
     clippy::fn_params_excessive_bools,
@@ -167,7 +167,7 @@ proptest! {
         );
         prop_assert_eq!(word(&class), expected);
 
-        // the options that the reasons name are enough, and each of them is needed
+        // The flags listed in the reasons are sufficient, and each one is necessary.
         let PodClass::Refuse(reasons) = class else { return Ok(()) };
         let with = |left_out: Option<usize>| {
             let mut allowed = options.clone();

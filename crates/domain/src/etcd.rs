@@ -1,4 +1,4 @@
-//! etcd members as rows, and the arithmetic of quorum.
+//! The state of etcd clusters and their members, and quorum calculations.
 
 pub mod alarm;
 mod hash;
@@ -20,15 +20,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The health of an etcd member at the last poll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberHealth {
     Healthy,
-    /// Answered, but something is wrong: each in words (alarms, no leader, …).
+    /// The member responded but has these problems, such as alarms or no leader.
     Unhealthy(Vec<String>),
-    /// Did not answer within the deadline: counts as unhealthy, never as "probably fine".
+    /// The member did not respond in time. It always counts as unhealthy.
     Silent(Report),
-    /// Added but never started: counts as a voter and as unhealthy.
+    /// The member was added but never started. It counts as an unhealthy voter.
     Unstarted,
 }
 
@@ -38,82 +39,86 @@ impl MemberHealth {
     }
 }
 
+/// A member's response to a `Status` request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     pub at: Stamp,
     pub latency: Duration,
     pub version: String,
-    /// The leader that this member sees; 0 = none.
+    /// The ID of the leader according to this member, or 0 if there is none.
     pub leader: u64,
     pub term: u64,
     pub index: u64,
     pub applied: u64,
-    /// Size of the database file in bytes.
+    /// The size of the database file in bytes.
     pub db_size: u64,
+    /// The number of bytes of the database file that are in use.
     pub db_in_use: u64,
-    /// The quota, when the member tells (3.6).
+    /// The backend quota in bytes, if reported (since etcd 3.6).
     pub quota: Option<u64>,
     pub revision: i64,
-    /// `errors` of the answer: alarms and "no leader".
+    /// The `errors` field of the response, which lists alarms and "no leader".
     pub errors: Vec<String>,
-    /// A downgrade is in progress (3.6).
+    /// Whether a downgrade is in progress (since etcd 3.6).
     pub downgrading: bool,
 }
 
+/// An etcd member with its health and last known status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRow {
     pub id: u64,
-    /// Name; empty = never started.
+    /// The member's name. Empty if it has never started.
     pub name: String,
     pub node: Option<NodeName>,
     pub learner: bool,
     pub health: MemberHealth,
     pub status: Option<MemberStatus>,
-    /// Entries behind the most advanced member at the last sample (`max(index) − applied`).
+    /// The number of entries behind the most advanced member at the last poll (`max(index) − applied`).
     pub lag: Option<u64>,
     #[serde(default)]
     pub peer_urls: Vec<String>,
 }
 
-/// The backend quota that etcd has when none is set (`--quota-backend-bytes`, 2 GiB).
+/// The default backend quota of etcd, 2 GiB (`--quota-backend-bytes`).
 pub const DEFAULT_QUOTA: u64 = 2 * 1024 * 1024 * 1024;
-/// A member this many entries behind is called lagging; etcd itself slows writers down at 5,000.
+/// The lag in entries at which a member counts as lagging. etcd itself throttles writers at 5,000.
 pub const LAG_LIMIT: u64 = 1000;
 
 impl MemberRow {
-    /// Whether this member leads, by its own latest word and only while it is healthy enough to say so.
+    /// Returns `true` if the member responded to the last poll and reported itself as leader.
     pub fn is_leader(&self) -> bool {
         self.speaks() && self.status.as_ref().is_some_and(|status| status.leader == self.id)
     }
 
-    /// Whether its status is of the last round (a silent member keeps an old one).
+    /// Returns `true` if the member responded to the last poll. An unresponsive member keeps its previous status.
     pub fn speaks(&self) -> bool {
         matches!(self.health, MemberHealth::Healthy | MemberHealth::Unhealthy(_))
     }
 
-    /// Whether it follows a leader or is one, whatever else ails it.
+    /// Returns `true` if the member responds and has a leader, regardless of other problems.
     pub fn serves(&self) -> bool {
         self.speaks() && self.status.as_ref().is_some_and(|status| status.leader != 0)
     }
 
-    /// Its name, or its id in hex while it has none.
+    /// Returns the member's name, or its ID in hex if it has no name yet.
     pub fn label(&self) -> String {
         if self.name.is_empty() { format!("{:x}", self.id) } else { self.name.clone() }
     }
 
+    /// Returns `true` if the member is at least `LAG_LIMIT` entries behind.
     pub fn is_behind(&self) -> bool {
         self.lag.is_some_and(|lag| lag >= LAG_LIMIT)
     }
 
-    /// The share of the quota that the database file takes, in percent, and whether the quota is a guess
-    /// (servers before 3.6 do not tell it; the default is assumed).
+    /// Returns the database size as a percentage of the quota, and whether the default quota was assumed. Servers
+    /// before 3.6 do not report their quota.
     pub fn fill(&self) -> Option<(u64, bool)> {
         let status = self.status.as_ref()?;
         let quota = status.quota.unwrap_or(DEFAULT_QUOTA).max(1);
         Some((status.db_size.saturating_mul(100) / quota, status.quota.is_none()))
     }
 
-    /// What is wrong with the member, or worth a look: each in words.
+    /// Describes each problem or noteworthy condition of the member.
     pub fn concerns(&self) -> Vec<String> {
         let mut concerns = match &self.health {
             MemberHealth::Healthy => Vec::new(),
@@ -136,6 +141,7 @@ impl MemberRow {
         concerns
     }
 
+    /// Suggests how to fix the member's most pressing problem, if a fix is known.
     pub fn cure(&self) -> Option<String> {
         let id = self.id;
         let errors = self.status.iter().filter(|_| self.speaks()).flat_map(|status| &status.errors);
@@ -169,7 +175,7 @@ impl MemberRow {
         })
     }
 
-    /// What is no reason to stop, and should be known: each in words.
+    /// Returns warnings about the member that do not block a run.
     pub fn advice(&self) -> Vec<String> {
         let version = self.status.as_ref().and_then(|status| parse_version(&status.version));
         let mut advice = Vec::new();
@@ -186,7 +192,7 @@ impl MemberRow {
     }
 }
 
-/// The three numbers of a server version (`3.5.21`); what follows them is ignored.
+/// Parses a server version such as `3.5.21` into major, minor and patch, ignoring any suffix.
 pub fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
     let mut parts = text.trim_start_matches('v').splitn(3, '.');
     let major = parts.next()?.parse().ok()?;
@@ -196,44 +202,51 @@ pub fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
     Some((major, minor, patch[..digits].parse().ok()?))
 }
 
+/// The hint shown when etcd has lost quorum.
 pub const RESTORE: crate::command::LazyText = crate::command::LazyText(|| {
     format!("are the others lost for good: {}; else bring them back", crate::cmd!("pitstop plan restore"))
 });
 
-/// What is known of the etcd cluster.
+/// The observed state of an etcd cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdView {
     pub at: Stamp,
     pub cluster_id: Option<u64>,
-    /// How etcd is reached, in words (`direct`, `ssh`), or why not.
+    /// How etcd is reached (`direct`, `ssh`), or why it cannot be.
     pub access: String,
-    /// Members by id; empty = not known.
+    /// The members, sorted by ID. Empty if the membership is unknown.
     pub members: Vec<MemberRow>,
-    /// Members disagree about the membership, or cluster ids differ: in words.
+    /// A description of conflicting member lists or cluster IDs, if any.
     pub disagreement: Option<String>,
-    /// Why this is not the whole, in words: members may be missing here, and no quorum follows from it.
+    /// The reason why the member list may be incomplete. If set, quorum cannot be determined.
     #[serde(default)]
     pub unseen: Option<String>,
+    /// Descriptions of the connection attempts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tried: Vec<String>,
-    /// Its name where there is more than one; empty when it is the only one.
+    /// The name of the cluster. Empty if it is the only one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
+    /// Additional etcd clusters, such as one for events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<EtcdView>,
 }
 
 impl EtcdView {
+    /// Iterates over this cluster and the additional ones.
     pub fn clusters(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.others)
     }
 
+    /// Returns the first remedy for any member of this cluster.
     pub fn cure(&self) -> Option<String> {
         self.members.iter().find_map(MemberRow::cure)
     }
 
-    /// Whether a member may be busy for a while, as when its database is defragmented; an error = why not. Where all voters are well and
-    /// too few to spare one, those who ask wait for it.
+    /// Checks that `member` may be blocked for a while, as during defragmentation.
+    ///
+    /// Returns a quorum summary, or the reason why not. If all voters are serving but there are too few to spare one,
+    /// blocking is still allowed and clients wait.
     pub fn spares(&self, member: &MemberRow) -> Result<String, String> {
         if !member.serves() {
             return Err(format!("{} does not serve now", member.label()));
@@ -253,13 +266,15 @@ impl EtcdView {
         Err(format!("{words}: none may be busy until all serve"))
     }
 
-    /// The voters, and those that follow a leader, whatever else ails them.
+    /// Counts the voters, treating every one that has a leader as healthy.
     fn serving(&self) -> Quorum {
         let voters = || self.members.iter().filter(|row| !row.learner);
         Quorum { voters: voters().count(), healthy: voters().filter(|row| row.serves()).count() }
     }
 
-    /// Why no voter may be busy for a while, and which ones are missed; `None` = one may, or it is unknown.
+    /// Returns the reason why no voter may be blocked, and the names of the voters that are not serving.
+    ///
+    /// Returns `None` if a voter may be blocked or the state is unknown.
     pub fn spares_none(&self) -> Option<(String, Vec<&str>)> {
         let quorum = self.serving();
         let is_known = self.unseen.is_none() && quorum.healthy > 0;
@@ -269,26 +284,29 @@ impl EtcdView {
         (is_known && is_short).then(|| (quorum.serving_words(), names.collect()))
     }
 
+    /// Iterates over the members of all clusters.
     pub fn all_members(&self) -> impl Iterator<Item = &MemberRow> {
         self.clusters().flat_map(|cluster| &cluster.members)
     }
 
+    /// Returns `true` if any of the clusters has a member on `node`.
     pub fn is_host(&self, node: &NodeName) -> bool {
         self.clusters().any(|cluster| cluster.on_node(node).is_some())
     }
 
-    /// `etcd`, `etcd events`.
+    /// Returns the display name, such as `etcd` or `etcd events`.
     pub fn label(&self) -> String {
         format!("etcd {}", self.name).trim_end().to_owned()
     }
 
+    /// Returns this cluster's member on `node`.
     pub fn on_node(&self, node: &NodeName) -> Option<&MemberRow> {
         self.members.iter().find(|member| member.node.as_ref() == Some(node))
     }
 
-    /// The leader that a majority of the voters names in the newest term, or `None`.
+    /// Returns the leader that a majority of voters report in the newest term.
     ///
-    /// A member that was cut off goes on naming itself for up to an election timeout; its term is the older one.
+    /// A partitioned leader keeps reporting itself for up to an election timeout, but in an older term.
     pub fn leader(&self) -> Option<&MemberRow> {
         let speaking = |member: &&MemberRow| !member.learner && member.speaks();
         let words = || self.members.iter().filter(speaking).filter_map(|member| member.status.as_ref());
@@ -299,13 +317,14 @@ impl EtcdView {
         })
     }
 
-    /// Whether a member leads: by the majority's word, and by its own where not all members are known.
+    /// Returns `true` if a majority reports `member` as leader, or if it reports itself while the member list is
+    /// incomplete.
     pub fn is_led_by(&self, member: &MemberRow) -> bool {
         let by_itself = self.unseen.is_some() && member.is_leader();
         by_itself || self.leader().is_some_and(|leader| leader.id == member.id)
     }
 
-    /// What is wrong, or worth a look, beyond single members: each in words.
+    /// Describes each problem or noteworthy condition of the cluster and its members.
     pub fn concerns(&self) -> Vec<String> {
         let mut concerns: Vec<String> = self.disagreement.iter().cloned().collect();
         concerns.extend(self.alarms().iter().map(|alarm| alarm.words(&self.name_of(alarm.member))));
@@ -326,6 +345,7 @@ impl EtcdView {
         concerns
     }
 
+    /// Explains why the cluster has no leader.
     pub fn leaderless(&self) -> String {
         if self.has_lost_quorum() {
             return format!("no quorum: {RESTORE}");
@@ -333,7 +353,7 @@ impl EtcdView {
         "no leader that most voters agree on".to_owned()
     }
 
-    /// Voters that answer, and follow another leader or count another term than the majority: each with words.
+    /// Returns the responsive voters whose leader or term differs from the majority's, each with a description.
     pub fn strays(&self, leader: &MemberRow) -> Vec<(&MemberRow, String)> {
         let said = |member: &MemberRow| member.status.as_ref().map(|status| (status.leader, status.term));
         let term = said(leader).map(|(_, term)| term);
@@ -350,7 +370,7 @@ impl EtcdView {
             .collect()
     }
 
-    /// The alarms that are up, by the word of every member that answers; each once.
+    /// Returns the active alarms that responsive members report, deduplicated and most severe first.
     pub fn alarms(&self) -> Vec<Alarm> {
         let speaking = self.members.iter().filter(|member| member.speaks());
         let errors = speaking.filter_map(|member| member.status.as_ref()).flat_map(|status| &status.errors);
@@ -360,25 +380,27 @@ impl EtcdView {
         alarms
     }
 
-    /// A member by its id: its name, its id when it has none or is not listed, or words for none.
+    /// Returns the name of the member with `id`. Falls back to the hex ID for an unnamed or unlisted member, and to a
+    /// placeholder for `None`.
     pub fn name_of(&self, id: Option<u64>) -> String {
         let Some(id) = id else { return "a member that it does not name".to_owned() };
         let row = self.members.iter().find(|member| member.id == id);
         row.map_or_else(|| format!("{id:x}"), MemberRow::label)
     }
 
-    /// Whether there are members, and none of them answered in the last round: nothing is known of the quorum then.
+    /// Returns `true` if there are members but none responded to the last poll, in which case quorum is unknown.
     pub fn is_silent(&self) -> bool {
         !self.members.is_empty() && !self.members.iter().any(MemberRow::speaks)
     }
 
-    /// Whether members answer, and too few of them for a leader: nothing can be written or read then.
+    /// Returns `true` if some members respond but too few to elect a leader, so that etcd can serve neither reads nor
+    /// writes.
     pub fn has_lost_quorum(&self) -> bool {
         let is_short = self.quorum().is_some_and(|quorum| quorum.margin().is_none());
         is_short && !self.is_silent() && self.leader().is_none()
     }
 
-    /// `etcd has no quorum: 1 of 3 voters answers, 2 are needed`.
+    /// Describes the loss of quorum, such as `etcd has no quorum: 1 of 3 voters answers, 2 are needed`.
     pub fn without_quorum(&self) -> String {
         let voters = self.members.iter().filter(|member| !member.learner);
         let answer = voters.clone().filter(|member| member.speaks()).count();
@@ -388,7 +410,7 @@ impl EtcdView {
         format!("{label} has no quorum: {answer} of {} voters {answers}, {needed} are needed", quorum.voters)
     }
 
-    /// What is known of the quorum, in words. `QUORUM LOST` only by the word of a member that answers.
+    /// Summarizes the quorum of every cluster. Reports `QUORUM LOST` only if at least one member responds.
     pub fn words(&self) -> Option<String> {
         self.summary(true)
     }
@@ -422,13 +444,13 @@ impl EtcdView {
             return Some((": ", "no member answers".to_owned()));
         }
         if quorum.margin().is_none() && self.leader().is_some() {
-            // the members that answer follow a leader; too few of them are well
+            // The responsive members have a leader, but too few of them are healthy.
             return Some((" ", format!("{}/{} healthy, none to spare", quorum.healthy, quorum.voters)));
         }
         Some((" ", quorum.summary()))
     }
 
-    /// Counts voters and healthy voters; `None` while no membership is known, or not all of it.
+    /// Counts voters and healthy voters, or returns `None` if the membership is unknown or incomplete.
     pub fn quorum(&self) -> Option<Quorum> {
         if self.members.is_empty() || self.unseen.is_some() {
             return None;
@@ -441,7 +463,7 @@ impl EtcdView {
     }
 }
 
-/// What the observation of etcd tells.
+/// An update from the etcd monitor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EtcdNews {

@@ -1,19 +1,22 @@
-//! Whether the API server would evict a pod now, by its own rules (`registry/core/pod/storage/eviction.go` and
-//! `pkg/controller/disruption/disruption.go`), before admission webhooks have their say.
+//! Predicts whether the API server would allow an eviction, ignoring admission webhooks.
+//!
+//! Follows `registry/core/pod/storage/eviction.go` and `pkg/controller/disruption/disruption.go`.
 
 use super::budget::{BudgetRow, UnhealthyPolicy};
 use super::pod::{PodPhase, PodRow};
 
-/// Why an eviction is refused.
+/// The reason why an eviction is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
+    /// More than one PDB covers the pod.
     Several,
-    /// The budget's status is of an older spec, or cannot be computed.
+    /// The PDB's status is for an older spec or could not be computed.
     Stale,
+    /// The PDB allows no more disruptions.
     Full,
 }
 
-/// How much room a budget has, as far as it is counted.
+/// The number of healthy pods and allowed disruptions of a PDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BudgetRoom {
     pub healthy: i32,
@@ -21,21 +24,23 @@ pub struct BudgetRoom {
 }
 
 impl BudgetRoom {
+    /// Reads the counts from the status of `budget`.
     pub fn of(budget: &BudgetRow) -> Self {
         Self { healthy: budget.healthy, allowed: budget.allowed }
     }
 }
 
-/// Whether budgets are asked at all: a pod that does not run, or is being deleted, goes without them.
+/// Returns `true` if PDBs apply to the eviction of `pod`. Pending, finished and terminating pods bypass them.
 pub fn asks_budgets(pod: &PodRow) -> bool {
     !pod.is_finished() && pod.deleting.is_none() && pod.phase != PodPhase::Pending
 }
 
-/// Whether a pod that is not Ready may go without room in its budget.
+/// Returns `true` if an unready pod can be evicted without using an allowed disruption.
 pub fn may_go_unready(budget: &BudgetRow, healthy: i32) -> bool {
     budget.unhealthy == UnhealthyPolicy::AlwaysAllow || (budget.desired > 0 && healthy >= budget.desired)
 }
 
+/// Checks an eviction against one PDB. On success, returns whether the eviction uses up an allowed disruption.
 pub fn ask_one(budget: &BudgetRow, room: BudgetRoom, is_ready: bool) -> Result<bool, Refusal> {
     if !is_ready && may_go_unready(budget, room.healthy) {
         Ok(false)
@@ -48,6 +53,7 @@ pub fn ask_one(budget: &BudgetRow, room: BudgetRoom, is_ready: bool) -> Result<b
     }
 }
 
+/// Checks the eviction of `pod` against the PDBs that cover it.
 pub fn ask(pod: &PodRow, covering: &[&BudgetRow]) -> Result<(), Refusal> {
     match covering {
         _ if !asks_budgets(pod) => Ok(()),

@@ -1,4 +1,4 @@
-//! How rows reach the tables: changes, and how alive each source is.
+//! Updates that watches deliver to the cluster tables, and the liveness of each data source.
 
 use super::budget::BudgetRow;
 use super::ids::NodeName;
@@ -15,22 +15,24 @@ use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Something that is kept in a table by key.
+/// A value that is stored in a table under a key.
 pub trait Row {
     type Key: Ord + Clone;
     fn key(&self) -> &Self::Key;
 }
 
+/// A change to a table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Delta<R> {
-    /// The whole table anew (the end of a list): rows that are missing are gone.
+    /// Replaces the whole table at the end of a list. Rows that are not included are removed.
     Reset(Vec<R>),
     Upsert(R),
-    /// The row is gone (the last state that was seen).
+    /// Removes a row. Holds its last observed state.
     Remove(R),
 }
 
+/// Applies `delta` to `table`.
 pub fn apply<R: Row>(table: &mut Table<R>, delta: Delta<R>) {
     match delta {
         Delta::Reset(rows) => *table = rows.into_iter().collect(),
@@ -39,6 +41,7 @@ pub fn apply<R: Row>(table: &mut Table<R>, delta: Delta<R>) {
     }
 }
 
+/// A source of cluster data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
@@ -47,24 +50,28 @@ pub enum Source {
     Ssh,
 }
 
-/// What is known of a source. The age of the last answer is computed against the model's own time.
+/// The connection state of a source. The age of the last response is measured against the model's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Liveness {
-    /// Not configured or not usable here, and why.
+    /// The source is not configured or not usable, for this reason.
     Absent(String),
     Connecting,
     Live(Stamp),
-    /// Stopped answering: since when the last answer is known (if ever), and what is wrong.
+    /// The source has stopped responding.
     Failing {
+        /// The time of the last response, if there was one.
         last: Option<Stamp>,
         report: Report,
     },
 }
 
+/// The time without a response after which a source counts as delayed.
 pub const DELAYED_AFTER: std::time::Duration = std::time::Duration::from_secs(15);
+/// The time without a response after which a source counts as lost.
 pub const LOST_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// Identifies a table that a watch keeps up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeptTable {
@@ -79,37 +86,38 @@ pub enum KeptTable {
     Jobs,
 }
 
-/// What the watches of the Kubernetes API saw.
+/// An update from the Kubernetes API watches.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "nodes change seldom; a box would cost every reader a word")]
 pub enum Observation {
     Nodes(Delta<NodeRow>),
-    /// Signs of life from the kubelets since the last such message, in batches; see [`beat`].
+    /// A batch of kubelet heartbeats received since the previous batch. See `apply_heartbeats`.
     Heartbeats(Vec<(NodeName, Stamp)>),
-    /// Part of a new list of the pods, which is complete with the next [`Delta::Reset`]: that one has the last part.
+    /// One page of a new pod list. The next `Delta::Reset` carries the last page and completes the list.
     PodsArriving(Vec<Shared<PodRow>>),
-    /// Pods changed, in batches; to be applied in order.
+    /// A batch of pod changes, to be applied in order.
     Pods(Vec<Delta<Shared<PodRow>>>),
     Budgets(Delta<BudgetRow>),
     Volumes(Delta<VolumeRow>),
     Slots(Delta<SlotRow>),
     Jobs(Delta<JobRow>),
-    /// Addresses of the API servers, as the Service `kubernetes` has them.
+    /// The API server addresses behind the `kubernetes` Service.
     ApiServers(Vec<String>),
-    /// Nodes on which an etcd member is looked for, whether it answers or not.
+    /// Nodes that are expected to host an etcd member, whether or not it responds.
     EtcdHosts(BTreeSet<NodeName>),
-    /// The maintenance lock as it is now; `None` = nobody holds it.
+    /// The current maintenance lock, or `None` if it is not held.
     Lock(Option<LeaseRow>),
     Event(LogLine),
-    /// One of the tables cannot be read although the API may answer (forbidden, for example); `None` = it can again.
+    /// A table cannot be read even though the API server may be reachable, for example because access is forbidden.
+    /// `None` clears the failure.
     Trouble(KeptTable, Option<Report>),
     Liveness(Liveness),
-    /// The server's version (`v1.34.2`).
+    /// The API server version, such as `v1.34.2`.
     Version(String),
 }
 
-/// Applies signs of life to the node table; an older one changes nothing.
+/// Stores heartbeats in the node table, ignoring any that are older than the stored one.
 pub fn beat(table: &mut Table<NodeRow>, beats: Vec<(NodeName, Stamp)>) {
     for (name, at) in beats {
         if let Some(row) = table.get_mut(&name)

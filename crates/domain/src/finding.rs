@@ -1,4 +1,4 @@
-//! What is not in order: one table says what each finding does to a run, and `check` tells them object by object.
+//! Defines how each finding affects a run, and groups failed checks by object for `pitstop check`.
 
 use super::etcd::space::{ALARM_KIND, nospace_alarm};
 use super::gate::{Gate, GateGroup, GateId, Offender, Verdict};
@@ -6,14 +6,16 @@ use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a finding does to a run: the same in every kind of run, in the console and on the command line.
+/// The effect of a finding on a run. It is the same for every kind of run, in the console and on the command line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Weight {
+    /// Is reported but does not stop the run.
     #[default]
     Word,
-    /// `--yes` and the automatic mode stop at it, unless it is accepted by its name.
+    /// Stops `--yes` and automatic mode, unless the finding is accepted by name.
     StopsYes,
+    /// Always stops the run.
     Stops,
 }
 
@@ -22,22 +24,23 @@ pub fn acceptable() -> impl Iterator<Item = GateId> {
     GateId::all_in(GateGroup::Finding).filter(|id| id.unacceptable(false).is_none())
 }
 
-/// An object with something wrong, over all gates.
+/// A problem with one object, merged across all checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
+    /// The names of the checks that reported the object.
     pub gates: Vec<GateId>,
     #[serde(default)]
     pub weight: Weight,
     #[serde(flatten)]
     pub offender: Offender,
-    /// For how long, in milliseconds, where that is known.
+    /// How long the problem has existed in milliseconds, if known.
     pub age_ms: Option<u64>,
-    /// What else is off because of it, in words: what runs on a node that is away.
+    /// The objects affected as a result, such as the pods on a node that is down.
     pub consequences: Vec<String>,
 }
 
 impl Finding {
-    /// The one line that `pitstop check` prints.
+    /// Formats the finding as the line that `pitstop check` prints.
     pub fn line(&self, now: Stamp) -> String {
         if self.consequences.is_empty() {
             return self.offender.line(now);

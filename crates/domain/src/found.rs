@@ -1,4 +1,4 @@
-//! How things were found before a run touched them, and how they differ when it ends. Read from the world both times.
+//! Compares the state before a run with the state after it. Both are read from the cluster.
 
 use super::change::TemporaryChange;
 use super::ids::NodeName;
@@ -7,6 +7,7 @@ use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The state of one node before or after a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundNode {
     /// `metadata.uid`.
@@ -15,44 +16,48 @@ pub struct FoundNode {
     pub cordoned: bool,
     pub is_ready: bool,
     pub boot_id: String,
-    /// Its kubelet's; empty = not noted (older journals).
+    /// The kubelet version. Empty in older journals, which did not record it.
     #[serde(default)]
     pub version: String,
-    /// Its pods; `None` = they were not counted.
+    /// The number of pods on the node, or `None` if they were not counted.
     pub pods: Option<usize>,
 }
 
+/// The state of a run's nodes and the maintenance lock at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundState {
     pub at: Stamp,
-    /// The nodes of the run; one that is not there is not in it.
+    /// The nodes of the run that exist.
     pub nodes: BTreeMap<NodeName, FoundNode>,
-    /// The maintenance lock; `None` = not looked at.
+    /// The maintenance lock, or `None` if it was not read.
     #[serde(default)]
     pub lock: Option<FoundLock>,
 }
 
-/// The maintenance lock as it was read.
+/// The observed state of the maintenance lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FoundLock {
     Free,
-    /// This one did: `user@host`.
+    /// The lock is held by this `user@host`.
     Held(String),
 }
 
-/// One thing, as it was found and as it is left.
+/// The value of one property before and after a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftDifference {
-    /// What, with its object: `cp-1 scheduling`.
+    /// The object and property, such as `cp-1 scheduling`.
     pub what: String,
+    /// The value before the run.
     pub found: String,
+    /// The value after the run.
     pub left: String,
+    /// Whether the run was meant to change the property.
     #[serde(default)]
     pub is_expected: bool,
 }
 
-/// What a run is made to change.
+/// The node properties that a run is meant to change.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct IntendedChanges {
     pub boots: bool,
@@ -70,6 +75,7 @@ impl LeftDifference {
         self.found == self.left
     }
 
+    /// Describes the property with its old and new values.
     pub fn words(&self) -> String {
         if self.is_same() {
             format!("{}: {}, as found", self.what, self.left)
@@ -79,10 +85,11 @@ impl LeftDifference {
     }
 }
 
-/// What is said of a thing that was not read.
+/// The placeholder for a value that could not be read.
 const UNKNOWN: &str = "unknown";
 
-/// Everything that was looked at both times. A reading that failed is said, never taken for "the same".
+/// Compares each property before and after a run. A value that could not be read is shown as unknown instead of being
+/// assumed unchanged.
 pub fn compare(
     nodes: &[NodeName],
     found: Option<&FoundState>,
@@ -123,7 +130,7 @@ pub fn compare(
         let is_counted =
             |node: Option<Option<&FoundNode>>| node.flatten().is_some_and(|node| node.pods.is_some());
         if is_counted(before) || is_counted(after) {
-            // a number that is not known is no change by itself
+            // The pod count may change, but the change is expected only if both counts are known.
             add("pods", is_counted(before) && is_counted(after), |node| {
                 node.pods.map_or_else(|| UNKNOWN.to_owned(), |pods| pods.to_string())
             });
@@ -140,7 +147,8 @@ pub fn compare(
     list
 }
 
-/// Something that was borrowed on the way: as it was before, and as it is left; `None` = it could not be read.
+/// Compares the original value of a temporary change with the current one. `now` is `None` if the object could not be
+/// read.
 pub fn returned(change: &TemporaryChange, now: Option<&ObjectReading>) -> LeftDifference {
     LeftDifference::new(
         change.title(),

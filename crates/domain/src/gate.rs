@@ -1,4 +1,4 @@
-//! Gates: checks that must pass on fresh, known data before something irreversible happens.
+//! Checks that must pass on fresh data before a run does anything irreversible.
 
 mod id;
 
@@ -9,53 +9,58 @@ use super::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// How long after a problem appears it may still be due to normal startup.
 const STARTING: Duration = Duration::from_secs(30);
 
-/// What a gate says. Only `Passed`, `NotApplicable` and `Accepted` open it.
+/// The result of a check. Only `Passed`, `NotApplicable` and `Accepted` let a run continue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     Passed,
     Failed,
-    /// Could not be read, or too old: not passed.
+    /// The data could not be read or is too old. This does not count as passed.
     Unknown,
-    /// Does not apply here, and why is in the evidence.
+    /// The check does not apply. The evidence gives the reason.
     NotApplicable,
-    /// Not passed, but the engineer accepted it, with a reason.
+    /// The check did not pass, but the user accepted it for this reason.
     Accepted(String),
 }
 
 impl Verdict {
+    /// Returns `true` if the run may continue past the check.
     pub fn is_open(&self) -> bool {
         matches!(self, Self::Passed | Self::NotApplicable | Self::Accepted(_))
     }
 }
 
-/// Something that keeps a gate from passing: an object, what is wrong with it, and what can be done.
+/// An object that fails a check, with the problem and a suggested fix.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offender {
-    /// Kind of the object: `Node`, `Pod`, `PodDisruptionBudget`, `Lease`, `EtcdMember`, `APIServer`, or another tool's kind.
+    /// The kind of the object, such as `Node`, `Pod`, `PodDisruptionBudget`, `Lease`, `EtcdMember`, `APIServer` or
+    /// another tool's kind.
     pub kind: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     pub name: String,
+    /// The problem, phrased to follow the object's name, such as `is not Ready`.
     pub what: String,
-    /// Whose it is: the workload behind a pod, who cordoned a node, who holds a lock.
+    /// The responsible party: the workload of a pod, the user who cordoned a node, or the holder of a lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The time at which the problem began, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Stamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The newest Event about it, where it was asked for.
+    /// The latest Event about the object, if it was fetched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
-    /// The last line of its log, where that was asked for; without secrets.
+    /// The last log line with secrets redacted, if it was fetched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
-    /// The node that it is on: when that node is away, this is a consequence.
+    /// The node that the object is on. If that node is down, this problem is treated as a consequence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
 }
@@ -65,37 +70,42 @@ impl Offender {
         Self { kind: kind.to_owned(), name: name.into(), what: what.into(), ..Self::default() }
     }
 
+    /// Sets the namespace. An empty string means that the object is cluster-scoped.
     #[must_use]
     pub fn within(mut self, namespace: &str) -> Self {
         self.namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
         self
     }
 
+    /// Sets the responsible party.
     #[must_use]
     pub fn of(mut self, owner: impl Into<String>) -> Self {
         self.owner = Some(owner.into());
         self
     }
 
+    /// Sets the time at which the problem began.
     #[must_use]
     pub fn since(mut self, since: Option<Stamp>) -> Self {
         self.since = since;
         self
     }
 
+    /// Sets the suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
+    /// Sets the node that the object is on.
     #[must_use]
     pub fn on(mut self, node: Option<&NodeName>) -> Self {
         self.node = node.cloned();
         self
     }
 
-    /// `shop/frontend-1`, or the bare name.
+    /// Returns `namespace/name`, or only the name for a cluster-scoped object.
     pub fn title(&self) -> String {
         match &self.namespace {
             Some(namespace) => format!("{namespace}/{}", self.name),
@@ -103,12 +113,12 @@ impl Offender {
         }
     }
 
-    /// Object and what is wrong: `worker-1 is not Ready`.
+    /// Formats the object and its problem, such as `worker-1 is not Ready`.
     pub fn words(&self) -> String {
         format!("{} {}", self.title(), self.what)
     }
 
-    /// Everything in one line: `Node worker-1 is not Ready | owner: … | for 5m | hint: …`.
+    /// Formats all details on one line, such as `Node worker-1 is not Ready | owner: … | for 5m | hint: …`.
     pub fn line(&self, now: Stamp) -> String {
         let mut line = format!("{} {}", self.kind, self.words());
         if let Some(owner) = &self.owner {
@@ -126,20 +136,21 @@ impl Offender {
     }
 }
 
+/// One evaluated check with its verdict and evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
-    /// Stable name (`etcd-quorum`, `nodes-ready`, …).
+    /// The stable ID, such as `etcd-quorum`.
     pub name: GateId,
-    /// What is asked, in words (`every other control-plane node is Ready`).
+    /// The condition being checked, such as `every other control-plane node is Ready`.
     pub asks: String,
     pub verdict: Verdict,
-    /// What the answer rests on, in words: figures, offenders by name.
+    /// The observations behind the verdict, such as counts and the names of offenders.
     pub evidence: String,
     pub at: Stamp,
-    /// When whoever waits for it gives up; `None` = nobody waits.
+    /// The time at which the run stops waiting for the check to pass, or `None` if it is not waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Stamp>,
-    /// What keeps it from passing, object by object; empty unless it failed.
+    /// The objects that fail the check. Empty unless it failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offenders: Vec<Offender>,
 }
@@ -157,22 +168,26 @@ impl Gate {
         Self { name, asks, verdict, evidence, at, deadline: None, offenders: Vec::new() }
     }
 
+    /// Creates a failed check whose evidence lists the offenders.
     pub fn failed(name: impl Into<GateId>, asks: &str, offenders: Vec<Offender>, at: Stamp) -> Self {
         let words: Vec<String> = offenders.iter().map(Offender::words).collect();
         Self { offenders, ..Self::new(name, asks, Verdict::Failed, words.join("; "), at) }
     }
 
-    /// Whether its word is final: etcd's databases were looked at, and would cost the quorum.
+    /// Returns `true` if waiting cannot change the failure, because etcd's databases were inspected and would break
+    /// quorum.
     pub fn is_final(&self) -> bool {
         self.name.persistence() == Persistence::Final && self.verdict == Verdict::Failed
     }
 
-    /// Somebody waits for it, and all that keeps it closed began a moment ago: pods of a node that has just come back.
+    /// Returns `true` if the run is waiting for this check and all its problems are recent, as with the pods of a node
+    /// that has just returned.
     pub fn may_just_start(&self) -> bool {
         let is_new = |one: &Offender| one.since.is_some_and(|since| self.at.since(since) < STARTING);
         self.deadline.is_some() && !self.offenders.is_empty() && self.offenders.iter().all(is_new)
     }
 
+    /// Sets the time at which the run stops waiting for the check.
     #[must_use]
     pub fn until(mut self, deadline: Option<Stamp>) -> Self {
         self.deadline = deadline;
@@ -180,17 +195,17 @@ impl Gate {
     }
 }
 
-/// Why a gate cannot be accepted, whatever the reason.
+/// The reason why a user cannot accept a failed check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Unacceptable {
     Quorum,
-    /// It is not certain that the host is the node.
+    /// The host is not verified to be the node.
     Identity,
-    /// It is not certain that the node has rebooted.
+    /// The node is not verified to have rebooted.
     Boot,
     ControlPlane,
-    /// The host itself says that it must not or may not reboot now.
+    /// Something on the host prevents a reboot.
     Host,
     Alive,
     Lock,
@@ -201,6 +216,7 @@ pub enum Unacceptable {
 }
 
 impl Unacceptable {
+    /// Returns the explanation shown to the user.
     pub fn words(self) -> &'static str {
         match self {
             Self::Quorum => "etcd could lose its quorum or its data",

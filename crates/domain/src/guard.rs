@@ -1,7 +1,7 @@
-//! The confirmation ladder, and the permit that only it gives.
+//! Confirmation levels and the permits that a confirmation grants.
 //!
-//! Everything that changes a cluster or a host takes a [`Permit`]; the only way to one is [`grant`], which asks the
-//! policy again. So no code path can forget to ask.
+//! Every function that changes a cluster or host takes a `Permit`. Permits originate only in this module, which checks
+//! the policy again when granting one, so no code path can skip confirmation.
 
 mod listed;
 mod outage;
@@ -32,31 +32,35 @@ use super::roll::RollAction;
 use super::typo::unknown_node;
 use serde::{Deserialize, Serialize};
 
-/// How much confirmation is needed; a later level includes the earlier ones.
+/// The confirmation that a request needs, ordered from weakest to strongest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConfirmLevel {
-    /// The key `y`.
+    /// The user presses `y`.
     Key,
-    /// The node's name, typed; or what else names the matter.
+    /// The user types this text, usually the node name.
     TypeName(String),
+    /// The user types this text, which contains the context name.
     TypeContext(String),
 }
 
+/// The confirmation that the user gave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Confirmation {
-    /// The key `y` in an armed dialog.
+    /// The user pressed `y` in an armed dialog.
     Key,
+    /// The user typed this text.
     Typed(String),
-    /// `--yes` on the command line; with the context when `--context` was given by hand.
+    /// The user passed `--yes` on the command line.
     Flag {
-        /// The value of an explicit `--context`.
+        /// The value of `--context`, if it was passed explicitly.
         context: Option<String>,
     },
 }
 
 impl Confirmation {
+    /// Returns the name of the confirmation method.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Key => "key",
@@ -66,33 +70,38 @@ impl Confirmation {
     }
 }
 
-/// What is known when the question is asked.
+/// The cluster state against which a request is checked.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GuardInput<'a> {
-    /// The cluster; `None` = nothing is known of it.
+    /// The cluster, or `None` if nothing is known about it.
     pub cluster: Option<&'a ClusterState>,
+    /// A description of the conflicting maintenance lock, if one is held.
     pub lock: Option<&'a str>,
 }
 
 impl<'a> GuardInput<'a> {
+    /// Creates an input with no conflicting lock.
     pub fn of(cluster: &'a ClusterState) -> Self {
         Self { cluster: Some(cluster), lock: None }
     }
 
+    /// Returns the cluster if its nodes have been listed.
     pub(crate) fn listed(self) -> Option<&'a ClusterState> {
         self.cluster.filter(|cluster| cluster.has(KeptTable::Nodes))
     }
 
+    /// Returns the node's row, if it is known.
     pub(super) fn node(self, node: &NodeName) -> Option<&'a NodeRow> {
         self.listed()?.nodes.get(node)
     }
 
+    /// Returns the etcd state, if it is known.
     pub(super) fn etcd(self) -> Option<&'a EtcdView> {
         self.cluster?.etcd.as_ref()
     }
 }
 
-/// Leave to change something: which kind of run, on which nodes. Cannot be made outside this file.
+/// Authorizes one kind of run on the given nodes. Only this module can construct it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Permit {
     kind: Kind,
@@ -109,6 +118,7 @@ impl Permit {
         &self.accept
     }
 
+    /// Returns `true` if the permit authorizes `change`.
     pub fn covers(&self, change: &Change) -> bool {
         let is_permitted = match (change, &self.resolve) {
             (Change::TakeLock | Change::ReturnLock | Change::ClearLock, _) => {
@@ -120,7 +130,7 @@ impl Permit {
         is_permitted && change.is_on(&self.nodes)
     }
 
-    /// The same as a check: an error that names the change.
+    /// Returns a `Denied` failure unless the permit authorizes `change`.
     pub fn check(&self, change: &Change) -> Result<(), Report> {
         if self.covers(change) {
             return Ok(());
@@ -137,6 +147,7 @@ impl Permit {
         ))
     }
 
+    /// Returns the nodes that the permit applies to.
     pub fn nodes(&self) -> &[NodeName] {
         &self.nodes
     }
@@ -145,38 +156,45 @@ impl Permit {
         self.kind
     }
 
+    /// Returns the confirmation for which the permit was granted.
     pub fn confirmation(&self) -> &Confirmation {
         &self.by
     }
 }
 
+/// Whether a permit is requested to start, resume or undo a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PermitFor {
     Begin,
     GoOn {
-        /// Its reboot may have been asked for: to let it finish is safer than to leave it so.
+        /// Whether the reboot may already have been requested. Letting it finish is then safer than stopping.
         has_asked: bool,
     },
     PutBack,
 }
 
 impl PermitFor {
+    /// Returns `true` if the run is starting, or is resuming before its irreversible request was sent.
     pub fn begins(self) -> bool {
         matches!(self, Self::Begin | Self::GoOn { has_asked: false })
     }
 }
 
+/// Returns the confirmation needed to start `request`, or a `Denied` failure if it is not allowed.
 pub fn demand(policy: &Policy, request: &Request, world: GuardInput<'_>) -> Result<ConfirmLevel, Report> {
     demand_for(PermitFor::Begin, policy, request, world)
 }
 
+/// Returns the confirmation needed to start, resume or undo `request`.
+///
+/// Fails if the request is malformed, violates the read-only policy, is unsafe or conflicts with the maintenance lock.
 pub fn demand_for(
     permit_for: PermitFor,
     policy: &Policy,
     request: &Request,
     world: GuardInput<'_>,
 ) -> Result<ConfirmLevel, Report> {
-    // a node that is being replaced is gone for a while
+    // A node that is being replaced is temporarily absent.
     let is_half_replaced = request.kind == Kind::Replace && permit_for == PermitFor::GoOn { has_asked: true };
     if permit_for != PermitFor::PutBack && !is_half_replaced {
         deny_malformed(request, world, permit_for)?;
@@ -207,7 +225,7 @@ pub fn demand_for(
         return Ok(if request.lock == LockChoice::Without { without_lock(level) } else { level });
     }
     if permit_for == PermitFor::PutBack {
-        // an uncordon, or the lock
+        // An undo only uncordons or releases the lock.
         return Ok(ConfirmLevel::Key);
     }
     let level = level(request, world);
@@ -217,8 +235,8 @@ pub fn demand_for(
     Ok(level)
 }
 
-/// Only a worker is rebooted with its pods on it, or the only node that there is: what runs on a control plane alone would be away
-/// with it.
+/// Allows `--no-drain` only for rebooting a worker or the cluster's only node. On a control-plane node it would take
+/// down pods that run nowhere else.
 fn deny_undrained(request: &Request, world: GuardInput<'_>) -> Result<(), Report> {
     let is_only = world.listed().is_some_and(|cluster| cluster.nodes.len() == 1);
     let is_worker =
@@ -230,6 +248,7 @@ fn deny_undrained(request: &Request, world: GuardInput<'_>) -> Result<(), Report
         .hint("remove it: the drain takes as long as the pods need"))
 }
 
+/// Fails if `kind` operates on a single node but `nodes` is greater than one.
 pub fn may_take(kind: Kind, nodes: usize) -> Result<(), Report> {
     match kind.rules().nodes {
         OnNodes::One(hint) if nodes > 1 => {
@@ -239,7 +258,8 @@ pub fn may_take(kind: Kind, nodes: usize) -> Result<(), Report> {
     }
 }
 
-/// A request that names no node, too many, or one that is not there. A roll that goes on passes over nodes that were deleted.
+/// Fails if the request has no nodes, too many or an unknown one. A resumed rolling update may include deleted nodes,
+/// which it skips.
 fn deny_malformed(request: &Request, world: GuardInput<'_>, permit_for: PermitFor) -> Result<(), Report> {
     let (kind, on) = (request.kind, request.kind.rules().nodes);
     if on == OnNodes::None {
@@ -257,7 +277,7 @@ fn deny_malformed(request: &Request, world: GuardInput<'_>, permit_for: PermitFo
     }
 }
 
-/// The name that a remedy asks for; `None` = the key is enough.
+/// Returns the name that the user must type to confirm a remedy, or `None` if a key press is enough.
 fn name_for(chosen: &Resolution) -> Option<String> {
     let target = chosen.targets.first();
     match chosen.remedy {
@@ -285,9 +305,9 @@ fn level(request: &Request, world: GuardInput<'_>) -> ConfirmLevel {
     };
     let is_plain_worker =
         |node: &NodeName| world.listed().is_some_and(|cluster| !cluster.hosts_control_plane_or_etcd(node));
-    // the name that asks most of whoever types it
+    // Prefer the name of the most critical node.
     let gravest = request.nodes.iter().find(|node| !is_plain_worker(node)).unwrap_or(first);
-    // of several nodes no single one is what is asked about
+    // No single node name represents a rolling update of several.
     let name = match request.roll.as_ref().map(|roll| &roll.action) {
         Some(RollAction::Upgrade(upgrade)) => upgrade.to.to_string(),
         Some(_) if request.nodes.len() > 1 => request.nodes.len().to_string(),
@@ -298,13 +318,14 @@ fn level(request: &Request, world: GuardInput<'_>) -> ConfirmLevel {
         || request.drain.delete_emptydir_data
         || request.drain.disable_eviction
         || request.drain.grace_period == 0;
-    // "anything on a control-plane or etcd node", and unknown nodes count as such
+    // Any change to a control-plane or etcd node needs a typed name. Unknown nodes count as such.
     let is_grave = rules.asks_name
         || !request.nodes.iter().all(is_plain_worker)
         || rules.drains && (forced || request.blocked);
     if is_grave { typed } else { ConfirmLevel::Key }
 }
 
+/// Grants a permit to start `request` if it is allowed and `given` meets the required confirmation level.
 pub fn grant(
     policy: &Policy,
     request: &Request,
@@ -314,6 +335,9 @@ pub fn grant(
     grant_for(PermitFor::Begin, policy, request, world, given)
 }
 
+/// Grants a permit to start, resume or undo `request`.
+///
+/// Returns a `Denied` failure if the request is not allowed or `given` does not meet the required confirmation level.
 pub fn grant_for(
     permit_for: PermitFor,
     policy: &Policy,
@@ -327,7 +351,7 @@ pub fn grant_for(
             want == text
         }
         (ConfirmLevel::Key, _) | (ConfirmLevel::TypeName(_), Confirmation::Flag { .. }) => true,
-        // an outage is accepted by a flag of its own
+        // An outage is accepted with its own flag.
         (ConfirmLevel::TypeContext(_), Confirmation::Flag { .. }) if !policy.is_protected() => request.outage,
         (ConfirmLevel::TypeContext(_), Confirmation::Flag { context }) => {
             context.as_ref() == Some(&policy.context)

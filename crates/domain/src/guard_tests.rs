@@ -1,4 +1,4 @@
-//! The ladder, case by case, and two properties that must hold for every world.
+//! Example and property tests for confirmation levels, denials and permits.
 
 use super::*;
 use crate::budget::{Amount, Demand};
@@ -119,7 +119,7 @@ fn losing_quorum_is_denied_with_the_arithmetic() {
         denied.message,
         "rebooting cp-2 is denied: 2 of 3 etcd voters are healthy; without cp-2 1 would be left, below the quorum of 2"
     );
-    // the member that is down may be rebooted: it is not counted as healthy anyway
+    // The member that is down may be rebooted, since it does not count as healthy.
     assert!(demand(&policy(), &request(Kind::Reboot, &["cp-1"]), world).is_ok());
 }
 
@@ -250,7 +250,7 @@ fn a_permit_covers_its_nodes_and_nothing_else() {
     assert_eq!(drain.check(&Change::Reboot(here.clone())).unwrap_err().kind, FailureKind::Denied);
 }
 
-/// cp-1 is away with its member.
+/// Checks a request to replace `cp-1`, given the readiness of each control-plane node and its member.
 fn replacing(ready: [bool; 3]) -> Result<ConfirmLevel, Report> {
     let (nodes, etcd) = cluster(ready);
     let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
@@ -385,7 +385,7 @@ proptest! {
                 .collect(),
             ..EtcdView::default()
         };
-        // counted anew, without the code under test
+        // Compute the expected result independently of the code under test.
         let voters = members.iter().filter(|(_, learner, _)| !learner).count();
         let remaining = members.iter().enumerate()
             .filter(|(at, (healthy, learner, _))| *at != target && *healthy && !learner)

@@ -1,83 +1,86 @@
-//! A host as SSH shows it: who it is, how long it is up, and what would stand in the way of a reboot.
+//! Facts about a host gathered over SSH: its identity, its uptime and anything that would prevent a reboot.
 
 use super::ids::NodeName;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Whether the login may ask the host to reboot.
+/// Whether the SSH user may reboot the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Privilege {
-    /// The login is root: no sudo is needed.
+    /// The user is root and needs no sudo.
     Root,
-    /// `sudo -n` may run everything.
+    /// `sudo -n` may run any command.
     Sudo,
-    /// `sudo -n` may run exactly the reboot, and not everything.
+    /// `sudo -n` may run the reboot command, but not arbitrary commands.
     RebootOnly,
-    /// Not allowed, or it cannot be told before trying; why, in words.
+    /// Permission is denied or cannot be verified in advance, for this reason.
     Doubtful(String),
 }
 
 impl Privilege {
+    /// Returns `true` if the user can read files with root privileges.
     pub fn may_read_as_root(&self) -> bool {
         matches!(self, Self::Root | Self::Sudo)
     }
 }
 
-/// Why a host gives no login over SSH. Only silence speaks for a machine that is dead; the others say what is to be set up.
+/// The reason why an SSH login failed. Only `Silent` suggests a dead machine. The others indicate a setup problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NoLogin {
-    /// Its SSH server answers and does not let us in, or its key is not trusted: keys, names and known hosts.
+    /// The SSH server rejected the login, or its host key is not trusted.
     NotAccepted,
-    /// The machine runs and refuses the connection: no SSH server on that port, or a firewall.
+    /// The machine refused the connection, because of a firewall or because nothing listens on the port.
     Refused,
-    /// No network leads to its address from here, or its name is not known: addresses, VPN, jump hosts.
+    /// There is no route to the host, or its name does not resolve. A VPN or jump host may be missing.
     NoRoute,
+    /// The host did not respond.
     Silent,
 }
 
 impl NoLogin {
-    /// Whether the machine itself has given an answer: it has power and a running kernel.
+    /// Returns `true` if the machine itself responded, which proves that it has power and a running kernel.
     pub fn is_answer(self) -> bool {
         matches!(self, Self::NotAccepted | Self::Refused)
     }
 }
 
-/// Something on the host that matters to a reboot.
+/// A condition on the host that affects a reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFinding {
     /// Stable name of the check (`kexec`, `soft-reboot`, `scheduled-shutdown`, `inhibitor`, `package-manager`,
     /// `package-state`, `kubeadm`, `privilege`, `system`, `shutdown-job`, `boot-room`, `certificates`).
     pub check: String,
-    /// Whether the reboot should not be asked for while this holds; the others are worth a look.
+    /// Whether the condition blocks a reboot. Otherwise it is a warning.
     pub blocks: bool,
     pub text: String,
 }
 
-/// What a host told about itself.
+/// The identity and uptime of a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostFacts {
     pub at: Stamp,
-    /// `/proc/sys/kernel/random/boot_id`: another value is another boot.
+    /// The contents of `/proc/sys/kernel/random/boot_id`, which changes on every boot.
     pub boot_id: String,
-    /// `/etc/machine-id`; empty when it could not be read.
+    /// The contents of `/etc/machine-id`. Empty if it could not be read.
     pub machine_id: String,
     pub uptime: Duration,
-    /// Running kernel (`uname -r`).
+    /// The running kernel release (`uname -r`).
     pub kernel: String,
-    /// `PRETTY_NAME` of `/etc/os-release`.
+    /// The `PRETTY_NAME` from `/etc/os-release`.
     pub os: String,
 }
 
 impl HostFacts {
+    /// Returns the time at which the host booted, derived from its uptime.
     pub fn booted(&self) -> Stamp {
         Stamp(self.at.0.saturating_sub(i64::try_from(self.uptime.as_millis()).unwrap_or(i64::MAX)))
     }
 }
 
-/// Whether a host may be asked to reboot, and what stands in the way.
+/// The results of the pre-reboot checks on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostReadiness {
     pub at: Stamp,
@@ -86,37 +89,39 @@ pub struct HostReadiness {
 }
 
 impl HostReadiness {
+    /// Returns the findings that block a reboot.
     pub fn blocking(&self) -> impl Iterator<Item = &HostFinding> {
         self.findings.iter().filter(|finding| finding.blocks)
     }
 }
 
-/// A host key that nobody has recorded yet. It is public: nothing here is a secret.
+/// A host key that is not in any known hosts file. All fields are public information.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnknownHost {
-    /// The node behind it; `None` = a jump host.
+    /// The node on this host, or `None` for a jump host.
     pub node: Option<NodeName>,
-    /// Name under which it would be recorded: `host`, or `[host]:port` where the port is not 22.
+    /// The name under which the key would be recorded: `host`, or `[host]:port` if the port is not 22.
     pub name: String,
     pub key: String,
-    /// Type of the key (`ssh-ed25519`).
+    /// The key type, such as `ssh-ed25519`.
     pub algorithm: String,
-    /// `SHA256:…`, as `ssh-keygen -l` prints it.
+    /// The fingerprint as `ssh-keygen -l` prints it, starting with `SHA256:`.
     pub fingerprint: String,
     pub file: String,
 }
 
-/// Something that SSH needs from the engineer before it can go on.
+/// Input that SSH needs from the user before it can continue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostQuestion {
-    /// No other key was accepted, and this one is encrypted: its path.
+    /// The encrypted key at this path needs a passphrase, and no other key was accepted.
     Passphrase(String),
-    /// The host shows a key that is not recorded anywhere.
+    /// The host presented an unknown key.
     HostKey(UnknownHost),
 }
 
 impl HostQuestion {
+    /// Returns the text shown to the user.
     pub fn words(&self) -> String {
         match self {
             Self::Passphrase(path) => format!("the key {path} needs its passphrase"),
@@ -130,17 +135,19 @@ impl HostQuestion {
     }
 }
 
+/// Whether a host needs a reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {
+    /// A reboot is needed, for these reasons.
     Needed(Vec<String>),
-    /// No marker is there, and the newest kernel on the disk runs.
+    /// There is no reboot marker, and the newest installed kernel is running.
     NotNeeded,
-    /// It cannot be told, and why.
+    /// The need could not be determined, for this reason.
     Unknown(String),
 }
 
-/// An answer to whether a host needs a reboot, and when it was given.
+/// The result of checking whether a host needs a reboot, with the time of the check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebootNeed {
     pub at: Stamp,

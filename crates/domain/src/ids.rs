@@ -1,9 +1,9 @@
-//! Names of things, as distinct types so that they cannot be mixed up.
+//! Names and identifiers, as distinct types so that they cannot be confused.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A text that many rows have: copies share it.
+/// A string that is cheap to clone, for values that many rows share.
 pub type Text = ecow::EcoString;
 
 macro_rules! name_type {
@@ -43,11 +43,11 @@ name_type! {
     NodeName, Text
 }
 name_type! {
-    /// A run: `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`; also the name of its journal file and the lock's content.
+    /// The ID of a run, `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`. It also names the journal file and is stored in the lock.
     RunId, String
 }
 
-/// A pod by identity: the same name with another uid is another pod.
+/// The identity of a pod. Pods with the same name but different UIDs are distinct.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PodKey {
     pub namespace: Text,
@@ -62,7 +62,7 @@ impl fmt::Display for PodKey {
     }
 }
 
-/// A disruption budget's namespace and name.
+/// The namespace and name of a PodDisruptionBudget.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BudgetKey {
     pub namespace: Text,
@@ -75,7 +75,8 @@ impl fmt::Display for BudgetKey {
     }
 }
 
-/// One operation of this process (a run, or a single action, which is a run of one step). Shown as `#7`.
+/// Identifies an operation within this process, displayed as `#7`. An operation is a run or a single action, which is a
+/// run of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OpId(pub u64);
@@ -86,7 +87,7 @@ impl fmt::Display for OpId {
     }
 }
 
-/// Counts connections and re-lists: a message of an older generation is dropped.
+/// A counter that increases with each connection and relist. Messages from an older generation are dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(pub u64);
@@ -98,6 +99,7 @@ impl From<Text> for NodeName {
 }
 
 impl NodeName {
+    /// Joins `names` with spaces.
     pub fn list(names: &[Self]) -> String {
         names.iter().map(Self::as_str).collect::<Vec<_>>().join(" ")
     }

@@ -1,29 +1,33 @@
-//! A Job: whether it survives that one of its pods is stopped.
+//! Predicts whether a Job survives the termination of its pods.
 //!
-//! From the Job controller (`job_controller.go`, `pod_failure_policy.go`): a pod that is stopped before its work is done counts as
-//! failed, whoever stopped it and whatever `podReplacementPolicy` says. Only a `podFailurePolicy` can say otherwise.
+//! Follows the Job controller (`job_controller.go`, `pod_failure_policy.go`): a pod that is stopped before it completes
+//! counts as failed, regardless of who stopped it and of `podReplacementPolicy`. Only a `podFailurePolicy` can change
+//! that.
 
 use super::feed::Row;
 use super::ids::Text;
 use serde::{Deserialize, Serialize};
 
-/// What the first rule of a `podFailurePolicy` about `DisruptionTarget` does with an evicted pod.
+/// The action that the first `podFailurePolicy` rule for `DisruptionTarget` takes on an evicted pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnEviction {
+    /// The pod counts toward the backoff limit.
     #[default]
     Counts,
-    /// It does not count: the pod is created again.
+    /// The pod is recreated without counting as a failure.
     Ignored,
+    /// The whole Job fails.
     Fails,
 }
 
+/// The fields of a Job that determine whether it tolerates pod failures.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobRow {
-    /// `metadata.uid`, which its pods name as their owner's.
+    /// `metadata.uid`, which the owner references of its pods point to.
     pub uid: Text,
-    /// `spec.backoffLimit`: so many pods may fail.
+    /// `spec.backoffLimit`, the number of pods that may fail.
     pub limit: u32,
     /// `spec.backoffLimitPerIndex`.
     pub limit_per_index: Option<u32>,
@@ -40,8 +44,10 @@ impl Row for JobRow {
 }
 
 impl JobRow {
-    /// Why the Job fails for good when so many of its pods are stopped now; `None` = it makes new ones. A pod that is deleted
-    /// past the eviction API is no disruption to the policy.
+    /// Returns why the Job would fail permanently if `stopped` pods were stopped now, or `None` if it would recreate
+    /// them.
+    ///
+    /// The failure policy does not treat a plain deletion as a disruption.
     pub fn fails(&self, stopped: u32, by_eviction: bool) -> Option<String> {
         match self.on_eviction {
             OnEviction::Ignored if by_eviction => None,

@@ -1,7 +1,7 @@
-//! What is true: rows and rules. Pure: no I/O, no clock, no async, no terminal.
+//! The domain model of pitstop: cluster data and the rules that apply to it.
 //!
-//! Everything here is plain data that backend tasks fill, the engine judges and the console draws. Texts in rows
-//! have passed [`text::clean`] at the backend's border.
+//! This crate is pure, with no I/O, clock, async code or terminal access. Backends fill in its types, the engine
+//! evaluates them and the console renders them. Backends sanitize all strings before storing them in rows.
 
 pub mod access;
 pub mod actor;

@@ -1,35 +1,38 @@
-//! The maintenance lock as a row: who holds it, for which run, and whether it is still kept alive.
+//! The maintenance lock: its holder, its run and whether it is still being renewed.
 
 use super::ids::{NodeName, RunId};
 use super::time::{Stamp, age};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How a run deals with the maintenance lock.
+/// How a run acquires the maintenance lock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockChoice {
     #[default]
     Take,
-    /// Also takes over what another's failed run left marked, and what its holder does not renew any more: the
-    /// engineer said so.
+    /// Also take over a lock that another user's failed run left or that is no longer renewed. Requires the user's
+    /// explicit choice.
     Adopt,
-    /// Goes on without it: it cannot be used here, and the engineer said so.
+    /// Run without the lock because it is unavailable. Requires the user's explicit choice.
     Without,
+    /// Rely on the lock of the parent run.
     Parent,
 }
 
-/// The Lease `pitstop` as far as it can be read.
+/// The contents of the `pitstop` Lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRow {
-    /// `user@host`.
+    /// The holder, as `user@host`.
     pub holder: String,
     pub run: Option<RunId>,
     pub step: Option<String>,
     pub node: Option<NodeName>,
     pub since: Option<Stamp>,
     pub renewed: Option<Stamp>,
+    /// How long the lease stays valid after a renewal.
     pub lasts: Duration,
+    /// The note that a failed run left on the lock, if any.
     #[serde(rename = "tombstone")]
     pub failure_note: Option<String>,
     /// When a watch first saw this renewal, by the local clock. `None` if the lease was only read once.
@@ -49,11 +52,11 @@ impl LeaseRow {
         self.renewed.is_none_or(|renewed| now.since(renewed) > self.lasts)
     }
 
-    /// Why a run may not begin beside it, in words; `None` = it may.
+    /// Describes the lock if it prevents `holder` from starting a run, or returns `None` if the run may start.
     ///
-    /// What a failed run left marked stays until somebody looks: its own holder may take it again, others only when they
-    /// say so. One that is not renewed any more may belong to a process that is merely frozen: nobody takes it over
-    /// without saying so, and then only after watching that it stays as it is (see the lock step).
+    /// A failed run's lock stays until someone handles it. Its own holder may take it again, but others must adopt it
+    /// explicitly. An expired lock may belong to a process that is only frozen, so it must be adopted too, and the lock
+    /// step first verifies that it stays unchanged.
     pub fn in_the_way(&self, holder: &str, choice: LockChoice, now: Stamp) -> Option<String> {
         let may_begin = match choice {
             LockChoice::Take => self.failure_note.is_some() && self.holder == holder,
@@ -63,10 +66,12 @@ impl LeaseRow {
         (!may_begin).then(|| self.words(now))
     }
 
+    /// Returns `true` if `holder` holds the lock for a run on `node`.
     pub fn is_of(&self, holder: &str, node: Option<&NodeName>) -> bool {
         self.holder == holder && self.run.is_some() && node.is_some() && self.node.as_ref() == node
     }
 
+    /// Returns `true` if the lock has not been renewed, marked as failed or taken over since `earlier` was read.
     pub fn is_still(&self, earlier: &Self) -> bool {
         self.holder == earlier.holder
             && self.run == earlier.run
@@ -74,6 +79,7 @@ impl LeaseRow {
             && self.failure_note == earlier.failure_note
     }
 
+    /// Describes the holder, run, node, step and age of the lock, and whether it is abandoned.
     pub fn words(&self, now: Stamp) -> String {
         let mut text = self.holder.clone();
         if let Some(run) = &self.run {

@@ -1,9 +1,10 @@
-//! Lines of the log pane: operations, events and errors as they happen.
+//! Entries of the log pane: operations, events and errors.
 
 use super::ids::{NodeName, OpId};
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 
+/// The severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
@@ -12,6 +13,7 @@ pub enum Level {
     Error,
 }
 
+/// The source of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Origin {
@@ -20,6 +22,7 @@ pub enum Origin {
     System,
 }
 
+/// One entry in the log pane.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
     pub at: Stamp,

@@ -1,39 +1,45 @@
-//! Marks that other maintenance tools leave on nodes, and what each of them means: somebody works on the node now, or only wants to
-//! some day, or has left it behind. To add a tool: a line in [`MARKS`].
+//! Recognizes the labels, annotations and taints that other maintenance tools put on nodes.
+//!
+//! A mark can mean that work is in progress, is wanted or has failed. To support another tool, add an entry to `MARKS`.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a mark says about its node.
+/// The meaning of a mark for its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Meaning {
+    /// The tool is working on the node.
     AtWork,
-    /// Its machine is taken away: there are too many.
+    /// The node is being removed in a scale-down.
     Surplus,
+    /// The node is part of an update that is in progress.
     ToCome,
-    /// It is to be serviced some day; nobody works on it.
+    /// The node needs maintenance, but none has started.
     Wanted,
     Failed,
-    /// Nobody's work: how it is treated by a tool.
+    /// The mark is informational and only affects how a tool treats the node.
     Noted,
 }
 
 impl Meaning {
+    /// Returns `true` if another tool is working on the node or is about to.
     pub fn is_in_use(self) -> bool {
         matches!(self, Self::AtWork | Self::Surplus | Self::ToCome)
     }
 }
 
+/// A label, annotation or taint that a maintenance tool put on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredMark")]
 pub struct NodeMark {
-    /// The tool that left it; empty = it cannot be told.
+    /// The tool that set the mark. Empty if unknown.
     pub tool: String,
+    /// A short description, such as `reboot needed`.
     pub what: String,
     pub meaning: Meaning,
-    /// The command that takes it away from a `NODE`; empty = there is none.
+    /// The command that removes the mark, with `NODE` as a placeholder. Empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     clear: String,
 }
@@ -45,12 +51,13 @@ impl fmt::Display for NodeMark {
 }
 
 impl NodeMark {
+    /// Returns the command that removes the mark from `node`, if there is one.
     pub fn clearing(&self, node: &str) -> Option<String> {
         let template = self.clear.replacen("NODE", "{}", 1);
         (!template.is_empty()).then(|| crate::command::render(&template, &[node.into()]))
     }
 
-    /// Autoscalers are still told to leave a node alone that pitstop services no more: somebody else has uncordoned it.
+    /// Returns the mark for a node that still has pitstop's autoscaler annotations after someone else uncordoned it.
     pub fn left_by_us() -> Self {
         Self {
             tool: "pitstop".to_owned(),
@@ -61,7 +68,7 @@ impl NodeMark {
     }
 }
 
-/// As it stands in files; an older version wrote `tool: what`.
+/// The serialized forms of `NodeMark`. Older versions wrote the string `tool: what`.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredMark {
@@ -84,7 +91,7 @@ impl From<StoredMark> for NodeMark {
     }
 }
 
-/// Words that an older version wrote; what is not known counts as somebody's work.
+/// Parses the legacy string form. An unrecognized mark counts as work in progress.
 impl From<&str> for NodeMark {
     fn from(words: &str) -> Self {
         let (tool, what) = words.split_once(": ").unwrap_or(("", words));
@@ -97,27 +104,29 @@ impl From<&str> for NodeMark {
     }
 }
 
+/// The node metadata by which a mark is recognized.
 enum Sign {
-    /// A label of that name is there, unless its value is `false`.
+    /// A label with this key and any value other than `false`.
     Label(&'static str),
-    /// An annotation of that name is there, unless its value is `false`.
+    /// An annotation with this key and any value other than `false`.
     Annotation(&'static str),
+    /// An annotation or label with this key and one of these values.
     Value(&'static str, &'static [&'static str]),
     Taint(&'static str),
 }
 
-/// The tool, what it says, what that means, and how it shows.
+/// The tool, description, meaning and indicator of a recognized mark.
 struct KnownMark(&'static str, &'static str, Meaning, Sign);
 
 use Meaning::{AtWork, Failed, Noted, Surplus, ToCome, Wanted};
 use Sign::{Annotation, Label, Taint, Value};
 
 const MARKS: &[KnownMark] = &[
-    // KubeOne's proposal and code spell its label in three ways
+    // KubeOne's proposal and code use three spellings of this label.
     KnownMark("KubeOne", "upgrade in progress", AtWork, Label("kubeone.io/upgrade-in-progress")),
     KnownMark("KubeOne", "upgrade in progress", AtWork, Label("kubeone.io/upgrade-in-process")),
     KnownMark("KubeOne", "upgrade in progress", AtWork, Label("kubeone.io/upgrading-in-process")),
-    // set when a reboot is needed, before kured has its lock; who works is told by the lock
+    // kured sets this when a reboot is needed, before it takes its lock. Only the lock indicates active work.
     KnownMark("kured", "reboot needed", Wanted, Annotation("weave.works/kured-reboot-in-progress")),
     KnownMark("kured", "reboot needed", Wanted, Annotation("kured.dev/kured-reboot-in-progress")),
     KnownMark("kops", "scheduled for update", ToCome, Taint("kops.k8s.io/scheduled-for-update")),
@@ -135,7 +144,7 @@ const MARKS: &[KnownMark] = &[
         Value("machineconfiguration.openshift.io/state", &["Degraded", "Unreconcilable"]),
     ),
     KnownMark("cluster-autoscaler", "to be deleted", Surplus, Taint("ToBeDeletedByClusterAutoscaler")),
-    // on every node that it could do without
+    // Set on every node that the autoscaler considers unneeded.
     KnownMark(
         "cluster-autoscaler",
         "candidate for deletion",
@@ -229,12 +238,13 @@ impl KnownMark {
             Annotation(key) => format!("kubectl annotate node NODE {key}-"),
             Taint(key) => format!("kubectl taint node NODE {key}-"),
         };
-        // what a working tool keeps comes back; only what somebody left behind is to be taken away
+        // An active tool would restore its mark, so offer a command only for marks that can be left over.
         let clear = if matches!(self.3, Value(..)) || self.2 == Surplus { String::new() } else { clear };
         NodeMark { tool: self.0.to_owned(), what: self.1.to_owned(), meaning: self.2, clear }
     }
 }
 
+/// Returns the recognized marks among a node's labels, annotations and taint keys, without duplicates.
 pub fn read<'a>(
     labels: &BTreeMap<String, String>,
     annotations: &BTreeMap<String, String>,

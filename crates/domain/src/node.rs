@@ -1,4 +1,4 @@
-//! A node as a row: what the table shows and what rules read.
+//! The compact representation of a node that tables display and rules evaluate.
 
 use super::feed::Row;
 use super::ids::{NodeName, RunId};
@@ -8,24 +8,27 @@ use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Keys of the annotations that pitstop sets on nodes.
 pub mod annotation {
+    /// The ID of the run that cordoned the node.
     pub const RUN: &str = "pitstop.dev/run";
-    /// Who runs it: `user@host`.
+    /// The user who started the run, as `user@host`.
     pub const HOLDER: &str = "pitstop.dev/holder";
-    /// Since when (RFC 3339, UTC).
+    /// The time of the cordon, in RFC 3339 format and UTC.
     pub const SINCE: &str = "pitstop.dev/since";
-    /// Why: the kind of the run, or what the operator typed.
+    /// The reason for the cordon: the kind of run, or text from the user.
     pub const REASON: &str = "pitstop.dev/reason";
-    /// What the node was before: `schedulable` or `cordoned`.
+    /// The node's previous state, `schedulable` or `cordoned`.
     pub const PRIOR: &str = "pitstop.dev/prior";
-    /// Annotations that have autoscalers leave a node alone. A drained node is what they look for: without these it may be deleted
-    /// before it is back.
+    /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before it
+    /// returns.
     pub const GUARDS: [&str; 2] =
         ["cluster-autoscaler.kubernetes.io/scale-down-disabled", "karpenter.sh/do-not-disrupt"];
+    /// The comma-separated keys of the autoscaler annotations that pitstop added to the node.
     pub const KEPT: &str = "pitstop.dev/kept-from-autoscalers";
 }
 
-/// The `Ready` condition, with the unknown kept apart.
+/// The status of a node's `Ready` condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Readiness {
@@ -33,64 +36,66 @@ pub enum Readiness {
     Ready,
     /// `status: "False"`.
     NotReady,
-    /// `status: "Unknown"`, or no such condition: the kubelet does not report.
+    /// `status: "Unknown"` or no such condition, meaning that the kubelet is not reporting.
     Unknown,
 }
 
-/// Who cordoned a node, as far as it can be told.
+/// The known details of who cordoned a node and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CordonNote {
     pub run: Option<RunId>,
-    /// `user@host` from our annotation, or the field manager that set `spec.unschedulable` (for example `kubectl-cordon`).
+    /// The `user@host` from pitstop's annotation, or the field manager that set `spec.unschedulable`, such as
+    /// `kubectl-cordon`.
     pub holder: String,
     pub since: Option<Stamp>,
     pub reason: Option<String>,
-    /// Whether the node had been cordoned before our run; `None` when not ours.
+    /// Whether the node was already cordoned before the run, or `None` if pitstop did not cordon it.
     pub prior_cordoned: Option<bool>,
 }
 
+/// The fields of a Node that pitstop uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
     pub name: NodeName,
-    /// `metadata.uid`: another uid is another node under the same name.
+    /// `metadata.uid`, which distinguishes nodes that reuse a name.
     pub uid: String,
-    /// Roles from the `node-role.kubernetes.io/*` labels, sorted (`control-plane`, `etcd`, `worker`, …).
+    /// The sorted roles from `node-role.kubernetes.io/*` labels, such as `control-plane`, `etcd` and `worker`.
     pub roles: Vec<String>,
     pub readiness: Readiness,
     pub ready_since: Option<Stamp>,
-    /// The kubelet's last sign of life (the Ready condition's heartbeat or the node lease, whichever is later).
+    /// The kubelet's last heartbeat, from the Ready condition or the node Lease, whichever is later.
     pub heartbeat: Option<Stamp>,
     /// `spec.unschedulable`.
     pub cordoned: bool,
-    /// Who cordoned it; `None` when schedulable or when nobody can be named.
+    /// The details of the cordon, or `None` if the node is schedulable or they are unknown.
     pub cordon: Option<CordonNote>,
-    /// Conditions of pressure or a missing network that are true, without the word `Pressure` (`Memory`, `Disk`, `PID`, `Network`).
+    /// The active pressure and network conditions, shortened to `Memory`, `Disk`, `PID` and `Network`.
     pub pressure: Vec<String>,
     pub version: String,
     pub kernel: String,
     pub os_image: String,
-    /// `status.nodeInfo.bootID`; empty when the kubelet has not said.
+    /// `status.nodeInfo.bootID`. Empty if the kubelet has not reported it.
     pub boot_id: String,
     /// `status.nodeInfo.machineID`.
     pub machine_id: String,
-    /// First address of type InternalIP.
+    /// The first address of type `InternalIP`.
     pub address: Option<String>,
-    /// All addresses and host names that the node gives (`status.addresses`).
+    /// All addresses and host names in `status.addresses`.
     #[serde(default)]
     pub addresses: Vec<String>,
     pub created: Option<Stamp>,
-    /// Started, when something told us (the host's uptime over SSH, or a boot that we saw).
+    /// The boot time, if known from the host's uptime over SSH or from an observed reboot.
     pub booted: Option<Stamp>,
     /// `status.allocatable.pods`.
     pub pod_capacity: Option<u32>,
-    /// `status.allocatable` without the pods; `None` = the kubelet has not said.
+    /// `status.allocatable` without the pod count, or `None` if the kubelet has not reported it.
     #[serde(default)]
     pub allocatable: Option<Amounts>,
     /// Taints as `key=value:Effect`.
     pub taints: Vec<String>,
-    /// Labels (zones, selectors of pending pods).
+    /// The labels, used for zones and the selectors of pending pods.
     pub labels: BTreeMap<String, String>,
-    /// Marks of other maintenance tools on the node (kured, kops, KubeOne, MCO, autoscalers).
+    /// Marks from other maintenance tools, such as kured, kops, KubeOne, the machine-config operator and autoscalers.
     #[serde(default)]
     pub foreign_locks: Vec<NodeMark>,
 }
@@ -103,34 +108,41 @@ const GROUPS: [(&str, &str); 4] = [
 ];
 
 impl NodeRow {
+    /// Describes the cloud provider's node group that the node belongs to, if any.
     pub fn managed_group(&self) -> Option<String> {
         GROUPS.iter().find_map(|(label, what)| Some(format!("{what} {}", self.labels.get(*label)?)))
     }
 
+    /// Returns `true` if the node is labeled as running Windows.
     pub fn is_windows(&self) -> bool {
         self.labels.get("kubernetes.io/os").is_some_and(|system| system == "windows")
     }
 
+    /// Returns `true` if the node has the control-plane role in any spelling.
     pub fn is_control_plane(&self) -> bool {
         self.roles.iter().any(|role| matches!(role.as_str(), "control-plane" | "master" | "controlplane"))
     }
 
-    /// Whether it hosts etcd by its role label or its condition `EtcdIsVoter` (k3s, RKE2) — a control-plane node may host it without the label.
+    /// Returns `true` if the node has the etcd role, from its label or the `EtcdIsVoter` condition of k3s and RKE2.
+    ///
+    /// A control-plane node may host etcd without this role.
     pub fn is_labelled_etcd(&self) -> bool {
         self.roles.iter().any(|role| role == "etcd")
     }
 
+    /// Returns `true` if the node has the control-plane or etcd role.
     pub fn hosts_control_plane_or_etcd(&self) -> bool {
         self.is_control_plane() || self.is_labelled_etcd()
     }
 
-    /// Whether a host is this node: its name, or one of its addresses, an IPv6 one with or without its brackets.
+    /// Returns `true` if `host` is the node's name or one of its addresses. IPv6 addresses may be in brackets.
     pub fn answers_to(&self, host: &str) -> bool {
         let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
         let own = self.addresses.iter().chain(&self.address).map(String::as_str);
         own.chain([self.name.as_str()]).any(|own| own.eq_ignore_ascii_case(host))
     }
 
+    /// Returns the `NoSchedule` and `NoExecute` taints, except those for the cordon and node roles.
     pub fn barriers(&self) -> impl Iterator<Item = &str> {
         let keeps_away = |taint: &&str| taint.ends_with(":NoSchedule") || taint.ends_with(":NoExecute");
         let is_usual = |taint: &str| {
@@ -140,7 +152,7 @@ impl NodeRow {
         self.taints.iter().map(String::as_str).filter(keeps_away).filter(move |taint| !is_usual(taint))
     }
 
-    /// Whether pods may be placed on it: `schedulable`, `cordoned`, or which taint still keeps them away.
+    /// Describes whether the node is schedulable, cordoned or still blocked by taints.
     pub fn scheduling(&self) -> String {
         let barriers: Vec<&str> = self.barriers().collect();
         match barriers.as_slice() {
@@ -151,7 +163,7 @@ impl NodeRow {
         }
     }
 
-    /// A node of which no more is known than its name.
+    /// Creates a row for a node of which only the name is known.
     pub fn named(name: NodeName) -> Self {
         Self {
             name,
@@ -180,6 +192,7 @@ impl NodeRow {
         }
     }
 
+    /// Returns `true` if the `Ready` condition is true.
     pub fn is_ready(&self) -> bool {
         self.readiness == Readiness::Ready
     }
@@ -192,6 +205,7 @@ impl Row for NodeRow {
     }
 }
 
+/// Builds a Ready node called `worker-1` for tests.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample() -> NodeRow {
     NodeRow {

@@ -1,12 +1,13 @@
-//! What an engineer who looks elsewhere is told of a run: when it needs a person, fails or ends. And how a terminal is
-//! told: the bell, its title, its notification. All texts are plain, so that they cannot steer a terminal.
+//! Notifications for runs that need attention, fail or finish, and the terminal escape sequences that deliver them.
+//!
+//! All text is sanitized so that it cannot inject control sequences.
 
 use super::run::{RunChange, RunState, RunView, StepState, told_result};
 use super::secret::scrub;
 use super::text::clean;
 use serde::{Deserialize, Serialize};
 
-/// Why somebody is told.
+/// The reason for a notification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
@@ -15,18 +16,19 @@ pub enum Cause {
     Ended,
 }
 
+/// A notification about a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
     pub cause: Cause,
-    /// One line: cluster, run, what it is about.
+    /// One line with the context, the run and its state.
     pub text: String,
 }
 
-/// Which desktop notification a terminal understands.
+/// The desktop notification protocol that the terminal supports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Desktop {
-    /// None.
+    /// Desktop notifications are disabled.
     Off,
     /// OSC 9 (iTerm2, kitty, WezTerm, Ghostty, Windows Terminal).
     #[default]
@@ -35,7 +37,7 @@ pub enum Desktop {
     Osc777,
 }
 
-/// How a run stands, in a few words: `reboot cp-1 7/16 drain waits for you`.
+/// Summarizes the state of a run, such as `reboot cp-1 7/16 drain waits for you`.
 pub fn headline(run: &RunView) -> String {
     let node = run.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();
     let more = if run.nodes.len() > 1 { format!(" and {} more", run.nodes.len() - 1) } else { String::new() };
@@ -59,10 +61,10 @@ fn is_ended(run: &RunView) -> bool {
     run.ended.is_some() || run.state.is_over()
 }
 
-/// What is to be told of a run after an event; `run` is its view with the event in it.
+/// Builds the notification for `change`, if it warrants one. `run` must already include the change.
 ///
-/// A step that waits is told too: whoever tells may wait some time for the engineer to answer it before
-/// ([`is_urgent`] says when not). Single actions are told only when they fail.
+/// A step that awaits confirmation also yields one, which the caller may delay unless `is_urgent` returns `true`.
+/// Single actions notify only on failure.
 pub fn notice(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
     let cause = match change {
         RunChange::State { state: RunState::Waiting, .. } => Cause::NeedsYou,
@@ -96,17 +98,18 @@ fn why(run: &RunView, change: &RunChange) -> Option<String> {
     }
 }
 
-/// Whether to tell at once: not when a step waits in a run that somebody confirms step by step, as they are there.
+/// Returns `true` if the notification should be sent immediately. A step confirmation is not urgent, since the user is
+/// probably present.
 pub fn is_urgent(notice: &Notice, run: &RunView) -> bool {
     notice.cause != Cause::NeedsYou || run.held.is_some()
 }
 
-/// The bytes that ring a terminal's bell and show a notification.
+/// Returns the escape sequences that show a desktop notification and optionally ring the bell.
 pub fn escapes(notice: &Notice, bell: bool, desktop: Desktop) -> String {
     let text = plain(&notice.text);
     let mut out = match desktop {
         Desktop::Off => String::new(),
-        // ConEmu reads a text that begins with a digit as another request
+        // ConEmu interprets text that starts with a digit as a different command.
         Desktop::Osc9 => format!("\x1b]9;pitstop: {text}\x1b\\"),
         Desktop::Osc777 => format!("\x1b]777;notify;pitstop;{}\x1b\\", text.replace(';', ",")),
     };
@@ -116,12 +119,12 @@ pub fn escapes(notice: &Notice, bell: bool, desktop: Desktop) -> String {
     out
 }
 
-/// The bytes that set a terminal's title.
+/// Returns the escape sequence that sets the terminal title.
 pub fn title(text: &str) -> String {
     format!("\x1b]2;{}\x1b\\", plain(text))
 }
 
-/// Without anything that could end the sequence; at most 240 characters.
+/// Removes control characters that could end an escape sequence, and truncates to 240 characters.
 fn plain(text: &str) -> String {
     clean(text).chars().filter(|ch| !ch.is_control()).take(240).collect()
 }

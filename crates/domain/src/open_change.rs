@@ -1,22 +1,25 @@
-//! How something that a run left changed is now, by the cluster's own word and not by the journal's.
+//! The current state of changes that a run left behind, as read from the cluster instead of the journal.
 
 use super::change::{BudgetSpec, MARK, TemporaryChange};
 use super::ids::NodeName;
 use serde::{Deserialize, Serialize};
 
+/// Whether a leftover change is still in effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OpenState {
+    /// The change is still in effect.
     Still,
-    /// As it was before the run: there is nothing to put back any more.
+    /// The original value is back, so there is nothing to undo.
     PutBack,
-    /// Neither: somebody else has changed it since, in words.
+    /// Someone else has since set a different value, described here.
     Changed(String),
-    /// It could not be read, and why.
+    /// The state could not be read, for this reason.
     Unknown(String),
 }
 
 impl OpenState {
+    /// Formats the state for display.
     pub fn words(&self) -> String {
         match self {
             Self::Still => "still changed".to_owned(),
@@ -27,15 +30,16 @@ impl OpenState {
     }
 }
 
-/// One thing that a run left, and how it is now.
+/// A change that a run left behind, with its current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenChange {
     pub what: String,
-    /// How it is now; `None` = that is nothing that could be looked up (pods that moved).
+    /// The current state, or `None` if there is nothing to look up, as for evicted pods.
     pub now: Option<OpenState>,
 }
 
 impl OpenChange {
+    /// Formats the change, prefixed with its state if there is one.
     pub fn line(&self) -> String {
         match &self.now {
             None => self.what.clone(),
@@ -44,19 +48,21 @@ impl OpenChange {
     }
 }
 
-/// What an object from which something was borrowed says now.
+/// The current value of an object that a temporary change modified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectReading {
     Budget(BudgetSpec),
-    /// A number of replicas; an autoscaler's minimum that is not set counts as the 1 that the server reads it as.
+    /// A replica count. An unset autoscaler minimum counts as 1, as it does on the server.
     Count(i32),
+    /// The nodes that carry the taint.
     Marked(Vec<NodeName>),
+    /// The object was replaced by another with the same name.
     Another,
     Gone,
 }
 
 impl ObjectReading {
-    /// In words, as [`TemporaryChange::found`] says it.
+    /// Formats the value for display, in the same way as `describe_original`.
     pub fn words(&self) -> String {
         match self {
             Self::Budget(spec) => spec.to_string(),
@@ -73,7 +79,7 @@ impl ObjectReading {
 }
 
 impl TemporaryChange {
-    /// The thing that was changed: `budget shop/web`.
+    /// Names the changed object or field, such as `budget shop/web`.
     pub fn title(&self) -> String {
         match self {
             Self::BudgetChanged { budget, .. } => format!("budget {budget}"),
@@ -100,10 +106,12 @@ impl TemporaryChange {
         }
     }
 
+    /// Formats the value from before the change.
     pub fn found(&self) -> String {
         self.before().words()
     }
 
+    /// Classifies the current value as the original one, the one that the run set, or neither.
     pub fn standing(&self, now: &ObjectReading) -> OpenState {
         if *now == self.before() {
             OpenState::PutBack

@@ -1,4 +1,4 @@
-//! Plans: what a run will do, as a list of typed steps, before anything is touched.
+//! Plans, which list the steps of a run before anything is changed.
 
 use super::change::{Change, TemporaryChange};
 use super::config::DrainOptions;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub use super::kinds::Kind;
 
-/// A step by its kind; the order here is the order of the reboot run.
+/// The type of a step. Variants are declared in the order of the reboot run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StepKind {
@@ -27,45 +27,48 @@ pub enum StepKind {
     Cordon,
     MoveLeader,
     Drain,
-    /// Only DaemonSet and mirror pods left, volumes detached.
+    /// Verifies that only DaemonSet and mirror pods remain and that volumes are detached.
     Residual,
-    /// Run the configured command on the host (an upgrade of its packages, for example).
+    /// Runs the configured command on the host, such as a package upgrade.
     Patch,
     Recheck,
     Reboot,
-    /// Wait until the host is down (or its boot id has changed already).
+    /// Waits until the host is down or its boot ID has changed.
     Down,
+    /// Waits until the node is Ready with a new boot ID.
     Back,
-    /// Gates of the return, twice, at least 10 s apart.
+    /// Runs the post-reboot checks twice, at least 10 seconds apart.
     Verify,
-    /// Make the node schedulable, only if we cordoned it.
+    /// Makes the node schedulable if this run cordoned it.
     Uncordon,
     Settle,
-    /// Wait until what was moved runs again: the applications have as many Ready pods as before.
+    /// Waits until the affected applications have as many Ready pods as before.
     Aftermath,
     Unlock,
     Power,
-    /// Put back what a run changed on the way: see [`TemporaryChange`].
+    /// Reverts the run's temporary changes.
     Restore,
     Clear,
     Diagnose,
     Remedy,
-    /// Mark the nodes to come, so that the scheduler prefers the others.
+    /// Taints the remaining nodes so that the scheduler prefers others.
     Taint,
+    /// Runs the child run for one node of a rolling update.
     Turn,
     Command,
-    /// Every gate of the whole cluster, twice, at least 10 s apart, against how it was before the roll: at its end, and in
-    /// each turn after which a node stays cordoned.
+    /// Runs all cluster-wide checks twice, at least 10 seconds apart, against the state before the rolling update.
+    ///
+    /// This happens at the end and after each node that stays cordoned.
     Components,
     Untaint,
     RemoveMember,
     DeleteNode,
     Provision,
-    /// Wait until that machine has joined: a new Node object that is Ready, and a new etcd member.
+    /// Waits until the new machine has joined as a Ready node and etcd member.
     Join,
     Versions,
     Fetch,
-    /// `kubeadm upgrade` on the node.
+    /// Runs `kubeadm upgrade` on the node.
     Kubeadm,
     Kubelet,
     Before,
@@ -73,15 +76,16 @@ pub enum StepKind {
     Compact,
     Defragment,
     Disarm,
+    /// A manual step that the user performs and confirms.
     ByHand,
-    /// Runs a command of pitstop that only looks.
+    /// Runs a read-only pitstop command.
     Inspect,
-    /// How the probes of the run are doing.
+    /// Reports the results of the run's probes.
     Measure,
 }
 
 impl StepKind {
-    /// Whether the step changes the cluster, a host or a file; the others only read.
+    /// Returns `true` if the step changes the cluster, a host or a file.
     pub fn changes(self) -> bool {
         matches!(
             self,
@@ -117,20 +121,22 @@ impl StepKind {
         )
     }
 
-    /// Whether it goes on from the step before it without a confirmation of its own (waiting for what was asked for).
+    /// Returns `true` if the step needs no confirmation because it only waits for the effects of earlier ones.
     pub fn follows(self) -> bool {
         matches!(self, Self::Down | Self::Back | Self::Join | Self::Aftermath)
     }
 
+    /// Returns `true` for the steps that wait for, verify and uncordon a returning node.
     pub fn is_after_reboot(self) -> bool {
         matches!(self, Self::Down | Self::Back | Self::Join | Self::Verify | Self::Uncordon | Self::Settle)
     }
 
-    /// Whether it puts something back: that needs no lock, and goes on after the lock was lost.
+    /// Returns `true` if the step undoes something. Such a step needs no lock and runs even after the lock is lost.
     pub fn puts_back(self) -> bool {
         matches!(self, Self::Uncordon | Self::Unlock | Self::Restore | Self::Untaint | Self::After)
     }
 
+    /// Returns the stable name used in files and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Preflight => "preflight",
@@ -180,7 +186,7 @@ impl StepKind {
         }
     }
 
-    /// The same for people. Files and JSON keep [`Self::name`].
+    /// Returns the display name. Files and JSON use `name` instead.
     pub fn label(self) -> &'static str {
         match self {
             Self::Residual => "check it is empty",
@@ -199,44 +205,48 @@ impl StepKind {
     }
 }
 
+/// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     pub kind: StepKind,
-    /// The node it is about; `None` = none in particular (snapshot).
+    /// The target node, or `None` if the step is not specific to a node.
     #[serde(default)]
     pub node: Option<NodeName>,
+    /// A description of the step.
     pub what: String,
+    /// The equivalent command line.
     pub command: String,
+    /// The names of the checks that the step evaluates.
     pub gates: Vec<GateId>,
-    /// Its deadline; zero = none.
+    /// The step's timeout, or zero for none.
     #[serde(rename = "timeout_seconds", alias = "timeout", with = "super::time::seconds")]
     pub timeout: Duration,
-    /// Whether `K` may skip it.
+    /// Whether the user may skip the step with `K`.
     pub may_skip: bool,
-    /// How it is undone; `None` = nothing to undo.
+    /// How the step is undone, or `None` if there is nothing to undo.
     pub undo: Option<String>,
-    /// What it does not check yet, in words: shown, so that nobody relies on it.
+    /// Conditions that the step does not verify, shown so that users do not rely on them.
     pub unchecked: Vec<String>,
-    /// What has to be typed to confirm it, where a key is not enough.
+    /// The text that the user must type to confirm the step, if a key press is not enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub typed: Option<String>,
-    /// It is not confirmed before then.
+    /// The earliest time at which the step can be confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Stamp>,
-    /// Why it does not apply here: it is shown and passed over without a question. `None` = it applies.
+    /// The reason why the step does not apply, if any. Such a step is shown but skipped without a prompt.
     #[serde(default)]
     pub not_applicable: Option<String>,
-    /// What a [`StepKind::Restore`] puts back; `None` = all that the run has to put back.
+    /// The change that a `Restore` step reverts. If `None`, it reverts all of the run's temporary changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "debt")]
     pub puts_back: Option<Box<TemporaryChange>>,
-    /// What the rehearsal of this run said of it; `None` = it was not rehearsed.
+    /// The step's result in the simulation, if the run was simulated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsed: Option<Box<Said>>,
 }
 
 impl Step {
-    /// The change that it is there for, where that is one which an undo takes back or makes.
+    /// Returns the change that the step makes, if it is one that undo tracks.
     pub fn change(&self) -> Option<Change> {
         match self.kind {
             StepKind::Cordon => self.node.clone().map(Change::Cordon),
@@ -247,11 +257,12 @@ impl Step {
         }
     }
 
+    /// Creates a step on `node` with the short timeout.
     pub fn on(kind: StepKind, node: &NodeName, what: impl Into<String>, command: impl Into<String>) -> Self {
         Self { node: Some(node.clone()), timeout: SHORT, ..Self::new(kind, what, command) }
     }
 
-    /// A step that reads no gates, has no deadline, cannot be skipped and leaves nothing to undo.
+    /// Creates a step with no checks, timeout or undo that cannot be skipped.
     pub fn new(kind: StepKind, what: impl Into<String>, command: impl Into<String>) -> Self {
         Self {
             kind,
@@ -272,31 +283,35 @@ impl Step {
     }
 }
 
+/// The default timeout of a step on a node.
 pub const SHORT: Duration = Duration::from_mins(2);
 
+/// The steps and options of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub kind: Kind,
-    /// The nodes, in order; empty for a snapshot.
+    /// The target nodes in order. Empty for a snapshot.
     pub nodes: Vec<NodeName>,
     pub steps: Vec<Step>,
     #[serde(default)]
     pub drain: DrainOptions,
     #[serde(default)]
     pub lock: LockChoice,
+    /// Whether the user accepted a control-plane outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outage: bool,
+    /// The checks that the user accepted, by name, each with a reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accept: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolve: Option<Resolution>,
-    /// The roll that it is a part of: its lock covers this run too.
+    /// The rolling update that this run is part of, whose lock also covers this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<RunId>,
-    /// What a machine whose power is cut boots from next.
+    /// The next boot device, for a power cycle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_boot: Option<NextBoot>,
-    /// How a roll goes, and in which order.
+    /// The options and node order of a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roll: Option<Box<Roll>>,
 }

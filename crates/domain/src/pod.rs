@@ -1,4 +1,4 @@
-//! A pod as a small row: what counting, classification and prediction read.
+//! The compact representation of a pod used for counting, classification and forecasts.
 
 use super::feed::Row;
 use super::ids::{NodeName, PodKey, Text};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// `status.phase`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PodPhase {
-    /// Not all containers started yet, or not scheduled.
+    /// The pod is not scheduled, or not all of its containers have started.
     Pending,
     Running,
     Succeeded,
@@ -30,31 +30,34 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// A kind that comes with the API server: its controller goes by its spec alone.
+    /// Returns `true` for a built-in Kubernetes kind, whose controller acts only on its spec.
     pub fn is_builtin(&self) -> bool {
         matches!(self.api_version.as_str(), "v1" | "apps/v1" | "batch/v1")
     }
 }
 
+/// The fields of a Pod that pitstop uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodRow {
     pub key: PodKey,
     pub node: Option<NodeName>,
     pub phase: PodPhase,
     pub ready: bool,
+    /// The time of the last change in readiness.
     pub ready_changed: Option<Stamp>,
-    /// `deletionTimestamp` (the end of grace), when it is being deleted.
+    /// The `deletionTimestamp` of a terminating pod, which marks the end of its grace period.
     pub deleting: Option<Stamp>,
-    /// `terminationGracePeriodSeconds`, or the deletion's own.
+    /// `terminationGracePeriodSeconds`, or the grace period of the deletion in progress.
     pub grace_secs: i64,
     pub owner: Option<Shared<Owner>>,
-    /// A mirror of a static pod (annotation `kubernetes.io/config.mirror`).
+    /// Whether this is the mirror of a static pod (annotation `kubernetes.io/config.mirror`).
     pub mirror: bool,
-    /// Hash of a static pod's manifest (annotation `kubernetes.io/config.hash`); `None` = no static pod, or not said.
+    /// The hash of a static pod's manifest (annotation `kubernetes.io/config.hash`), if present.
     #[serde(default)]
     pub manifest: Option<String>,
     /// Names of `emptyDir` volumes.
     pub empty_dirs: Vec<String>,
+    /// The names of its PersistentVolumeClaims.
     pub claims: Vec<String>,
     pub labels: Shared<BTreeMap<String, String>>,
     /// `spec.priority`.
@@ -65,17 +68,17 @@ pub struct PodRow {
     /// The earliest `startedAt` of its running containers, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Stamp>,
-    /// The first waiting reason of a container (`CrashLoopBackOff`, …) or the reason it is unschedulable.
+    /// The first container waiting reason, such as `CrashLoopBackOff`, or the reason why the pod is unschedulable.
     pub waiting: Option<String>,
-    /// Finalizers: the pod does not go before they are removed.
+    /// Finalizers, which must be removed before the pod disappears.
     pub finalizers: Vec<String>,
     /// `spec.nodeSelector`.
     pub node_selector: Shared<BTreeMap<String, String>>,
-    /// Tolerates everything or `node.kubernetes.io/unschedulable` (may be placed on a cordoned node).
+    /// Whether the pod tolerates `node.kubernetes.io/unschedulable` or all taints, and so can run on a cordoned node.
     pub tolerates_cordon: bool,
     #[serde(default)]
     pub requests: Amounts,
-    /// What else decides where it may run; `None` = nothing, as for most.
+    /// Other scheduling constraints. Most pods have none.
     #[serde(default)]
     pub rules: Option<Shared<Rules>>,
     pub created: Option<Stamp>,
@@ -83,37 +86,40 @@ pub struct PodRow {
 
 const USUAL_FINALIZERS: [&str; 3] = ["batch.kubernetes.io/job-tracking", "foregroundDeletion", "orphan"];
 
-/// Labels with the hash in which a ReplicaSet's name ends: of Deployments, and of Argo's Rollouts.
+/// Labels that hold the hash suffix of a ReplicaSet's name, for Deployments and Argo Rollouts.
 const HASHES: [&str; 2] = ["pod-template-hash", "rollouts-pod-template-hash"];
 
 impl PodRow {
+    /// Returns the finalizers other than those that Kubernetes itself removes.
     pub fn holders(&self) -> Vec<&str> {
         let all = self.finalizers.iter().map(String::as_str);
         all.filter(|finalizer| !USUAL_FINALIZERS.contains(finalizer)).collect()
     }
 
-    /// Succeeded or Failed: nothing runs any more.
+    /// Returns `true` if the pod has succeeded or failed.
     pub fn is_finished(&self) -> bool {
         matches!(self.phase, PodPhase::Succeeded | PodPhase::Failed)
     }
 
-    /// Why no node takes it, in the scheduler's words.
+    /// Returns the scheduler's message if the pod is unschedulable.
     pub fn unplaced(&self) -> Option<&str> {
         self.waiting.as_deref().filter(|why| self.node.is_none() && why.starts_with("Unschedulable"))
     }
 
+    /// Returns `true` if `claim` belongs to one of the pod's generic ephemeral volumes.
     pub fn is_ephemeral(&self, claim: &str) -> bool {
         let mut own = self.rules.iter().flat_map(|rules| &rules.ephemeral);
         let volume = claim.strip_prefix(self.key.name.as_str()).and_then(|rest| rest.strip_prefix('-'));
         volume.is_some_and(|volume| own.any(|own| own == volume))
     }
 
-    /// How long it stays on a node that does not answer.
+    /// Returns how long the pod stays bound to an unreachable node.
     pub fn stays_for(&self) -> StaysFor {
         self.rules.as_ref().and_then(|rules| rules.stays_for).unwrap_or(StaysFor::USUAL)
     }
 
-    /// The workload that it is of, by its own words: a ReplicaSet is named after its Deployment and the hash that labels its pods.
+    /// Returns the name of the pod's workload, derived from the pod alone. For a ReplicaSet, the template hash is
+    /// stripped to get the Deployment's name.
     pub fn workload(&self) -> Option<&str> {
         let owner = self.owner.as_ref()?.name.as_str();
         let hash = HASHES.iter().find_map(|label| self.labels.get(*label));
@@ -121,17 +127,18 @@ impl PodRow {
         Some(base.unwrap_or(owner))
     }
 
-    /// Its workload, or itself where it has none.
+    /// Returns the name of the pod's workload, or its own name if it has no owner.
     pub fn application(&self) -> &str {
         self.workload().unwrap_or(&self.key.name)
     }
 
+    /// Returns the hash that identifies the pod's template or controller revision.
     pub fn template(&self) -> Option<&str> {
         let mut labels = HASHES.iter().chain(&["controller-revision-hash"]);
         labels.find_map(|label| self.labels.get(*label)).map(String::as_str)
     }
 
-    /// Takes over what is equal in another pod, so that it is stored once: pods of one owner differ in little.
+    /// Shares equal fields with `other` to save memory. Pods of one owner differ very little.
     pub fn share(&mut self, like: &Self) {
         fn take<T: Clone + PartialEq>(own: &mut T, other: &T) {
             if own == other {
@@ -149,12 +156,12 @@ impl PodRow {
         take(&mut self.priority_class, &like.priority_class);
     }
 
-    /// Whether it runs on its node until a drain moves it: not of a DaemonSet, not the node's own, not ended.
+    /// Returns `true` unless the pod is finished, a DaemonSet pod or a mirror pod.
     pub fn has_to_move(&self) -> bool {
         !self.is_finished() && !self.is_daemon() && !self.mirror
     }
 
-    /// Controlled by a DaemonSet of `apps/v1` — the only apiVersion that `kubectl drain` takes for one.
+    /// Returns `true` if an `apps/v1` DaemonSet controls the pod. `kubectl drain` recognizes no other API version.
     pub fn is_daemon(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.kind == "DaemonSet" && owner.api_version == "apps/v1")
     }
@@ -167,7 +174,7 @@ impl Row for PodRow {
     }
 }
 
-/// A running, ready pod of one ReplicaSet on `worker-1`, for tests.
+/// Builds a running, Ready ReplicaSet pod on `worker-1` for tests.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample(namespace: &str, name: &str) -> PodRow {
     PodRow {
@@ -207,7 +214,7 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
     }
 }
 
-/// The same of an application: its owner, and its label `app`.
+/// Builds a test pod whose owner and `app` label are named `app`.
 #[cfg(any(test, feature = "samples"))]
 pub fn sample_of(namespace: &str, app: &str, name: &str) -> PodRow {
     let owner = Owner {

@@ -1,4 +1,4 @@
-//! Power of a machine, as its management controller tells.
+//! The power state and boot device of a machine, as exposed by its management controller (BMC).
 
 use super::report::Report;
 use super::time::Stamp;
@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
+/// The power state that a BMC reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PowerState {
     On,
     Off,
-    /// Something else, in the controller's words (`PoweringOn`).
+    /// Another state, as the BMC reports it, such as `PoweringOn`.
     Other(String),
 }
 
@@ -25,15 +26,15 @@ impl fmt::Display for PowerState {
     }
 }
 
-/// An answer about a machine's power, and when it was given.
+/// The result of querying a machine's power state, with the time of the query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerReading {
     pub at: Stamp,
-    /// The state, or why it is not known.
+    /// The state, or the reason why it could not be read.
     pub state: Result<PowerState, Report>,
 }
 
-/// What a machine boots from next, once. The words are those of `ipmitool chassis bootdev`.
+/// The device for the next boot only. The names match `ipmitool chassis bootdev`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NextBoot {
@@ -44,6 +45,7 @@ pub enum NextBoot {
 }
 
 impl NextBoot {
+    /// Returns the device name as `ipmitool` spells it.
     pub fn word(self) -> &'static str {
         match self {
             Self::Pxe => "pxe",

@@ -1,5 +1,6 @@
-//! What a run showed when it was played on a copy of its cluster: data for the report, for programs, and for the real run,
-//! which is held against it.
+//! The results of simulating a run on a copy of its cluster.
+//!
+//! They are used for the report, for JSON output and for comparison with the real run.
 
 mod listener;
 mod said;
@@ -16,33 +17,39 @@ use super::time::seconds;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// The result of one simulation of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Played {
     pub state: RunState,
     #[serde(rename = "took_seconds", with = "seconds")]
     pub took: Duration,
-    /// Every step of every node, in the order in which they ended.
+    /// The steps of all nodes, in the order in which they ended.
     pub steps: Vec<Stretch>,
     pub blocks: Vec<RehearsedBlock>,
+    /// The pods that were unschedulable.
     pub unplaced: Vec<Unplaced>,
+    /// The lowest healthy count of each PDB.
     pub budgets: Vec<Lowest>,
+    /// The points at which the run needed a user.
     pub person: Vec<NeedsSomebody>,
 }
 
+/// The timing and outcome of one simulated step. Times are relative to the start of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stretch {
     #[serde(rename = "at_seconds", with = "seconds")]
     pub at: Duration,
     #[serde(rename = "took_seconds", with = "seconds")]
     pub took: Duration,
-    /// The node; `None` = a step of the whole run.
+    /// The node, or `None` for a step of the whole run.
     pub node: Option<NodeName>,
     pub step: StepKind,
+    /// Whether the step succeeded or was not needed.
     pub well: bool,
     pub words: String,
 }
 
-/// A budget that let nothing go from a node for a while.
+/// A period during which a PDB blocked evictions from a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RehearsedBlock {
     #[serde(rename = "at_seconds", with = "seconds")]
@@ -54,12 +61,13 @@ pub struct RehearsedBlock {
     pub pods: Vec<String>,
     pub why: String,
     pub waiting: Waiting,
+    /// Whether the block cleared without intervention.
     pub ended: bool,
-    /// What would have avoided it, the safest first.
+    /// Measures that would have avoided the block, safest first.
     pub avoid: Vec<String>,
 }
 
-/// A pod for which there was no place.
+/// A pod that was unschedulable during the simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unplaced {
     #[serde(rename = "at_seconds", with = "seconds")]
@@ -73,7 +81,7 @@ pub struct Unplaced {
     pub avoid: Vec<String>,
 }
 
-/// The lowest that a budget went.
+/// The lowest number of healthy pods that a PDB had during the simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lowest {
     pub budget: BudgetKey,
@@ -84,47 +92,50 @@ pub struct Lowest {
     pub before: i64,
 }
 
-/// A moment at which the run did not go on without somebody.
+/// A point at which the run could not continue without a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeedsSomebody {
     #[serde(rename = "at_seconds", with = "seconds")]
     pub at: Duration,
-    /// The node; `None` = the whole run.
+    /// The node, or `None` for the whole run.
     pub node: Option<NodeName>,
     pub step: StepKind,
     pub why: String,
     pub avoid: Vec<String>,
 }
 
-/// A run and how it was played.
+/// The results of simulating a run one or more times.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rehearsal {
     pub context: String,
-    /// When the copy was taken, RFC 3339.
+    /// The time at which the cluster was copied, in RFC 3339 format.
     pub taken: String,
     pub kind: Kind,
-    /// What a roll did to each node.
+    /// The action that a rolling update performed on each node.
     #[serde(default)]
     pub action: RollAction,
     pub nodes: Vec<NodeName>,
+    /// The number of simulations.
     pub times: usize,
     #[serde(rename = "median_seconds", with = "seconds")]
     pub median: Duration,
-    /// What nine of ten plays did not exceed.
+    /// The 90th percentile of the simulated durations.
     #[serde(rename = "slow_tenth_seconds", with = "seconds")]
     pub slow: Duration,
     pub play: Played,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<RehearsedBlock>,
-    /// What the copy does not know, or does otherwise than the cluster.
+    /// Aspects of the cluster that the simulation omits or models differently.
     pub unknown: Vec<String>,
 }
 
 impl Played {
+    /// Returns `true` if the run finished without intervention and every pod was eventually scheduled.
     pub fn is_smooth(&self) -> bool {
         self.state == RunState::Done && self.person.is_empty() && self.unplaced.iter().all(|pod| pod.ended)
     }
 
+    /// Returns the last record of `step` on `node`.
     pub fn step(&self, node: Option<&NodeName>, step: StepKind) -> Option<&Stretch> {
         self.steps.iter().rev().find(|one| one.node.as_ref() == node && one.step == step)
     }

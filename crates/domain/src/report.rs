@@ -1,57 +1,61 @@
-//! What went wrong, as data that may cross into the console, a journal or JSON.
+//! A serializable error type for the console, journals and JSON output.
 
 use super::host::NoLogin;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a failure means for the next step; decided by codes and causes, never by text.
+/// The category of a failure, which determines how callers react. It is derived from status codes and causes, never
+/// from message text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureKind {
-    /// The credentials were not accepted (HTTP 401, SSH authentication, TLS client certificate).
+    /// The credentials were rejected (HTTP 401, SSH authentication or TLS client certificate).
     Unauthorized,
-    /// Known, but not allowed (HTTP 403).
+    /// The user is authenticated but lacks permission (HTTP 403).
     Forbidden,
     /// The object does not exist (HTTP 404).
     NotFound,
-    /// Somebody else changed the object, or a precondition did not hold (HTTP 409).
+    /// The object was modified concurrently, or a precondition failed (HTTP 409).
     Conflict,
-    /// A list or watch is too old to go on (HTTP 410).
+    /// The resource version of a list or watch has expired (HTTP 410).
     Gone,
-    /// Asked to come back later (HTTP 429 without a budget's cause).
+    /// The request was rate limited (HTTP 429 not caused by a PDB).
     Throttled,
-    /// A name cannot be resolved, a connection is refused or lost.
+    /// Name resolution failed, or the connection was refused or lost.
     Unreachable,
     Timeout,
-    /// The other side's identity is not the expected one (TLS certificate, SSH host key, cluster or boot id).
+    /// The peer's identity does not match (TLS certificate, SSH host key, cluster ID or boot ID).
     Identity,
-    /// The other side said no for a reason of its own (validation, webhook, sudo, inhibitor).
+    /// The peer rejected the request (validation, webhook, sudo or inhibitor).
     Refused,
-    /// pitstop itself said no (policy, gate, missing permit).
+    /// pitstop refused the operation (policy, failed check or missing permit).
     Denied,
-    /// A local matter: configuration, file, disk.
+    /// A local configuration, file or disk error.
     Local,
     Unexpected,
     Cancelled,
 }
 
 impl FailureKind {
+    /// Returns whether a retry may succeed.
     pub fn is_passing(self) -> bool {
         matches!(self, Self::Throttled | Self::Unreachable | Self::Timeout | Self::Conflict | Self::Gone)
     }
 }
 
-/// A failure in words: what happened, why, and what to do next.
+/// A failure with its message, causes and an optional hint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub kind: FailureKind,
-    /// One sentence: what could not be done to what.
+    /// One sentence that states which operation failed on which object.
     pub message: String,
-    /// The chain of reasons, outermost first.
+    /// The chain of causes, outermost first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<String>,
+    /// A suggestion for how to fix the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// The reason why logging in to a host failed, if that caused the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_login: Option<NoLogin>,
 }
@@ -61,18 +65,21 @@ impl Report {
         Self { kind, message: message.into(), causes: Vec::new(), hint: None, no_login: None }
     }
 
+    /// Appends a cause to the chain.
     #[must_use]
     pub fn because(mut self, cause: impl Into<String>) -> Self {
         self.causes.push(cause.into());
         self
     }
 
+    /// Sets the hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
+    /// Formats the failure as `message: cause: cause (hint)`.
     pub fn line(&self) -> String {
         let mut line = self.message.clone();
         for cause in &self.causes {

@@ -1,4 +1,6 @@
-//! How to get an etcd back from a snapshot, as commands with the reader's own paths and names. Printed, never run. Pure.
+//! Generates instructions for restoring etcd from a snapshot, using the cluster's own paths and names.
+//!
+//! The commands are only printed, never executed. This module performs no I/O.
 
 mod quorum;
 
@@ -12,39 +14,45 @@ use super::text::{clean, count};
 use crate::cmd;
 use serde::Serialize;
 
+/// The snapshot to restore from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSource {
+    /// The local path of the snapshot.
     pub file: String,
+    /// The snapshot's file name, which is also used on the members' hosts.
     pub name: String,
-    /// SHA-256 of it, in hex.
+    /// The snapshot's SHA-256 digest in hex.
     pub sha256: String,
-    /// The sealed file that it is in, and that one's SHA-256, when it has to be opened first.
+    /// The path and SHA-256 digest of the encrypted file, if the snapshot must be decrypted first.
     pub sealed: Option<(String, String)>,
     pub cluster_id: String,
     pub revision: i64,
+    /// The etcd version.
     pub version: String,
+    /// Whether etcd had quorum when the snapshot was taken.
     pub has_quorum: bool,
+    /// A timestamp that makes directory names and the cluster token unique.
     pub stamp: String,
-    /// A member that runs and knows more than the snapshot: its name and revision.
+    /// The name and revision of a running member that is ahead of the snapshot, if any.
     pub newer: Option<(String, i64)>,
 }
 
-/// A member as it was when the snapshot was taken.
+/// An etcd member at the time of the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     pub id: String,
-    /// Its name; empty = never started.
+    /// The member name, which is empty if the member never started.
     pub name: String,
     pub node: Option<NodeName>,
     pub url: Option<String>,
     pub learner: bool,
-    /// Whether nothing of it answers any more, or it is not to be restored on by the engineer's word.
+    /// Whether the member is unreachable or the user excluded it from the restore.
     pub is_lost: bool,
 }
 
-/// Those that the way is for, and those that join anew.
+/// The voting members, split into those to restore and those that rejoin afterwards.
 struct Members<'a> {
-    /// Restored; the others when no member is left.
+    /// The members to restore. If all members are lost, this contains all of them.
     here: Vec<&'a Peer>,
     lost: Vec<&'a Peer>,
 }
@@ -57,6 +65,7 @@ impl<'a> Members<'a> {
     }
 }
 
+/// One titled section of the restore instructions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RestoreStep {
     pub what: String,
@@ -64,6 +73,7 @@ pub struct RestoreStep {
     pub lines: Vec<String>,
 }
 
+/// Restore instructions, consisting of warnings and ordered steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Recipe {
     pub notes: Vec<String>,
@@ -76,7 +86,7 @@ fn part(what: &str, lines: impl IntoIterator<Item = String>) -> RestoreStep {
     RestoreStep { what: what.to_owned(), lines: lines.into_iter().map(one_line).collect() }
 }
 
-/// Writes the recipe. Without a place the one of kubeadm is assumed, and said.
+/// Builds the restore instructions. If `location` is `None`, assumes kubeadm's paths and adds a note about that.
 pub fn recipe(source: &RestoreSource, peers: &[Peer], place: Option<&EtcdLocation>) -> Recipe {
     let Members { here: usable, lost } = Members::of(peers);
     let mut notes = notes(source, peers, &usable, &lost);
@@ -105,12 +115,15 @@ pub fn recipe(source: &RestoreSource, peers: &[Peer], place: Option<&EtcdLocatio
     Recipe { notes, parts }
 }
 
+/// Returns the commands that create a kubeadm join token on the host `from`, and a certificate key for a control-plane
+/// node.
 pub fn join_keys(from: &str, is_master: bool) -> Vec<String> {
     let certificates = ssh_script(from, "sudo kubeadm init phase upload-certs --upload-certs");
     let token = ssh_script(from, "sudo kubeadm token create --print-join-command");
     is_master.then_some(certificates).into_iter().chain([token]).collect()
 }
 
+/// Returns the instructions for removing the old SSH host key of `node` and joining it to the cluster.
 pub fn join_on(node: &str, is_master: bool) -> [String; 2] {
     let with = if is_master {
         " with --control-plane --certificate-key and the key, good for two hours"
@@ -123,12 +136,12 @@ pub fn join_on(node: &str, is_master: bool) -> [String; 2] {
     ]
 }
 
-/// What watches the API holds revisions that do not exist any more.
+/// Builds the step that restarts API clients, whose caches hold revisions that no longer exist.
 fn afterwards(peers: &[&Peer], distribution: Distribution) -> RestoreStep {
     let mut lines =
         vec!["# caches hold revisions that do not exist any more: restart what watches the API".to_owned()];
     if !matches!(distribution, Distribution::K3s | Distribution::Rke2) {
-        // the kubelet starts them again
+        // The kubelet restarts them.
         let stop = "sudo pkill \"^kube-(controller|scheduler)\"";
         lines.extend(peers.iter().map(|peer| ssh_script(host(peer), stop)));
     }
@@ -157,7 +170,7 @@ fn rejoin(
             Distribution::Kubeadm => {
                 lines.extend([
                     format!("# {name}: switch it on now, or set up a new machine of that name"),
-                    // the old etcd, which has just started again, may write once more after it was emptied
+                    // The old etcd has just restarted and may write again after the reset.
                     ssh_script(name, &format!("sudo kubeadm reset --force && sudo rm -rf {dir}/member")),
                     cmd!("kubectl delete node {}", name),
                 ]);
@@ -181,7 +194,8 @@ fn rejoin(
     part("let the others join again, one after the other", lines)
 }
 
-/// etcd's own client on a member's host, with all that it needs there; it lies in the directory `programs`.
+/// Returns the `etcdctl` invocation for a member's host, including endpoint and certificates. `bin_dir` is the
+/// directory of the binary.
 fn client(peer: &Peer, place: Option<&EtcdLocation>, programs: &str) -> String {
     let usual = || {
         let certs = ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"];
@@ -252,15 +266,15 @@ fn before(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
     part("before anything is stopped", lines)
 }
 
-/// How members are stopped and started.
+/// The commands that stop and start an etcd member.
 struct EtcdService {
     stop: &'static str,
     start: &'static str,
-    /// The directory of etcd's own programs, when it is not one of the usual.
+    /// The directory of the etcd binaries, or an empty string if they are on the `PATH`.
     programs: &'static str,
 }
 
-/// As static pods: the kubelet stops what has no manifest, which takes it a while.
+/// etcd as a static pod. The kubelet takes a while to stop a pod after its manifest is removed.
 const STATIC: EtcdService = EtcdService {
     stop: "sudo mkdir -p /etc/kubernetes/stopped && sudo mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/stopped/ && while pgrep -x etcd >/dev/null; do sleep 1; done",
     start: "sudo mv /etc/kubernetes/stopped/etcd.yaml /etc/kubernetes/manifests/",
@@ -281,8 +295,8 @@ fn restoring(source: &RestoreSource, peers: &[&Peer], dir: &str, programs: &str)
     let bump = if may_bump(&source.version) { " --bump-revision 1000000000 --mark-compacted" } else { "" };
     let (tool, stamp) = (tool(&source.version, programs), &source.stamp);
     let restore = |peer: &Peer| {
-        // beside the old data, and moved in: the directory itself may be a disk of its own, which cannot be moved. As root it writes
-        // root's files: whoever owned the old ones owns the new ones
+        // Restore next to the old data and then move it into place, because the data directory may be a mount point.
+        // The restore runs as root, so copy the ownership from the old files.
         format!(
             "sudo {tool} snapshot restore /var/tmp/{} --name {} --initial-cluster {cluster} --initial-cluster-token restored-{stamp} --initial-advertise-peer-urls {} --data-dir {dir}/new-{stamp}{bump} && sudo chown -R --reference={dir}/before-{stamp}/member {dir}/new-{stamp} && sudo mv {dir}/new-{stamp}/member {dir}/ && sudo rmdir {dir}/new-{stamp}",
             quote(&source.name),
@@ -360,19 +374,19 @@ fn members(
     ]
 }
 
-/// What restores: before 3.5 there is no `etcdutl`.
+/// Returns the command that restores a snapshot. Versions before 3.5 have no `etcdutl`.
 fn tool(version: &str, programs: &str) -> String {
     let is_old = parse_version(version).is_some_and(|version| version < (3, 5, 0));
     if is_old { format!("env ETCDCTL_API=3 {programs}etcdctl") } else { format!("{programs}etcdutl") }
 }
 
-/// Whether `etcdutl` of the server's version knows the flags that keep revisions from going back.
+/// Returns whether this version's restore tool has the flags that keep the revision from decreasing.
 fn may_bump(version: &str) -> bool {
     parse_version(version)
         .is_some_and(|version| version >= (3, 5, 10) || ((3, 4, 27)..(3, 5, 0)).contains(&version))
 }
 
-/// k3s and RKE2 restore on one server; the others join anew.
+/// Builds the steps for k3s and RKE2, which restore on one server and let the others rejoin.
 fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Vec<RestoreStep> {
     let server = if name == "k3s" { "k3s" } else { "rke2-server" };
     let hosts: Vec<&str> = peers.iter().map(|peer| host(peer)).collect();

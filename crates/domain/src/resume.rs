@@ -1,22 +1,24 @@
-//! Going on with a run that another process left: which of its steps are looked at again, and which runs can be gone on with.
+//! Decides whether an interrupted run can be resumed and which of its steps run again.
 //!
-//! A step that ended well is not believed because a journal says so: until the reboot was asked for it is carried out once
-//! more, as each step reads first and changes only what is missing. From then on the way leads forward only; what lies before the
-//! reboot is not repeated, and the reboot itself is asked for again only when the boot id proves that it did not happen.
+//! The journal alone is not trusted. Until the reboot has been requested, completed steps run again, which is safe
+//! because each step reads the current state and changes only what is missing. After that, the steps before the reboot
+//! are not repeated, and the reboot is requested again only if the boot ID proves that it did not happen.
 
 use super::plan::{Kind, StepKind};
 use super::run::{Outcome, RunState, RunView, Skip, StepState, StepView};
 
-/// What is done about a step when its run is gone on with.
+/// The action to take for a step when its run is resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnResume {
+    /// Keeps the recorded result.
     Keep,
-    /// It is carried out once more without a question: it ended well, so that it should find nothing to do.
+    /// Runs the step again without confirmation. It succeeded before, so it should have nothing to do.
     Look,
+    /// Runs the step normally.
     Go,
 }
 
-/// Why a run cannot be gone on with; `None` = it can.
+/// Returns the reason why a run cannot be resumed, or `None` if it can.
 pub fn obstacle(view: &RunView) -> Option<String> {
     match view.state {
         RunState::Done if view.ended.is_some() => Some("it is done".to_owned()),
@@ -28,8 +30,10 @@ pub fn obstacle(view: &RunView) -> Option<String> {
     }
 }
 
-/// What is done about each step of the plan. `has_asked` = the reboot may have been asked for, the upgrade was begun, or the first
-/// thing of a node that is lost may have been removed.
+/// Returns the action for each step of the plan.
+///
+/// `request_sent` is true if the reboot may have been requested, the upgrade has started, or the removal of a lost node
+/// may have begun.
 pub fn course(view: &RunView, has_asked: bool) -> Vec<OnResume> {
     let steps: Vec<&StepView> = view.steps.iter().filter(|step| !step.is_undo).collect();
     steps.iter().map(|step| one(view, &steps, step, has_asked)).collect()
@@ -37,7 +41,7 @@ pub fn course(view: &RunView, has_asked: bool) -> Vec<OnResume> {
 
 fn one(view: &RunView, steps: &[&StepView], step: &StepView, has_asked: bool) -> OnResume {
     if !step.state.has_passed() {
-        // steps before a reboot that was asked for are not begun any more, however they ended
+        // Once the reboot has been requested, earlier steps are not started again, whatever their outcome.
         let is_after_patch = step.step.kind == StepKind::Recheck && is_patching(view);
         let is_passed = has_asked && is_before_reboot(step.step.kind) && !is_after_patch;
         return if is_passed && step.step.kind != StepKind::Lock { OnResume::Keep } else { OnResume::Go };
@@ -134,7 +138,7 @@ mod tests {
         Step { node: Some("cp-1".into()), ..Step::new(kind, String::new(), String::new()) }
     }
 
-    /// A reboot whose first `done` steps ended well.
+    /// Builds a reboot run whose first `done` steps succeeded.
     fn view(done: usize) -> RunView {
         let steps = WAY.iter().enumerate().map(|(at, kind)| {
             let mut view = StepView::new(step(*kind), false);
@@ -155,7 +159,7 @@ mod tests {
     #[test]
     fn before_the_reboot_everything_is_looked_at_again() {
         assert_eq!(of(8, false, OnResume::Go), WAY[8..]);
-        // the forecast of a drain that was begun is history
+        // The forecast is not repeated once the drain has started.
         let looked: Vec<StepKind> =
             WAY[..8].iter().copied().filter(|kind| *kind != StepKind::Predict).collect();
         assert_eq!(of(8, false, OnResume::Look), looked);

@@ -1,5 +1,6 @@
-//! Rollouts of the workloads in `kube-system`: somebody has changed a pod template, and pods of the new one take the place of
-//! the others. Read off the pods alone, whoever makes the change.
+//! Detects rollouts of workloads in `kube-system`.
+//!
+//! Rollouts are inferred from the pods alone, so it does not matter who changed the pod template.
 
 use super::cluster::Pods;
 use super::feed::{Delta, Observation};
@@ -14,9 +15,11 @@ const HOME: &str = "kube-system";
 
 const EVERY: Duration = Duration::from_secs(10);
 
-/// All pods have to be new and Ready for so long: between an old pod and its successor there is a moment without either.
+/// How long all pods must be Ready on one template before a rollout counts as finished. This covers the gap between an
+/// old pod and its replacement.
 const STEADY: Duration = Duration::from_secs(5);
 
+/// Tracks the rollouts in `kube-system`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollouts {
     workloads: BTreeMap<String, WorkloadTemplates>,
@@ -25,13 +28,16 @@ pub struct Rollouts {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct WorkloadTemplates {
-    /// The templates of its pods, the newest one last.
+    /// The templates of the workload's pods, newest last.
     templates: Vec<String>,
+    /// The last progress message and when it was reported.
     told: Option<(String, Stamp)>,
+    /// Since when all pods have been Ready on one template.
     steady: Option<Stamp>,
 }
 
 impl Rollouts {
+    /// Notes whether `observation` affects pods in `kube-system`.
     pub fn see(&mut self, seen: &Observation) {
         let Observation::Pods(deltas) = seen else { return };
         self.is_news |= deltas.iter().any(|delta| match delta {
@@ -40,6 +46,7 @@ impl Rollouts {
         });
     }
 
+    /// Returns a message for each rollout whose progress is due to be reported.
     pub fn look(&mut self, at: Stamp, pods: &Pods) -> Vec<String> {
         let goes_on = self.workloads.values().any(|workload| workload.told.is_some());
         if !std::mem::take(&mut self.is_news) && !goes_on {
@@ -92,7 +99,7 @@ impl WorkloadTemplates {
         Some(words)
     }
 
-    /// Adds the templates that were not there before, by their first pod.
+    /// Appends new templates, ordered by the creation time of their first pod.
     fn learn(&mut self, pods: &[(&str, &PodRow)]) {
         let present: BTreeSet<&str> = pods.iter().map(|(template, _)| *template).collect();
         let mut new: Vec<(Option<Stamp>, &str)> = present
@@ -114,7 +121,7 @@ mod tests {
     use crate::cluster::ClusterState;
     use crate::pod::{Owner, sample};
 
-    /// A pod of `coredns` with a template; the number tells when it was created.
+    /// Builds a `coredns` pod with the given template, created at time `number`.
     fn dns(number: i64, template: &str, ready: bool) -> PodRow {
         let owner = format!("coredns-{template}");
         let owner = Owner {
@@ -133,7 +140,7 @@ mod tests {
         }
     }
 
-    /// What is told `secs` after the beginning when these are the pods.
+    /// Returns the messages reported for `pods` at `secs` seconds after the start.
     fn look(rollouts: &mut Rollouts, secs: i64, pods: &[PodRow]) -> Vec<String> {
         let pods = Observation::Pods(vec![Delta::Reset(pods.iter().cloned().map(Into::into).collect())]);
         rollouts.see(&pods);
@@ -150,7 +157,7 @@ mod tests {
         let begun = [dns(1, "old", true), dns(2, "old", true), dns(3, "new", false)];
         let words = "kube-system/coredns is being rolled out: 0 of 3 pods Ready with the new template";
         assert_eq!(look(&mut seen, 1, &begun), [words]);
-        // a pod of the old template that a drain moves is no other rollout
+        // A drain that reschedules a pod of the old template does not start another rollout.
         let moved = [dns(4, "old", true), dns(3, "new", true)];
         assert_eq!(look(&mut seen, 2, &moved), [""; 0], "told of every ten seconds");
         let words = "kube-system/coredns is being rolled out: 1 of 2 pods Ready with the new template";
@@ -160,7 +167,7 @@ mod tests {
         let words = "kube-system/coredns is rolled out: 2 pods of the new template";
         assert_eq!(look(&mut seen, 18, &new), [words]);
         assert_eq!(look(&mut seen, 30, &new), [""; 0]);
-        // and back to what was there before
+        // Returning to the previous template is a new rollout.
         assert_eq!(look(&mut seen, 31, &[dns(3, "new", true), dns(6, "old", true)]).len(), 1);
     }
 

@@ -1,4 +1,4 @@
-//! A run as it goes: its events, and the view that they add up to (console, command line and report share it).
+//! The events and commands of a run, and the view built from them that the console, CLI and report share.
 
 mod result;
 pub mod text;
@@ -26,21 +26,23 @@ use super::window::Opening;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// The lifecycle state of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RunState {
     Waiting,
     Running,
     Paused,
-    /// A step failed; the run waits for a decision, or was left so.
+    /// A step failed. The run is waiting for a decision or ended in that state.
     Failed,
     Interrupted,
     Done,
-    /// Ended early by the engineer; what was changed has been undone as far as it can be.
+    /// The user ended the run early, and its changes were undone as far as possible.
     Aborted,
 }
 
 impl RunState {
+    /// Returns the state's display name.
     pub fn word(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -53,7 +55,7 @@ impl RunState {
         }
     }
 
-    /// As the end of a sentence about a run that is over.
+    /// Returns a phrase that completes a sentence about the run, such as `was aborted`.
     pub fn verb(self) -> &'static str {
         match self {
             Self::Failed => "failed",
@@ -64,25 +66,26 @@ impl RunState {
         }
     }
 
-    /// Whether the run is over (nothing more will happen without a new command line or `resume`).
+    /// Returns whether the run has ended and only a new command or `resume` can continue it.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::Aborted | Self::Interrupted)
     }
 }
 
-/// Why a step was not done.
+/// The reason why a step was skipped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum Skip {
-    /// The engineer left it out: what it would have put back is still as it was.
+    /// The user skipped the step, so anything that it would have reverted is still in place.
     LeftOut,
-    /// There was nothing to do, or it does not apply; in words.
+    /// The step had nothing to do or does not apply. Contains the explanation.
     Needless(String),
 }
 
 const LEFT_OUT: &str = "skipped by hand";
 
 impl Skip {
+    /// Returns the reason as text, which is also its serialized form.
     pub fn words(&self) -> &str {
         match self {
             Self::LeftOut => LEFT_OUT,
@@ -103,50 +106,53 @@ impl From<Skip> for String {
     }
 }
 
+/// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// As planned; what was achieved, in words.
+    /// The step succeeded. Contains a description of what it did.
     Done(String),
     Warned(String),
-    /// Not done, and why that is right (nothing to do, does not apply, skipped by the engineer).
+    /// The step had nothing to do, did not apply or was skipped by the user.
     Skipped(Skip),
     Failed(Report),
     Aborted,
 }
 
 impl Outcome {
-    /// Not done, as there is nothing to do; why, in words.
+    /// Creates the outcome of a step that had nothing to do.
     pub fn needless(words: impl Into<String>) -> Self {
         Self::Skipped(Skip::Needless(words.into()))
     }
 
+    /// Creates the outcome of a step that the user skipped.
     pub fn left_out() -> Self {
         Self::Skipped(Skip::LeftOut)
     }
 }
 
+/// The progress of a running step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub text: String,
     pub done: Option<u64>,
     pub total: Option<u64>,
-    /// Pods that were let go or are gone: those that still stop within their grace are among them.
+    /// The number of pods that were evicted or are gone, including those still within their grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<u64>,
     pub deadline: Option<Stamp>,
-    /// One line per thing that is waited for (a pod and why), what needs a look first.
+    /// One line for each item being waited for, such as a pod and the reason. Items that need attention come first.
     #[serde(default)]
     pub items: Vec<String>,
-    /// One line per thing that ended and is still of interest (a pod that went, and where its replacement runs).
+    /// One line for each finished item of interest, such as an evicted pod and where its replacement runs.
     #[serde(default)]
     pub ended: Vec<String>,
-    /// The pods that may not go yet because of a budget.
+    /// The pods whose eviction a PDB currently blocks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<BudgetWait>,
 }
 
-/// A pod that waits for the room of a budget.
+/// A pod that is waiting for its PDB to allow a disruption.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetWait {
     pub node: NodeName,
@@ -156,54 +162,57 @@ pub struct BudgetWait {
     pub waiting: Waiting,
 }
 
-/// What an engineer (or `--yes`) tells a run.
+/// A command sent to a run by the user or by `--yes`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunCommand {
-    /// Confirm the step that waits (its index, so that a late key cannot confirm another).
+    /// Confirms the waiting step. The index keeps a late key press from confirming a different step.
     Confirm(usize),
-    /// The same for a step that asks for a name.
+    /// Confirms a step that requires typing a name.
     Named {
         step: usize,
         name: String,
     },
-    /// Go on by itself until something is not green.
+    /// Continues without prompting until something needs attention.
     Automatic,
-    /// Stop after the present step; back to step by step.
+    /// Pauses after the current step and returns to step-by-step mode.
     Pause,
     Retry,
     Skip,
     Abort,
-    /// Take a gate that is not open for open, in this run and for a reason. What makes a reboot unsafe cannot be
-    /// accepted ([`unacceptable`](super::gate::unacceptable)).
+    /// Overrides a failed check for this run, with a reason. Checks that make a reboot unsafe cannot be overridden.
     Accept {
-        /// Index of the step that read it (so that a late answer cannot accept for another).
+        /// The index of the step that evaluated the check, so that a late response cannot apply to a different step.
         step: usize,
         gate: GateId,
         reason: String,
     },
+    /// Sets the settle time.
     Settle(Duration),
+    /// Sets the pause after each node of a role.
     Interval {
         role: PauseRole,
         #[serde(rename = "quiet_seconds", with = "super::time::seconds")]
         quiet: Duration,
     },
-    /// Put a node of a roll to the end of the queue (the index of its turn): what was begun on it is put back first.
+    /// Undoes the started work on the node with this step index and moves it to the end of the roll's queue.
     Postpone(usize),
-    /// End after the step under way, so that somebody else can go on with the run.
+    /// Stops after the current step so that someone else can resume the run.
     HandOver,
-    /// To the run of the node whose turn has this index.
+    /// Forwards a command to the node run with this step index.
     Turn {
         step: usize,
         order: Box<RunCommand>,
     },
+    /// Extends a step's timeout.
     Extend {
-        /// Its index (so that a late key cannot extend another).
+        /// The step index, so that a late key press cannot extend a different step.
         step: usize,
         by: Duration,
     },
 }
 
+/// The payload of a `RunEvent`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum RunChange {
@@ -216,7 +225,7 @@ pub enum RunChange {
     },
     StepStarted {
         step: usize,
-        /// 1 for the first time.
+        /// The attempt number, starting at 1.
         attempt: u32,
     },
     Progressed {
@@ -227,11 +236,12 @@ pub enum RunChange {
         step: usize,
         gate: Gate,
     },
-    /// From here on the step's irrevocable request may have arrived: told right before it is sent.
+    /// Emitted just before a step sends its irreversible request. From then on, the request may have been received.
     Asked {
         step: usize,
     },
-    /// A change that an undo takes back or makes is about to be asked for, or was made. The journal has lines of its own for that.
+    /// A change that is relevant for undo is about to be requested or has been made. The journal stores it in separate
+    /// records.
     Recorded {
         step: usize,
         what: Change,
@@ -252,14 +262,14 @@ pub enum RunChange {
     StepEnded {
         step: usize,
         outcome: Outcome,
-        /// How long it took, in milliseconds.
+        /// The step's duration in milliseconds.
         took_ms: u64,
     },
-    /// Somebody decided something about the run; what is done by itself has no such event.
+    /// A user made a decision about the run. Automatic actions do not emit this event.
     Decided {
         step: usize,
         order: RunCommand,
-        /// Who: `user@host`.
+        /// The user, as `user@host`.
         by: String,
     },
     #[serde(rename = "foretold")]
@@ -267,29 +277,30 @@ pub enum RunChange {
         step: usize,
         pods: Vec<PodForecast>,
     },
+    /// The set of temporary changes that must be reverted has changed.
     #[serde(rename = "owes")]
     Borrowed {
         #[serde(rename = "debts")]
         borrowed: Vec<TemporaryChange>,
     },
     Resumed {
-        /// Who: `user@host`.
+        /// The user, as `user@host`.
         by: String,
-        /// How that was confirmed: `key`, `typed` or `flag`.
+        /// How the resume was confirmed: `key`, `typed` or `flag`.
         confirmed: String,
-        /// Whether it is only to put things back.
+        /// Whether the run was resumed only to undo its changes.
         aborts: bool,
-        /// The run so far, for who has not heard it; the journal needs none.
+        /// The state so far, for subscribers that missed the earlier events. The journal does not need it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         view: Option<Box<RunView>>,
     },
-    /// The world was read again at the end: each thing as it was found and as it is left.
+    /// The final state was compared with the state before the run.
     Compared {
         differences: Vec<LeftDifference>,
     },
-    /// The run does not go on by itself any more, and why.
+    /// The run stopped advancing automatically.
     Held {
-        /// Index of the step that now waits.
+        /// The index of the step that is now waiting.
         step: usize,
         why: String,
     },
@@ -297,70 +308,72 @@ pub enum RunChange {
         opening: Opening,
     },
     TurnBegan {
-        /// Index of the turn in the plan of the roll.
+        /// The index of the node's step in the roll's plan.
         step: usize,
         #[serde(rename = "child_run")]
         run: RunId,
     },
-    /// What the run of a node told. The journal of that run holds it, not that of the roll.
+    /// An event of a node run. It is stored in that run's journal, not in the roll's.
     Child {
-        /// Index of the turn in the plan of the roll.
+        /// The index of the node's step in the roll's plan.
         step: usize,
         child: Box<RunEvent>,
     },
-    /// The nodes to come stand in another order, or fewer are to come.
+    /// The queue of pending nodes was reordered or shortened.
     Queued {
-        /// Indices of their turns, the next one first.
+        /// The step indices of the queued nodes, next first.
         queue: Vec<usize>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         postponed: Option<usize>,
-        /// Why, in words; empty = as planned.
+        /// The reason for the change. Empty if it was planned.
         #[serde(default)]
         why: String,
     },
-    /// What a roll waits for before the next node, in words; empty = for nothing but the nodes that are under way.
+    /// The roll is waiting before the next node. `text` is empty if it only waits for running nodes.
     Paced {
         text: String,
         #[serde(default)]
         until: Option<Stamp>,
-        /// Index of the turn that a confirmation begins.
+        /// The step index of the node that a confirmation starts.
         #[serde(default)]
         next: Option<usize>,
     },
-    /// How the probes are doing, about every second. Not kept in the journal.
+    /// The latest probe readings, emitted about once per second. Not stored in the journal.
     Probed {
         probes: Vec<ProbeReading>,
     },
     Measured {
         moment: Moment,
-        /// One by one; at the end their words are about the whole run.
+        /// One reading per probe. At the end of the run, each summarizes the whole run.
         probes: Vec<ProbeReading>,
     },
     Counted {
         step: usize,
-        /// One by one; after the maintenance with what was counted before it.
+        /// One entry per component. After the maintenance, each includes its count from before.
         components: Vec<ExpectedComponent>,
     },
-    /// Undoing begins: steps that will be carried out, appended to the plan.
+    /// Undo has started. `steps` are appended to the plan.
     Undoing {
         steps: Vec<Step>,
     },
     Finished {
         state: RunState,
-        /// What was changed and is left so, in words; empty = as it was found.
+        /// Descriptions of the leftover changes. Empty if nothing is left changed.
         left: Vec<String>,
-        /// For each of these the change that is open, where it could be looked up; empty = an earlier version did not tell.
+        /// The change behind each leftover, if it could be identified. Empty if written by an older version.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         open: Vec<Option<Change>>,
     },
 }
 
+/// The predicted outcome of evicting one pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodForecast {
     pub pod: PodKey,
     pub words: String,
 }
 
+/// A timestamped event of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunEvent {
     pub op: OpId,

@@ -1,10 +1,11 @@
-//! Texts that may leave this machine, without the secrets in them: passwords, tokens, keys and certificates.
+//! Redacts passwords, tokens, keys and certificates from text that may leave this machine.
 //!
-//! What a text *names* as a secret goes (`password=…`, `"token": "…"`, `Bearer …`, `--token …`, the login in an
-//! address), and so does what has the *shape* of one (PEM blocks, JSON web tokens, bootstrap tokens, the prefixes of
-//! well-known services, long mixed strings as base64 makes them). Plain hexadecimal digits stay, as uids, boot ids and
-//! image digests look the same.
+//! A value is redacted if its context identifies it as a secret (`password=…`, `"token": "…"`, `Bearer …`, `--token …`,
+//! credentials in a URL) or if it looks like one (PEM blocks, JSON web tokens, bootstrap tokens, well-known service
+//! prefixes, long base64 strings). Plain hexadecimal strings are kept because UIDs, boot IDs and image digests look the
+//! same.
 
+/// The placeholder that replaces a secret.
 pub const REMOVED: &str = "[removed]";
 
 const NAMES: [&str; 22] = [
@@ -26,14 +27,14 @@ const NAMES: [&str; 22] = [
     "credential",
     "authorization",
     "key-data",
-    // kubeadm's, which opens the keys of its authorities
+    // kubeadm's key for decrypting the uploaded CA keys.
     "certificate-key",
     "certificate-data",
     "authority-data",
     "webhook",
 ];
 
-/// How secrets of well-known makers begin, and how long they are at least.
+/// The prefixes of well-known secret formats, each with its minimum length.
 const PREFIXES: [(&str, usize); 20] = [
     ("eyJ", 20),
     ("LS0tLS1CRUdJTi", 14),
@@ -57,21 +58,23 @@ const PREFIXES: [(&str, usize); 20] = [
     ("dop_v1_", 20),
 ];
 
+/// Returns whether `name` contains a keyword such as `password` or `token`, ignoring case.
 pub fn is_secret_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     NAMES.iter().any(|word| name.contains(word))
 }
 
-/// What the words before mean for the next one.
+/// How the preceding tokens affect the next one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
     Nothing,
-    /// It may be the name of a secret: a sign of equality would make the next word its value.
+    /// The previous token may name a secret. A following `=` or `:` introduces its value.
     Name,
+    /// The next token is a secret value.
     Sign,
 }
 
-/// The text without its secrets; each is replaced by [`REMOVED`].
+/// Replaces each secret in `text` with `REDACTED`.
 pub fn scrub(text: &str) -> String {
     let text = without_pem(text);
     let mut out = String::with_capacity(text.len());
@@ -142,7 +145,7 @@ fn word(word: &str, before: Before, out: &mut String) -> Before {
     }
 }
 
-/// `user:pass@host/x?token=y` without login, without what a query names, and without the path of a webhook.
+/// Redacts credentials, secret query values and webhook paths from a URL without its scheme.
 fn without_login(address: &str) -> String {
     let (authority, path) = address.find(['/', '?']).map_or((address, ""), |at| address.split_at(at));
     let host = authority.rsplit_once('@').map(|(_, host)| format!("{REMOVED}@{host}"));
@@ -161,7 +164,7 @@ fn without_login(address: &str) -> String {
     }
 }
 
-/// A word whose parts between `=`, `:`, `@` and `/` do not look like secrets, nor it as a whole.
+/// Redacts `token` if it looks like a secret, or else each such part between `=`, `:`, `@` and `/`.
 fn without_shapes(word: &str) -> String {
     if is_secret_shape(word) {
         return REMOVED.to_owned();
@@ -185,7 +188,7 @@ fn is_secret_shape(part: &str) -> bool {
     by_prefix || is_bootstrap_token(part) || is_long_mixture(part)
 }
 
-/// `abcdef.0123456789abcdef`, as kubeadm makes them.
+/// Returns whether `part` has the form of a kubeadm bootstrap token, such as `abcdef.0123456789abcdef`.
 fn is_bootstrap_token(part: &str) -> bool {
     let is_plain = |text: &str| text.chars().all(|ch| ch.is_ascii_lowercase() || ch.is_ascii_digit());
     part.split_once('.').is_some_and(|(id, secret)| {
@@ -197,7 +200,8 @@ fn is_bootstrap_token(part: &str) -> bool {
     })
 }
 
-/// At least 32 characters of base64 (or its form for addresses) with upper case, lower case and digits, three each.
+/// Returns whether `part` is at least 32 characters of standard or URL-safe base64 with at least three each of
+/// uppercase letters, lowercase letters and digits.
 fn is_long_mixture(part: &str) -> bool {
     let is_base64 = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '+' | '/' | '_' | '-' | '=');
     let count = |is: fn(&char) -> bool| part.chars().filter(is).count();
@@ -209,7 +213,7 @@ fn is_long_mixture(part: &str) -> bool {
         && count(char::is_ascii_digit) >= 3
 }
 
-/// Blocks from `-----BEGIN` to the end of their `-----END …-----`, or to the end of the text.
+/// Redacts each PEM block. An unterminated block is redacted to the end of the text.
 fn without_pem(text: &str) -> String {
     const BEGIN: &str = "-----BEGIN";
     const END: &str = "-----END";

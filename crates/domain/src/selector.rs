@@ -1,4 +1,4 @@
-//! Label selectors as the API server evaluates them.
+//! Label selectors, evaluated with the API server's semantics.
 
 mod typed;
 
@@ -7,33 +7,35 @@ pub use typed::parse;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// `matchExpressions` operator.
+/// The operator of a `matchExpressions` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SelectorOperator {
     In,
-    /// The label is absent or its value is none of.
+    /// The label is absent or has none of the values.
     NotIn,
     Exists,
     DoesNotExist,
-    /// The label is a greater number than the one value (only of nodes).
+    /// The label is an integer greater than the single value. Applies to nodes only.
     Gt,
-    /// The label is a smaller number than the one value (only of nodes).
+    /// The label is an integer less than the single value. Applies to nodes only.
     Lt,
 }
 
+/// One entry of `matchExpressions`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requirement {
     pub key: String,
     pub operator: SelectorOperator,
-    /// Values of `In` and `NotIn`.
+    /// The values to compare against. Empty for `Exists` and `DoesNotExist`.
     #[serde(default)]
     pub values: Vec<String>,
 }
 
-/// A `LabelSelector`. A missing selector matches nothing, an empty one everything (policy/v1).
+/// A Kubernetes `LabelSelector`. As in policy/v1, a missing selector matches nothing and an empty one matches
+/// everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
-    /// No selector at all: matches nothing.
+    /// Whether the selector is missing, in which case it matches nothing.
     #[serde(default)]
     pub absent: bool,
     /// `matchLabels`.
@@ -45,6 +47,7 @@ pub struct Selector {
 }
 
 impl Selector {
+    /// Returns whether `labels` satisfy every requirement.
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         if self.absent {
             return false;
@@ -55,6 +58,7 @@ impl Selector {
 }
 
 impl Requirement {
+    /// Returns whether `labels` satisfy the requirement.
     pub fn holds(&self, labels: &BTreeMap<String, String>) -> bool {
         let have = labels.get(&self.key);
         let number = |text: &String| text.parse::<i64>().ok();

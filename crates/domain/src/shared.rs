@@ -1,4 +1,4 @@
-//! A value that several hold: copies are free, and whoever changes his own copy gets one for himself then.
+//! A reference-counted value with copy-on-write semantics.
 
 use super::feed::Row;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -7,15 +7,17 @@ use std::hash::{Hash, Hasher};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+/// A value that is cheap to clone. Mutable access copies it first if it is shared.
 #[derive(Default)]
 pub struct Shared<T>(Arc<T>);
 
 impl<T> Shared<T> {
+    /// Returns whether both point to the same allocation.
     pub fn is_same(one: &Self, other: &Self) -> bool {
         Arc::ptr_eq(&one.0, &other.0)
     }
 
-    /// The value itself; a copy where others have it too.
+    /// Returns the inner value, cloning it if it is shared.
     pub fn into_inner(this: Self) -> T
     where
         T: Clone,
@@ -23,6 +25,7 @@ impl<T> Shared<T> {
         Arc::unwrap_or_clone(this.0)
     }
 
+    /// Returns whether this is the only reference to the value.
     pub fn is_alone(this: &Self) -> bool {
         Arc::strong_count(&this.0) == 1
     }

@@ -1,8 +1,8 @@
-//! Commands that people are shown, as a POSIX shell needs them: each word reaches the program as it is.
+//! Quotes and splits POSIX shell commands so that every argument reaches the program unchanged.
 
 use std::fmt::Display;
 
-/// One word: as it is when no shell sees anything in it, else in single quotes.
+/// Wraps an argument in single quotes unless it contains only characters that are safe in a shell.
 pub fn word(text: impl Display) -> String {
     let text = text.to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_@%+:,./-".contains(c);
@@ -13,18 +13,21 @@ pub fn word(text: impl Display) -> String {
     }
 }
 
+/// Quotes each argument and joins them with spaces.
 pub fn line<T: Display>(words: impl IntoIterator<Item = T>) -> String {
     words.into_iter().map(word).collect::<Vec<_>>().join(" ")
 }
 
-/// The same as arguments of `ssh HOST`, whose words a second shell takes apart.
+/// Joins the arguments for use after `ssh HOST`, where the remote shell parses them a second time.
 pub fn remote<T: Display>(words: impl IntoIterator<Item = T>) -> String {
     let line = line(words);
     if line.contains('\'') { word(line) } else { line }
 }
 
-/// The words of a command, split at white space outside of quotes. `'…'` keeps everything, `"…"` and words without quotes know `\`
-/// before any character. What a shell would replace stays as it is.
+/// Splits a command into arguments at unquoted whitespace, without any expansion.
+///
+/// Single quotes preserve everything. Elsewhere, a backslash escapes the next character. Returns an error for an
+/// unclosed quote or a trailing backslash.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
@@ -64,7 +67,7 @@ mod tests {
     #[test]
     fn two_shells_on_the_way_need_two_quotes() {
         assert_eq!(remote(["apt-get", "-y", "upgrade"]), "apt-get -y upgrade");
-        // as `ssh` does it: the arguments are joined, and a shell on the other side takes them apart
+        // Imitate `ssh`, which joins the arguments and lets the remote shell split them again.
         let command = format!("eval $(printf %s {})", remote(["printf", "%s", "it's $HOME"]));
         let output = std::process::Command::new("sh").args(["-c", &command]).output().expect("sh");
         assert_eq!(output.stdout, b"it's $HOME");

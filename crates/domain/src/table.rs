@@ -1,5 +1,7 @@
-//! Rows by key, in order of their keys. A copy costs next to nothing: it shares its rows with the original, and only what
-//! either of them changes later is copied then. So a forecast works on the cluster as it was when it was asked for.
+//! An ordered, copy-on-write collection of rows.
+//!
+//! A clone shares its rows with the original, and only the parts that are modified later get copied. This lets a
+//! forecast work on a cheap snapshot of the cluster.
 
 use super::feed::Row;
 use super::shared::Shared;
@@ -11,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 const LEAF: usize = 256;
 
-/// Names the set of keys of a table: where two marks are the same, so are the keys.
+/// Identifies a table's set of keys. Tables with the same ID have the same keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KeySet(u64);
 
@@ -21,13 +23,15 @@ impl KeySet {
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// Returns whether both IDs are equal.
     pub fn is(self, other: Self) -> bool {
         self.0 == other.0
     }
 }
 
+/// A collection of rows ordered by key that is cheap to clone.
 pub struct Table<R> {
-    /// In order, none of them empty.
+    /// Non-empty chunks of rows, in key order.
     leaves: Vec<Shared<Vec<Shared<R>>>>,
     rows: usize,
     keyed: KeySet,
@@ -42,23 +46,26 @@ impl<R> Table<R> {
         self.rows == 0
     }
 
+    /// Returns an ID that changes whenever a key is added or removed.
     pub fn mark(&self) -> KeySet {
         self.keyed
     }
 
+    /// Returns the rows in key order.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &R> + Clone {
         self.shared_values().map(|row| &**row)
     }
 
+    /// Returns the shared handles of the rows in key order.
     pub fn shared_values(&self) -> impl DoubleEndedIterator<Item = &Shared<R>> + Clone {
         self.leaves.iter().flat_map(|leaf| leaf.iter())
     }
 }
 
 impl<R: Row> Table<R> {
-    /// The leaf of a key, and its place in there: where it is, or where it belongs.
+    /// Returns the index of the leaf for `key` and the result of a binary search within it.
     fn place(&self, key: &R::Key) -> (usize, Result<usize, usize>) {
-        // rows come mostly in order: behind the last one there is nothing to search
+        // Rows mostly arrive in order, so check for an append first.
         if let Some(leaf) = self.leaves.last().filter(|leaf| leaf.last().is_some_and(|last| last.key() < key))
         {
             return (self.leaves.len() - 1, Err(leaf.len()));
@@ -69,10 +76,12 @@ impl<R: Row> Table<R> {
         (at, found.unwrap_or(Err(0)))
     }
 
+    /// Returns the row with the given key.
     pub fn get(&self, key: &R::Key) -> Option<&R> {
         self.shared(key).map(|row| &**row)
     }
 
+    /// Returns the shared handle of the row with the given key.
     pub fn shared(&self, key: &R::Key) -> Option<&Shared<R>> {
         let (leaf, place) = self.place(key);
         self.leaves.get(leaf)?.get(place.ok()?)
@@ -82,17 +91,19 @@ impl<R: Row> Table<R> {
         self.shared(key).is_some()
     }
 
+    /// Returns the keys in order.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &R::Key> + Clone {
         self.values().map(Row::key)
     }
 
+    /// Returns the rows whose key is greater than or equal to `first`.
     pub fn starting_at<'t>(&'t self, first: &R::Key) -> impl Iterator<Item = &'t Shared<R>> + use<'t, R> {
         let (leaf, Ok(skipped) | Err(skipped)) = self.place(first);
         let leaves = self.leaves.get(leaf..).unwrap_or_default();
         leaves.iter().flat_map(|leaf| leaf.iter()).skip(skipped)
     }
 
-    /// Puts a row in; the one that was there.
+    /// Inserts a row and returns the one that it replaced, if any.
     pub fn insert(&mut self, row: impl Into<Shared<R>>) -> Option<Shared<R>> {
         let row = row.into();
         let (at, place) = self.place(row.key());
@@ -115,6 +126,7 @@ impl<R: Row> Table<R> {
         None
     }
 
+    /// Removes and returns the row with the given key.
     pub fn remove(&mut self, key: &R::Key) -> Option<Shared<R>> {
         let (at, place) = self.place(key);
         let found = place.ok()?;
@@ -128,13 +140,14 @@ impl<R: Row> Table<R> {
         Some(row)
     }
 
+    /// Keeps only the rows for which `predicate` returns true.
     pub fn retain(&mut self, mut passes: impl FnMut(&R) -> bool) {
         *self = self.shared_values().filter(|row| passes(row)).cloned().collect();
     }
 }
 
 impl<R: Row + Clone> Table<R> {
-    /// A row, to be changed; its key must stay.
+    /// Returns a mutable reference to a row, copying it if it is shared. The caller must not change its key.
     pub fn get_mut(&mut self, key: &R::Key) -> Option<&mut R> {
         let (leaf, place) = self.place(key);
         Some(&mut **self.leaves.get_mut(leaf)?.get_mut(place.ok()?)?)
@@ -182,7 +195,7 @@ impl<R: PartialEq> PartialEq for Table<R> {
 }
 
 impl<R: Serialize> Serialize for Table<R> {
-    /// A list: JSON knows only texts as keys.
+    /// Serializes the rows as a list, because JSON object keys must be strings.
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(self.values())
     }

@@ -1,7 +1,9 @@
-//! Texts from outside and texts for people: cleaning, matching, sizes, counts.
+//! String helpers for sanitizing untrusted text, glob matching, sorting and formatting.
 
-/// Removes what could steer a terminal or forge a log line: control characters (C0, DEL, C1), line and paragraph
-/// separators, and bidirectional overrides. Tabs and line breaks become one blank. Cut at 4,096 characters.
+/// Removes characters that could control a terminal or forge a log line.
+///
+/// This covers control characters (C0, DEL, C1), line and paragraph separators and bidirectional overrides. Tabs and
+/// line breaks become one space. The input is truncated after 4,096 characters.
 pub fn clean(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len().min(4096));
     let mut chars = raw.chars();
@@ -12,7 +14,7 @@ pub fn clean(raw: &str) -> String {
             break;
         }
         taken += 1;
-        // colours and movements of the cursor end with their first letter
+        // Skip a CSI sequence (colors, cursor movement) up to its final byte.
         if ch == '\u{9b}' || ch == '\u{1b}' && chars.as_str().starts_with('[') {
             chars.by_ref().skip(usize::from(ch == '\u{1b}')).find(|ch| ('@'..='~').contains(ch));
             continue;
@@ -37,7 +39,7 @@ pub fn is_unprintable(ch: char) -> bool {
         || matches!(ch, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200b}'..='\u{200f}' | '\u{feff}')
 }
 
-/// Whether `text` matches a pattern in which `*` stands for any run of characters and `?` for one.
+/// Returns whether `text` matches `pattern`, in which `*` matches any number of characters and `?` exactly one.
 pub fn matches_glob(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
     let (mut p, mut t, mut star, mut mark) = (0, 0, None, 0);
@@ -65,7 +67,7 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
     pattern[p..].iter().all(|c| *c == '*')
 }
 
-/// The order in which people read names: runs of digits by their number, so that `worker-2` comes before `worker-10`.
+/// Compares two names, treating runs of digits as numbers, so that `worker-2` precedes `worker-10`.
 pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
     let (mut a_rest, mut b_rest) = (a, b);
     loop {
@@ -94,7 +96,7 @@ fn leading_digits(text: &str) -> &str {
     &text[..text.find(|ch: char| !ch.is_ascii_digit()).unwrap_or(text.len())]
 }
 
-/// Bytes in binary units with one decimal: `20.4 MiB`.
+/// Formats a size in binary units with one decimal, such as `20.4 MiB`.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let (mut scaled, mut unit) = (count, 0);
@@ -107,7 +109,7 @@ pub fn bytes(count: u64) -> String {
     if unit == 0 { format!("{count} B") } else { format!("{scaled}.{} {}", rest * 10 / 1024, UNITS[unit]) }
 }
 
-/// `1 pod`, `2 pods`.
+/// Formats a number with its noun, such as `1 pod` or `2 pods`.
 pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }

@@ -1,4 +1,4 @@
-//! Wall-clock stamps and durations as plain numbers; nothing here reads a clock.
+//! Timestamps, and the formatting and parsing of durations. This module never reads a clock.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -9,36 +9,37 @@ use std::time::Duration;
 pub struct Stamp(pub i64);
 
 impl Stamp {
-    /// Reads an RFC 3339 time; `None` when it is not one.
+    /// Parses an RFC 3339 timestamp, or returns `None` if it is invalid.
     pub fn parse(text: &str) -> Option<Stamp> {
         text.parse::<jiff::Timestamp>().ok().map(|time| Stamp(time.as_millisecond()))
     }
 
-    /// Time passed from `earlier` to `self`; zero when `earlier` is later (clocks of hosts differ).
+    /// Returns the time elapsed since `earlier`, or zero if it is in the future, as can happen with clock skew between
+    /// hosts.
     pub fn since(self, earlier: Stamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
-    /// Time of day in UTC: `03:12:44`.
+    /// Formats the time of day in UTC, such as `03:12:44`.
     pub fn time_of_day(self) -> String {
         let secs = self.0.div_euclid(1000).rem_euclid(86_400);
         format!("{:02}:{:02}:{:02}", secs / 3600, secs / 60 % 60, secs % 60)
     }
 
-    /// `24 Dec 2026`, UTC.
+    /// Formats the date in UTC, such as `24 Dec 2026`.
     pub fn day(self) -> String {
         let at = jiff::Timestamp::from_millisecond(self.0);
         at.map_or_else(|_| "-".to_owned(), |at| at.strftime("%-d %b %Y").to_string())
     }
 
-    /// `self` moved forward.
+    /// Adds a duration, saturating on overflow.
     #[must_use]
     pub fn plus(self, span: Duration) -> Stamp {
         Stamp(self.0.saturating_add(i64::try_from(span.as_millis()).unwrap_or(i64::MAX)))
     }
 }
 
-/// A duration in at most two units, as `kubectl` prints ages: `850ms`, `42s`, `3m12s`, `5h2m`, `12d`.
+/// Formats a duration with at most two units, as kubectl does for ages: `850ms`, `42s`, `3m12s`, `5h2m`, `12d`.
 pub fn brief(span: Duration) -> String {
     let secs = span.as_secs();
     match secs {
@@ -53,7 +54,7 @@ pub fn brief(span: Duration) -> String {
     }
 }
 
-/// A duration as people say it: `40 s`, `7 min`, `3 h`, `2 days`.
+/// Formats a duration rounded to one unit: `40 s`, `7 min`, `3 h`, `2 days`.
 pub fn spoken(span: Duration) -> String {
     let secs = span.as_secs();
     match secs {
@@ -64,12 +65,12 @@ pub fn spoken(span: Duration) -> String {
     }
 }
 
-/// How long ago something was: as [`brief`], and `<1s` where clocks and reading say no more.
+/// Formats an age like `format_duration`, but shows `<1s` because clocks are not more precise than that.
 pub fn age(span: Duration) -> String {
     if span.as_secs() == 0 { "<1s".to_owned() } else { brief(span) }
 }
 
-/// A running clock: `01:42`, or `1:01:42` from an hour on.
+/// Formats elapsed time as `01:42`, or as `1:01:42` from one hour.
 pub fn clock(span: Duration) -> String {
     let secs = span.as_secs();
     if secs < 3600 {
@@ -79,7 +80,8 @@ pub fn clock(span: Duration) -> String {
     }
 }
 
-/// Reads a duration as kubectl's flags take it: `0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`; and days.
+/// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), with `d` for days
+/// as an extension.
 pub fn parse_span(text: &str) -> Result<Duration, String> {
     let wrong = || format!("{text:?} is not a duration: write 90s, 5m or 1h30m");
     let is_digit = |ch: char| ch.is_ascii_digit() || ch == '.';
@@ -112,7 +114,8 @@ pub fn parse_span(text: &str) -> Result<Duration, String> {
     Ok(total)
 }
 
-/// Durations as a number of seconds (`1800`, `0.5`) in JSON. The form that serde gives them itself is read as well.
+/// Serializes a `Duration` as a number of seconds (`1800`, `0.5`). Serde's default representation is also accepted as
+/// input.
 pub mod seconds {
     use serde::{Deserialize, Deserializer, Serializer};
     use std::time::Duration;
@@ -124,16 +127,18 @@ pub mod seconds {
         Parts { secs: u64, nanos: u32 },
     }
 
+    /// Writes whole seconds as an integer and other durations as a float.
     pub fn serialize<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error> {
         if span.subsec_nanos() == 0 {
             to.serialize_u64(span.as_secs())
         } else {
-            // the nearest number: `1.235`, and not `1.2349999999999999`
+            // Parse the decimal form to get the nearest float: `1.235`, not `1.2349999999999999`.
             let exact = format!("{}.{:09}", span.as_secs(), span.subsec_nanos()).parse();
             to.serialize_f64(exact.unwrap_or(span.as_secs_f64()))
         }
     }
 
+    /// Reads a number of seconds, or an object with `secs` and `nanos`.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
         match DurationWire::deserialize(from)? {
             DurationWire::Seconds(count) => {

@@ -1,4 +1,4 @@
-//! Names that were typed and are not there: which ones may have been meant.
+//! Suggests corrections for mistyped names.
 
 use super::ids::NodeName;
 use super::node::NodeRow;
@@ -7,7 +7,7 @@ use super::table::Table;
 
 const MOST: usize = 3;
 
-/// The names that are written nearly so, the nearest first. Capitals, dashes and a domain behind the name do not count.
+/// Returns up to three names similar to `input`, closest first. Case, punctuation and a domain suffix are ignored.
 pub fn nearest<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let wanted = plain(typed);
     let most = (wanted.chars().count() / 4).max(1);
@@ -24,14 +24,14 @@ pub fn nearest<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Vec
         .collect();
     near.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| super::text::natural(a.1, b.1)));
     near.dedup();
-    // an equal one leaves no question
+    // An exact match makes the other suggestions unnecessary.
     if near.first().is_some_and(|(distance, _)| *distance == 0) {
         near.retain(|(distance, _)| *distance == 0);
     }
     near.into_iter().map(|(_, name)| name).take(MOST).collect()
 }
 
-/// Whether two names differ in capitals and signs only.
+/// Returns whether two names differ only in case and punctuation.
 pub fn is_alike(one: &str, other: &str) -> bool {
     plain(one) == plain(other)
 }
@@ -40,7 +40,7 @@ fn plain(name: &str) -> String {
     name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-/// `did you mean a, b or c?`; `None` = nothing is near.
+/// Formats a hint such as `did you mean a, b or c?`, or returns `None` if no name is similar.
 pub fn question<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let near = nearest(typed, names);
     let (last, others) = near.split_last()?;
@@ -48,6 +48,7 @@ pub fn question<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Op
     Some(format!("did you mean {others}{last}?"))
 }
 
+/// Builds the failure for an unknown node name, with a hint about the likely mistake.
 pub fn unknown_node(typed: &NodeName, nodes: &Table<NodeRow>) -> Report {
     let name = typed.as_str();
     if name.trim().is_empty() {

@@ -1,7 +1,7 @@
-//! What it takes to put things back, and what stays changed: the changes that a run has recorded, reverted.
+//! Plans how to revert a run's recorded changes and reports what cannot be reverted.
 //!
-//! The console shows it before an abort, the engine carries it out, and the list of past runs tells it of runs that
-//! never ended. Each step of an undo looks before it changes anything, as a recorded change may never have arrived.
+//! The console shows the plan before an abort, the engine executes it, and the run history uses it for runs that never
+//! finished. Each undo step checks the current state first, because a recorded change may never have been applied.
 
 pub mod defrag;
 mod loss;
@@ -18,16 +18,16 @@ use super::text::count;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A plan for putting things back.
+/// A plan for reverting a run's changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Undo {
-    /// What will be done, in order.
+    /// The steps to execute, in order.
     pub steps: Vec<Step>,
-    /// What cannot or must not be undone, in words.
+    /// Descriptions of the changes that cannot or must not be undone.
     pub stays: Vec<String>,
 }
 
-/// What a run did to one node.
+/// The steps that a run performed on one node.
 struct NodeTrace<'a> {
     view: &'a RunView,
     node: &'a NodeName,
@@ -50,24 +50,26 @@ impl NodeTrace<'_> {
         self.view.changes().stands(&Change::Cordon(self.node.clone()))
     }
 
-    /// Asked to reboot, as far as can be known. A step that failed before it asked did nothing to the host.
+    /// Returns whether a reboot may have been requested. A step that failed before sending the request did not affect
+    /// the host.
     fn is_asked(&self) -> bool {
         self.steps(StepKind::Reboot).any(|view| view.asked || view.state.is_done())
     }
 
-    /// Asked to reboot, and not seen back with a new boot id and Ready.
+    /// Returns whether a reboot was requested and the node has not been seen Ready with a new boot ID.
     fn is_away(&self) -> bool {
         self.is_asked() && !self.has_done(StepKind::Back)
     }
 
-    /// Back, but the gates of the return have not passed.
+    /// Returns whether a reboot was requested and the post-reboot checks have not passed.
     fn is_unverified(&self) -> bool {
         self.is_asked() && !self.has_done(StepKind::Verify)
     }
 
-    /// kubeadm was begun, and its end was not seen: it goes on in a unit of the host though nobody is there.
+    /// Returns whether kubeadm was started and not seen to finish. It keeps running in a unit on the host without
+    /// pitstop.
     fn is_upgrading(&self) -> bool {
-        // a run that is taken over after a kill has its interrupted step before it
+        // In a run that is resumed after a kill, the interrupted step is pending again.
         let is_open = |view: &StepView| match &view.state {
             StepState::Pending | StepState::Running(_) => true,
             StepState::Ended(outcome, _) => matches!(outcome, Outcome::Aborted),
@@ -75,7 +77,8 @@ impl NodeTrace<'_> {
         self.steps(StepKind::Kubeadm).any(|view| view.attempts > 0 && !view.is_undo && is_open(view))
     }
 
-    /// Its control plane or configuration is of the new version, or may be, and its kubelet of the old one.
+    /// Returns whether the node's control plane or configuration may have the new version while its kubelet has the old
+    /// one.
     fn is_half_upgraded(&self) -> bool {
         (self.is_upgrading() || self.steps(StepKind::Kubeadm).any(has_ended_well))
             && !self.steps(StepKind::Kubelet).any(has_ended_well)
@@ -83,7 +86,7 @@ impl NodeTrace<'_> {
 
     fn drains(&self) -> impl Iterator<Item = &StepView> {
         self.steps(StepKind::Drain)
-            // a step over several nodes counts once, at the first
+            // A step that covers several nodes is counted only for the first.
             .filter(|view| view.step.node.is_some() || self.view.nodes.first() == Some(self.node))
             .filter(|view| may_have_acted(view))
     }
@@ -102,7 +105,7 @@ fn may_have_acted(view: &StepView) -> bool {
     view.attempts > 0 && !matches!(view.state, StepState::Ended(Outcome::Skipped(_), _))
 }
 
-/// Done, or found to be needless. A step that the engineer left out did not put anything back.
+/// Returns whether the step was done or not needed. A step that the user skipped has not reverted anything.
 fn has_ended_well(view: &StepView) -> bool {
     let is_left_out = matches!(&view.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _));
     view.state.has_passed() && !is_left_out
@@ -112,11 +115,11 @@ fn is_locked(view: &RunView) -> bool {
     view.changes().stands(&Change::TakeLock)
 }
 
-/// What a run left changed, or has changed so far.
+/// A change that a run has made and not reverted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftChange {
     pub words: String,
-    /// The change that is open, so that it can be looked up; `None` = nothing that could be (pods that moved).
+    /// The underlying change, or `None` if there is none to look up, as for evicted pods.
     pub change: Option<Change>,
 }
 
@@ -125,13 +128,15 @@ impl LeftChange {
         Self { words, change: None }
     }
 
-    /// Whether these words tell of it; the command behind them may be that of another version.
+    /// Returns whether `description` refers to this leftover. The suggested command after the colon is ignored because
+    /// it varies between versions.
     pub fn is_told_by(&self, words: &str) -> bool {
         let what = |words: &str| words.split_once(": ").map_or(words.len(), |(what, _)| what.len());
         self.words[..what(&self.words)] == words[..what(words)]
     }
 }
 
+/// Returns the description of each leftover.
 pub fn words(left: Vec<LeftChange>) -> Vec<String> {
     left.into_iter().map(|one| one.words).collect()
 }
@@ -142,7 +147,7 @@ fn command_after(view: &RunView) -> Option<Step> {
     of(StepKind::After).find(|_| is_due).map(|step| step.step.clone())
 }
 
-/// The changes that put back what the run has changed, in their order: the last one first, and all of them under the lock.
+/// Returns the changes that revert the run, most recent first. The lock is released last.
 fn inverses(view: &RunView) -> Vec<Change> {
     let borrowed = view.borrowed.iter().rev().cloned().map(Change::Return);
     let mut all: Vec<Change> =
@@ -151,18 +156,19 @@ fn inverses(view: &RunView) -> Vec<Change> {
     all
 }
 
+/// Builds the plan that reverts the run's changes.
 pub fn undo(view: &RunView) -> Undo {
     let mut undo = Undo::default();
     if let Some(roll) = &view.roll {
         self::roll::turns(roll, view, &mut undo);
     }
-    // before the node takes pods again
+    // Wait for kubeadm to finish before the node is uncordoned.
     let at_work = view.nodes.iter().filter(|node| NodeTrace { view, node }.is_upgrading());
     undo.steps.extend(at_work.map(await_kubeadm));
     undo.steps.extend(patch::wait_step(view));
     undo.steps.extend(inverses(view).iter().filter_map(|change| step_for(change, view)));
     if let Some(step) = command_after(view) {
-        // the lock is given back last
+        // Release the lock last.
         let place = undo.steps.iter().position(|step| step.kind == StepKind::Unlock);
         undo.steps.insert(place.unwrap_or(undo.steps.len()), step);
     }
@@ -183,7 +189,8 @@ pub fn undo(view: &RunView) -> Undo {
     undo
 }
 
-/// `None` = it is not made, as its node is away.
+/// Returns the step that applies `change`, if there is one. A node that has not returned from its reboot is not
+/// uncordoned.
 fn step_for(change: &Change, view: &RunView) -> Option<Step> {
     match change {
         Change::Return(borrowed) => Some(restore(borrowed)),
@@ -193,7 +200,8 @@ fn step_for(change: &Change, view: &RunView) -> Option<Step> {
     }
 }
 
-/// What is changed now and is not so for good, in few words: `cp-1 is cordoned, the lock is held`; empty = nothing.
+/// Summarizes the run's open changes, such as `cp-1 is cordoned, the lock is held`. Returns an empty string if there
+/// are none.
 pub fn brief(view: &RunView) -> String {
     let nodes = view.nodes.iter().filter_map(|node| {
         let trace = NodeTrace { view, node };
@@ -212,12 +220,13 @@ pub fn brief(view: &RunView) -> String {
     borrowed.chain(nodes).chain(patch).chain(turns).chain(lock).collect::<Vec<_>>().join(", ")
 }
 
-/// Whether a node may have been cordoned by the run although no answer says so: only the cluster can tell.
+/// Returns whether the run may have cordoned `node` without receiving a response, so that the cluster must be checked.
 pub fn is_cordon_unsure(view: &RunView, node: &NodeName) -> bool {
     let (changes, cordon) = (view.changes(), Change::Cordon(node.clone()));
     changes.stands(&cordon) && !changes.is_sure(&cordon)
 }
 
+/// Describes the maintenance lock as marked by this run, if the run has not released it.
 pub fn marked_lock(view: &RunView) -> Option<LeftChange> {
     let words = format!(
         "the maintenance lock is marked with run {}: its holder may take it again, others with --adopt-lock",
@@ -226,13 +235,14 @@ pub fn marked_lock(view: &RunView) -> Option<LeftChange> {
     is_locked(view).then_some(LeftChange { words, change: Some(Change::TakeLock) })
 }
 
+/// Describes the maintenance lock as held by this run, if the run has not released it.
 pub fn held_lock(view: &RunView) -> Option<LeftChange> {
     let words = format!("the maintenance lock is held for run {}", view.id);
     is_locked(view).then_some(LeftChange { words, change: Some(Change::TakeLock) })
 }
 
-/// What a run left that came to no last word: nobody has marked its lock, it just is not renewed any more. `end` = how it is
-/// to be read.
+/// Returns the leftovers of a run that ended without a final event, treating it as ended in state `end`. Its lock was
+/// not marked and is simply no longer renewed.
 pub fn left_unsaid(view: &RunView, end: RunState) -> Vec<LeftChange> {
     let id = &view.id;
     let words = format!(
@@ -244,6 +254,7 @@ pub fn left_unsaid(view: &RunView, end: RunState) -> Vec<LeftChange> {
     left(view, end).into_iter().chain(lock).collect()
 }
 
+/// Returns the changes, other than the lock, that remain if the run ends in state `end`.
 pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
     let borrowed =
         |one: &TemporaryChange| LeftChange { words: one.words(), change: Some(Change::Borrow(one.clone())) };
@@ -262,7 +273,7 @@ pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
         let is_the_purpose = end == RunState::Done && view.kind.rules().leaves_cordoned;
         if trace.is_cordoned_by_us() && !is_the_purpose {
             let words = if end != RunState::Done && trace.is_unverified() {
-                // first it has to be known that it is well
+                // Do not suggest uncordoning a node that has not been verified.
                 format!("{node} is cordoned by this run")
             } else {
                 format!("{node} is cordoned by this run: {}", crate::cmd!("pitstop uncordon {}", node))
@@ -308,7 +319,7 @@ fn cannot_be_undone(trace: &NodeTrace<'_>) -> Vec<String> {
     words
 }
 
-/// `1 pod deleted for good: default/legacy`
+/// Describes pods that were permanently deleted, with their count and names.
 pub fn gone_for_good<'a>(pods: impl IntoIterator<Item = &'a PodKey>) -> String {
     let names: Vec<String> = pods.into_iter().map(PodKey::to_string).collect();
     format!("{} deleted for good: {}", count(names.len(), "pod"), names.join(", "))

@@ -1,4 +1,4 @@
-//! What an abort puts back.
+//! Tests for undo plans and leftovers.
 
 use super::*;
 use crate::change::ObjectKey;
@@ -246,7 +246,7 @@ fn the_purpose_of_a_run_is_not_left_over() {
     assert_eq!(left(&view, RunState::Done), ["cp-1 is cordoned by this run: pitstop uncordon cp-1"]);
 }
 
-/// A run of this version, whose cordon step is under way.
+/// Builds a run with recorded changes whose cordon step is in progress.
 fn cordoning() -> RunView {
     let mut view = run(
         Kind::Reboot,

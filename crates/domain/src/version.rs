@@ -1,14 +1,14 @@
-//! Kubernetes versions, as components and people write them: `v1.36.3`, `1.36.3-1.1`, `v1.34.2+k3s1`.
+//! Parses Kubernetes versions such as `v1.36.3`, `1.36.3-1.1` and `v1.34.2+k3s1`.
 
 use super::etcd::parse_version;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The newest minor whose rules are known here. A later one may bring rules of its own.
+/// The newest minor version whose upgrade rules pitstop implements. Later versions may add rules.
 pub const NEWEST_KNOWN: u32 = 37;
 
-/// A version of Kubernetes 1.
+/// A Kubernetes 1.x version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Version {
@@ -17,13 +17,13 @@ pub struct Version {
 }
 
 impl Version {
-    /// The version in a text; `None` = there is none of Kubernetes 1. What follows the numbers is ignored.
+    /// Parses a version and ignores any suffix. Returns `None` unless the major version is 1.
     pub fn read(text: &str) -> Option<Self> {
         let (major, minor, patch) = parse_version(text.trim())?;
         (major == 1).then_some(Self { minor, patch })
     }
 
-    /// Without the `v`, as packages have it.
+    /// Formats the version without the leading `v`, as in package versions.
     pub fn bare(self) -> String {
         format!("1.{}.{}", self.minor, self.patch)
     }
@@ -38,7 +38,7 @@ impl fmt::Display for Version {
 impl FromStr for Version {
     type Err = String;
 
-    /// A version to go to: a release, whole.
+    /// Parses an upgrade target, which must be a full release version without a suffix.
     fn from_str(text: &str) -> Result<Self, String> {
         let version = Self::read(text).ok_or_else(|| "Not a version. Example: v1.36.3".to_owned())?;
         if text.trim().trim_start_matches('v') == version.bare() {

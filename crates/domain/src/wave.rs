@@ -1,17 +1,19 @@
-//! The order of evictions: ordinary pods first, then by rising priority, then what serves admission webhooks (while it is
-//! away, no pod may be created), cluster DNS last, as pods need it while they stop.
+//! Determines the order of evictions.
+//!
+//! Ordinary pods go first, followed by pods of increasing priority. Admission webhook backends come next, because pod
+//! creation can fail while they are down. Cluster DNS goes last because terminating pods still need it.
 
 use super::pod::PodRow;
 use std::collections::BTreeMap;
 
-/// Which pods serve admission webhooks, by the Services that the webhooks call.
+/// Identifies the pods that serve admission webhooks, by the Services that the webhooks call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Admission {
     services: Vec<(String, BTreeMap<String, String>)>,
 }
 
 impl Admission {
-    /// From the Services: the namespace of each, and the labels that it selects. One that selects nothing counts for none.
+    /// Creates the set from each Service's namespace and selector. Services without a selector are ignored.
     pub fn new(services: impl IntoIterator<Item = (String, BTreeMap<String, String>)>) -> Self {
         Self { services: services.into_iter().filter(|(_, labels)| !labels.is_empty()).collect() }
     }
@@ -24,16 +26,19 @@ impl Admission {
     }
 }
 
-/// When a pod's turn comes; a later wave begins when no pod of an earlier one is to be waited for.
+/// The group in which a pod is evicted. A wave starts once no pod of an earlier wave needs to be waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Wave {
-    /// By priority; ordinary pods, and those below them, have 0.
+    /// Pods of one priority. Negative priorities count as 0, like ordinary pods.
     Priority(i32),
+    /// Pods that serve admission webhooks.
     Admission,
+    /// Cluster DNS pods.
     Last,
 }
 
 impl Wave {
+    /// Returns the wave of `pod`.
     pub fn of(pod: &PodRow, admission: &Admission) -> Self {
         if is_dns(pod) {
             Self::Last
@@ -44,12 +49,12 @@ impl Wave {
         }
     }
 
-    /// Whether its pods need not wait until the earlier waves are gone where others of their owner are Ready elsewhere.
+    /// Returns whether the wave's pods may be evicted early if another replica is Ready on a different node.
     pub fn may_be_spared(self) -> bool {
         matches!(self, Self::Admission | Self::Last)
     }
 
-    /// In words: `the pods of priority 1000`.
+    /// Describes the wave, such as `the pods of priority 1000`.
     pub fn words(self) -> String {
         match self {
             Self::Priority(0) => "the ordinary pods".to_owned(),

@@ -1,4 +1,4 @@
-//! Windows: days, midnight, clocks that are put forward and back.
+//! Tests for maintenance windows, including midnight and daylight saving time.
 
 use super::*;
 
@@ -35,7 +35,7 @@ fn without_windows_it_is_always_open() {
 #[test]
 fn a_window_over_midnight_belongs_to_the_day_on_which_it_opens() {
     let nights = windows(&[("mon-thu", "22:00", "05:00", "Europe/Berlin")]);
-    // Thursday 23:30 and Friday 04:59 in Berlin, in winter
+    // Thursday 23:30 and Friday 04:59 in Berlin, in winter.
     assert_eq!(closes(&nights, "2025-11-20T22:30:00Z"), "05:00 Europe/Berlin = 2025-11-21T04:00:00Z");
     assert_eq!(closes(&nights, "2025-11-21T03:59:59Z"), "05:00 Europe/Berlin = 2025-11-21T04:00:00Z");
     let closed = nights.at(at("2025-11-21T04:00:00Z"));
@@ -62,12 +62,12 @@ fn windows_that_touch_are_one() {
 #[test]
 fn clocks_that_are_put_forward_or_back_do_not_close_it_late() {
     let nights = windows(&[("", "23:00", "02:30", "Europe/Berlin")]);
-    // 2025-10-26 03:00 -> 02:00: 02:30 is there twice, the first one (CEST) counts
+    // On 2025-10-26, 02:30 occurs twice, and the first occurrence (CEST) is used.
     assert_eq!(closes(&nights, "2025-10-25T22:00:00Z"), "02:30 Europe/Berlin = 2025-10-26T00:30:00Z");
     assert!(!nights.at(at("2025-10-26T01:00:00Z")).is_open());
-    // 2025-03-30 02:00 -> 03:00: 02:30 is not there, it is 03:30 CEST
+    // On 2025-03-30, 02:30 does not exist and becomes 03:30 CEST.
     assert_eq!(closes(&nights, "2025-03-29T23:00:00Z"), "03:30 Europe/Berlin = 2025-03-30T01:30:00Z");
-    // a night of seven hours is one of six in spring and of eight in autumn
+    // A seven-hour window lasts six hours in spring and eight in autumn.
     let long = windows(&[("", "22:00", "05:00", "Europe/Berlin")]);
     assert_eq!(closes(&long, "2025-03-29T22:00:00Z"), "05:00 Europe/Berlin = 2025-03-30T03:00:00Z");
     assert_eq!(closes(&long, "2025-10-25T22:00:00Z"), "05:00 Europe/Berlin = 2025-10-26T04:00:00Z");

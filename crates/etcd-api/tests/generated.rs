@@ -1,4 +1,4 @@
-//! The messages that are kept are those of the `.proto` beside them.
+//! Checks that the generated code matches `etcd.proto`.
 
 use std::path::Path;
 

@@ -1,11 +1,11 @@
-//! VolumeAttachment objects: which volume is attached to which node.
+//! Parses VolumeAttachments, which record the node that a volume is attached to.
 
 use super::{Meta, Wire, nullable, tidy};
 use crate::domain::feed::Row;
 use crate::domain::ids::NodeName;
 use serde::Deserialize;
 
-/// What is read of a VolumeAttachment.
+/// The fields of a VolumeAttachment that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AttachmentWire {
@@ -30,10 +30,12 @@ struct AttachmentSource {
     persistent_volume_name: String,
 }
 
+/// A volume attached to a node.
 #[derive(Debug, Clone)]
 pub struct Attachment {
     name: String,
     pub node: NodeName,
+    /// The name of the PersistentVolume, or of the attachment if it has none.
     pub volume: String,
 }
 

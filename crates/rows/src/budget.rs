@@ -1,4 +1,4 @@
-//! PodDisruptionBudget objects as rows.
+//! Converts PodDisruptionBudgets to rows.
 
 use super::selector::{SelectorWire, selector};
 use super::{Meta, Wire, WireCondition, nullable, tidy, tidy_all};
@@ -7,7 +7,7 @@ use crate::domain::ids::BudgetKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// What is read of a PodDisruptionBudget.
+/// The fields of a PodDisruptionBudget that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct BudgetWire {

@@ -1,16 +1,17 @@
-//! DaemonSet objects: only that they are there.
+//! Parses DaemonSets, recording only that they exist.
 
 use super::{Meta, Wire, tidy};
 use crate::domain::feed::Row;
 use serde::Deserialize;
 
-/// What is read of a DaemonSet.
+/// The fields of a DaemonSet that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct DaemonSetWire {
     metadata: Meta,
 }
 
+/// The namespace and name of a DaemonSet.
 #[derive(Debug, Clone)]
 pub struct DaemonSet(pub (String, String));
 

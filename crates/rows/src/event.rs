@@ -1,4 +1,5 @@
-//! Event objects as lines of the log: nodes all, pods only what tells of trouble or of moving.
+//! Converts Events to log lines. All node and PDB events are kept, but pod events only if they are warnings or concern
+//! scheduling and eviction.
 
 use super::{Meta, Wire, nullable, tidy, time};
 use crate::domain::feed::Row;
@@ -6,11 +7,11 @@ use crate::domain::log::{Level, LogLine, Origin};
 use crate::domain::time::Stamp;
 use serde::Deserialize;
 
-/// Normal events of pods that are worth a line: the pod comes, goes or moves.
+/// The reasons of Normal pod events that are logged: the pod was scheduled, stopped or evicted.
 const PODS_TELL: &[&str] =
     &["Scheduled", "Killing", "Evicted", "Preempted", "Preempting", "TaintManagerEviction"];
 
-/// What is read of an Event (`v1`).
+/// The fields of a `v1` Event that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EventWire {
@@ -35,6 +36,7 @@ pub struct EventWire {
     series: Option<Series>,
 }
 
+/// The object that an Event refers to.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct InvolvedObject {
@@ -43,6 +45,7 @@ pub struct InvolvedObject {
     pub name: String,
 }
 
+/// The component that reported an Event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct EventSource {
@@ -60,11 +63,11 @@ struct Series {
     last_observed_time: Option<Stamp>,
 }
 
-/// An Event, ready to be shown.
+/// An Event formatted for display.
 #[derive(Debug, Clone)]
 pub struct EventRow {
     name: String,
-    /// What repeats: the object and the reason.
+    /// The object and reason, which identify repeats of the same event.
     pub subject: String,
     pub line: LogLine,
 }
@@ -81,18 +84,19 @@ impl EventWire {
         self.kind == "Warning"
     }
 
-    /// When it was last seen.
+    /// Returns the time when the event was last observed.
     pub fn at(&self) -> Option<Stamp> {
         let of_series = self.series.as_ref().and_then(|series| series.last_observed_time);
         let times = [of_series, self.last_timestamp, self.event_time, self.first_timestamp];
         times.into_iter().flatten().next().or(self.metadata.creation_timestamp)
     }
 
+    /// Returns the number of occurrences, which is at least 1.
     pub fn count(&self) -> u32 {
         self.series.as_ref().and_then(|series| series.count).or(self.count).unwrap_or(1).max(1)
     }
 
-    /// Its message and how often it came, to stand behind what it is about: `: Back-off restarting (x3)`.
+    /// Formats the message and repeat count for appending to the subject, as in `: Back-off restarting (x3)`.
     pub fn message(&self) -> String {
         let message = Some(self.message.trim()).filter(|message| !message.is_empty());
         let message = message.map(|message| format!(": {message}")).unwrap_or_default();

@@ -1,9 +1,10 @@
-//! Job objects as rows.
+//! Converts Jobs to rows.
 
 use super::{Meta, Wire, WireCondition, nullable, tidy};
 use crate::domain::job::{JobRow, OnEviction};
 use serde::Deserialize;
 
+/// The fields of a Job that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct JobWire {
@@ -46,7 +47,7 @@ struct JobWireStatus {
 }
 
 impl FailurePolicy {
-    /// What the first rule that means evicted pods does with them.
+    /// Returns the action of the first rule that matches evicted pods.
     fn on_eviction(&self) -> OnEviction {
         let means = |condition: &WireCondition| {
             condition.kind == "DisruptionTarget" && matches!(condition.status.as_str(), "" | "True")
@@ -71,7 +72,7 @@ impl Wire for JobWire {
         let per_index = self.spec.backoff_limit_per_index;
         Some(JobRow {
             uid: tidy(self.metadata.uid),
-            // the server's own defaults
+            // These match the API server's defaults.
             limit: self.spec.backoff_limit.unwrap_or(if per_index.is_some() { u32::MAX } else { 6 }),
             limit_per_index: per_index,
             failed: self.status.failed,

@@ -1,4 +1,4 @@
-//! Lease objects: the kubelets' signs of life, and the maintenance lock.
+//! Parses Leases: kubelet heartbeats, leader election and the maintenance lock.
 
 use super::node::Managed;
 use super::{Annotations, Meta, Wire, nullable, tidy, time};
@@ -10,16 +10,21 @@ use crate::domain::time::Stamp;
 use serde::Deserialize;
 use std::time::Duration;
 
-/// Annotations of the maintenance lease: what its spec has no field for.
+/// Annotations on the maintenance Lease for data that its spec has no field for.
 pub mod step {
+    /// The ID of the run that holds the lock.
     pub const RUN: &str = "pitstop.dev/run";
+    /// The run's current step.
     pub const STEP: &str = "pitstop.dev/step";
+    /// The node under maintenance.
     pub const NODE: &str = "pitstop.dev/node";
-    /// Who asked for the run to be handed over.
+    /// The client that requested a handover of the run.
     pub const WANTED_BY: &str = "pitstop.dev/wanted-by";
+    /// A note about a failed run.
     pub const FAILURE_NOTE: &str = "pitstop.dev/tombstone";
 }
 
+/// The fields of a Lease that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct LeaseWire {
@@ -28,7 +33,7 @@ pub struct LeaseWire {
     pub spec: LeaseSpec,
 }
 
-/// `spec` of a Lease.
+/// The `spec` of a Lease.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LeaseSpec {
@@ -44,7 +49,7 @@ pub struct LeaseSpec {
 }
 
 impl LeaseWire {
-    /// The lock that it stands for; `None` = nobody holds it.
+    /// Returns the lock that this Lease represents, or `None` if it has no holder.
     pub fn lock(&self) -> Option<LeaseRow> {
         if self.spec.holder_identity.is_empty() {
             return None;
@@ -68,11 +73,13 @@ impl LeaseWire {
 }
 
 impl LeaseWire {
+    /// Returns the client that requested a handover, if any.
     pub fn wanted_by(&self) -> Option<String> {
         self.metadata.annotations.get(step::WANTED_BY).cloned().map(tidy)
     }
 
-    /// The last renewal: by the API server's clock where it noted who wrote the field, else by the holder's.
+    /// Returns the time of the last renewal. Uses the API server's clock if `managedFields` records the write, and
+    /// otherwise the holder's.
     fn renewed(&self) -> Option<Stamp> {
         let noted = self
             .metadata
@@ -85,6 +92,7 @@ impl LeaseWire {
         self.spec.renew_time.map(|by_holder| noted.unwrap_or(by_holder))
     }
 
+    /// Interprets this Lease as the leader election record of `component`.
     pub fn leader(&self, component: &str) -> Leader {
         Leader {
             component: component.to_owned(),
@@ -96,7 +104,7 @@ impl LeaseWire {
     }
 }
 
-/// A kubelet's sign of life.
+/// The latest heartbeat of a kubelet.
 #[derive(Debug, Clone)]
 pub struct Beat {
     pub node: NodeName,
@@ -110,7 +118,7 @@ impl Row for Beat {
     }
 }
 
-/// A Lease of `kube-node-lease`, named like its node.
+/// A Lease in `kube-node-lease`, which has the same name as its node.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
 pub struct BeatWire(LeaseWire);
@@ -128,7 +136,7 @@ impl Wire for BeatWire {
     }
 }
 
-/// The maintenance lease as a table of at most one row.
+/// The maintenance lock, as the only row of its table. Holds `None` if the lock is free.
 #[derive(Debug, Clone)]
 pub struct Lock(pub Option<LeaseRow>);
 
@@ -139,7 +147,7 @@ impl Row for Lock {
     }
 }
 
-/// The Lease `pitstop`.
+/// The `pitstop` Lease, which serves as the maintenance lock.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
 pub struct LockWire(LeaseWire);

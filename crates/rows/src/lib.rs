@@ -1,7 +1,7 @@
-//! From the API's JSON to rows: only the fields that a row needs are read, everything else is skipped while parsing.
+//! Converts Kubernetes API JSON to rows, parsing only the fields that a row needs.
 //!
-//! No typed object of a whole pod ever exists, so 10,000 pods cost what their rows cost. A package of its own, because it is
-//! built for speed: a large cluster sends hundreds of megabytes.
+//! Complete objects are never materialized, so 10,000 pods use only as much memory as their rows. This is a separate
+//! crate so that it can be optimized for speed: a large cluster sends hundreds of megabytes.
 
 mod attachment;
 mod budget;
@@ -41,24 +41,25 @@ use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// An object as it is read, and the row that it becomes.
+/// The wire format of an API object, which can be converted to a row.
 pub trait Wire: DeserializeOwned + Send + 'static {
     type Row: Row<Key: Send> + Send + 'static;
-    /// `metadata.resourceVersion`.
+    /// Returns `metadata.resourceVersion`.
     fn version(&self) -> &str;
-    /// The row; `None` = not of interest.
+    /// Converts the object to a row, or returns `None` if it is irrelevant.
     fn row(self) -> Option<Self::Row>;
-    /// Takes over what is equal in the row before it, so that it is stored once.
+    /// Shares equal data with the previous row, so that it is stored only once.
     fn share(_row: &mut Self::Row, _last: &Self::Row) {}
-    /// The rows of one page of a list.
+    /// Parses one page of a list response.
     fn page(page: &[u8]) -> serde_json::Result<PageRead<Self::Row>> {
         page::read::<Self>(page)
     }
 }
 
+/// The annotations of an object.
 pub type Annotations = BTreeMap<String, String>;
 
-/// `metadata`, with annotations and managed fields only where they are asked for.
+/// Object `metadata`. Annotations and managed fields are skipped unless the type parameters request them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(
     rename_all = "camelCase",
@@ -93,7 +94,7 @@ pub struct Meta<A = IgnoredAny, M = IgnoredAny> {
     pub managed_fields: M,
 }
 
-/// One of `metadata.ownerReferences`.
+/// An entry of `metadata.ownerReferences`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerWire {
@@ -109,6 +110,7 @@ pub struct OwnerWire {
     pub controller: Option<bool>,
 }
 
+/// An entry of `status.conditions`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WireCondition {
@@ -123,7 +125,7 @@ pub struct WireCondition {
     pub last_transition_time: Option<Stamp>,
 }
 
-/// Reads `null` as the default, as Go does.
+/// Deserializes `null` as the default value, as Go does.
 pub fn nullable<'de, D, T>(from: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -132,23 +134,24 @@ where
     Ok(Option::<T>::deserialize(from)?.unwrap_or_default())
 }
 
-/// Reads an RFC 3339 time; what is not one counts as absent.
+/// Deserializes an RFC 3339 timestamp. An invalid timestamp becomes `None`.
 pub fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Stamp>, D::Error> {
     #[derive(Deserialize)]
     struct Borrowed<'a>(#[serde(borrow)] Cow<'a, str>);
     Ok(Option::<Borrowed<'de>>::deserialize(from)?.and_then(|text| Stamp::parse(&text.0)))
 }
 
-/// [`clean`], without a copy for the common text that is clean already.
+/// Sanitizes text for display, without copying it if it is already printable ASCII.
 pub fn tidy<T: AsRef<str> + Into<U>, U: From<String>>(text: T) -> U {
     if is_plain(text.as_ref()) { text.into() } else { clean(text.as_ref()).into() }
 }
 
 fn is_plain(text: &str) -> bool {
-    // without an early end many bytes are compared at once
+    // Avoiding an early exit lets the compiler vectorize the comparison.
     text.len() <= 4096 && text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
+/// Sanitizes every key and value of `map`.
 pub fn tidy_map(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
     if map.iter().all(|(key, value)| is_plain(key) && is_plain(value)) {
         return map;
@@ -156,6 +159,7 @@ pub fn tidy_map(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
     map.into_iter().map(|(key, value)| (tidy(key), tidy(value))).collect()
 }
 
+/// Sanitizes each item and collects the results without spare capacity.
 pub fn tidy_all(items: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut items: Vec<String> = items.into_iter().map(tidy).collect();
     items.shrink_to_fit();

@@ -1,4 +1,4 @@
-//! Node objects as rows, and who cordoned a node.
+//! Converts Nodes to rows and determines who cordoned them.
 
 use super::quantity::{Quantities, amounts, milli};
 use super::{Annotations, Meta, Wire, WireCondition, nullable, tidy, tidy_all, tidy_map, time};
@@ -9,8 +9,10 @@ use crate::domain::time::Stamp;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The field manager name that pitstop uses for its writes.
 pub const MANAGER: &str = "pitstop";
 
+/// The fields of a Node that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NodeWire {
@@ -21,7 +23,7 @@ pub struct NodeWire {
     status: NodeStatus,
 }
 
-/// One of `metadata.managedFields`.
+/// An entry of `metadata.managedFields`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Managed {
@@ -40,7 +42,7 @@ struct NodeSpec {
     taints: Vec<Taint>,
 }
 
-/// One of `spec.taints`.
+/// An entry of `spec.taints`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Taint {
@@ -142,17 +144,19 @@ fn marks(metadata: &Meta<Annotations, Option<Vec<Managed>>>, spec: &NodeSpec) ->
 }
 
 impl NodeWire {
+    /// Returns the value of the annotation `key`, if present.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.get(key).map(String::as_str)
     }
 
-    /// Who cordoned the node: our annotations while the field is still ours, else its field manager.
+    /// Returns who cordoned the node, from pitstop's annotations if they are still current and otherwise from the field
+    /// manager.
     fn cordon_note(&self) -> Option<CordonNote> {
         let note = |key: &str| self.metadata.annotations.get(key).cloned().map(tidy);
         let writer = self.writer();
         let prior_cordoned = note(annotation::PRIOR).map(|prior| prior == "cordoned");
         let is_ours = note(annotation::RUN).is_some() || note(annotation::HOLDER).is_some();
-        // somebody uncordoned and cordoned again meanwhile: what stands in our annotations is of an earlier cordon
+        // If the node was uncordoned and cordoned again since, our annotations describe the earlier cordon.
         let is_overwritten =
             prior_cordoned == Some(false) && writer.as_ref().is_some_and(|(manager, _)| manager != MANAGER);
         if is_ours && !is_overwritten {
@@ -173,7 +177,7 @@ impl NodeWire {
         })
     }
 
-    /// The last field manager of `spec.unschedulable`.
+    /// Returns the field manager that last wrote `spec.unschedulable`, and when.
     fn writer(&self) -> Option<(String, Option<Stamp>)> {
         self.metadata
             .managed_fields
@@ -184,7 +188,7 @@ impl NodeWire {
             .map(|entry| (tidy(entry.manager.clone()), entry.time))
     }
 
-    /// `metadata.annotations` that are ours.
+    /// Returns whether the node has any `pitstop.dev/` annotation.
     pub fn has_notes(&self) -> bool {
         self.metadata.annotations.keys().any(|key| key.starts_with("pitstop.dev/"))
     }
@@ -197,8 +201,8 @@ impl Taint {
     }
 }
 
-/// Labels by which distributions that give control planes no role mark them, and the value where it tells: MicroK8s, Typhoon,
-/// Lokomotive, k0s.
+/// Labels that identify control-plane nodes in distributions that set no role label (MicroK8s, Typhoon, Lokomotive and
+/// k0s). An empty value matches any value.
 const CONTROL_PLANE_LABELS: [(&str, &str); 4] = [
     ("node.kubernetes.io/microk8s-controlplane", ""),
     ("node.kubernetes.io/controller", ""),
@@ -206,8 +210,8 @@ const CONTROL_PLANE_LABELS: [(&str, &str); 4] = [
     ("node.k0sproject.io/role", "control-plane"),
 ];
 
-/// By labels; a node of k3s and RKE2 whose label was taken away still says by a condition that it hosts a member, a voter or
-/// a learner.
+/// Derives a node's roles from its labels. On k3s and RKE2, the `EtcdIsVoter` condition also identifies an etcd host,
+/// whether voter or learner, even if its label was removed.
 fn roles(labels: &BTreeMap<String, String>, conditions: &[WireCondition]) -> Vec<String> {
     let named = labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"));
     let legacy = labels.get("kubernetes.io/role").map(String::as_str);
@@ -221,7 +225,7 @@ fn roles(labels: &BTreeMap<String, String>, conditions: &[WireCondition]) -> Vec
     tidy_all(roles.into_iter().map(str::to_owned))
 }
 
-/// The address that k3s and RKE2 let a node's etcd member advertise.
+/// Returns the address that the node's etcd member advertises on k3s and RKE2.
 fn etcd_address(annotations: &BTreeMap<String, String>) -> Option<String> {
     let keys = ["etcd.k3s.cattle.io/node-address", "etcd.rke2.cattle.io/node-address"];
     keys.into_iter().find_map(|key| annotations.get(key)).cloned()

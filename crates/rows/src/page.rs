@@ -1,4 +1,4 @@
-//! Pages of a list.
+//! Parses the pages of a list response.
 
 use super::Wire;
 use serde::de::{SeqAccess, Visitor};
@@ -15,7 +15,7 @@ struct ListPage<W: Wire> {
     items: Option<PageRows<W>>,
 }
 
-/// Each object becomes its row before the next one is read, so that the memory of one serves them all.
+/// The rows of a page. Each object is converted before the next is parsed, so only one is in memory at a time.
 struct PageRows<W: Wire>(Vec<W::Row>);
 
 impl<'de, W: Wire> Deserialize<'de> for PageRows<W> {
@@ -43,6 +43,7 @@ impl<'de, W: Wire> Visitor<'de> for PageRows<W> {
     }
 }
 
+/// The list metadata of a page.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PageMeta {
@@ -51,7 +52,8 @@ pub struct PageMeta {
 }
 
 impl PageMeta {
-    /// What stands before the objects of a page, so that the next one is on its way while they are read.
+    /// Parses the metadata that precedes a page's items, so that the next page can be requested while this one is
+    /// parsed. Returns `None` if the metadata does not come first.
     pub fn of(page: &[u8]) -> Option<Self> {
         let front = &page[..page.len().min(4096)];
         let find = |word: &[u8]| front.windows(word.len()).position(|part| part == word);
@@ -60,10 +62,12 @@ impl PageMeta {
     }
 }
 
+/// The rows and list metadata of one page.
 pub type PageRead<R> = (Vec<R>, PageMeta);
 
+/// Parses one page of a list response. Invalid UTF-8 is replaced.
 pub(super) fn read<W: Wire>(page: &[u8]) -> serde_json::Result<PageRead<W::Row>> {
-    // as text it is checked once, and not string by string
+    // Validate UTF-8 once for the whole page rather than for each string.
     let text = std::str::from_utf8(page).map_or_else(|_| String::from_utf8_lossy(page), Cow::Borrowed);
     let page: ListPage<W> = serde_json::from_str(&text)?;
     Ok((page.items.map(|rows| rows.0).unwrap_or_default(), page.metadata))

@@ -1,4 +1,4 @@
-//! Pod objects as rows.
+//! Converts Pods to rows.
 
 use super::page::{PageRead, read};
 use super::quantity::{Quantities, amounts, greater};
@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
+/// The fields of a Pod that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodWire {
@@ -23,7 +24,7 @@ pub struct PodWire {
     status: PodWireStatus,
 }
 
-/// The annotations by which a static pod is known.
+/// The annotations that identify a static pod.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct PodNotes {
@@ -63,7 +64,7 @@ struct RunningPodSpec {
     resource_claims: Vec<Device>,
 }
 
-/// A device that is claimed, by the name that the pod gives it.
+/// An entry of `spec.resourceClaims`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Device {
@@ -88,7 +89,7 @@ struct HostPath {
     kind: String,
 }
 
-/// Parts of a host that are there on every one: what a pod reads or writes there is no data of its own.
+/// Host paths that exist on every node and therefore do not hold a pod's own data.
 const OF_EVERY_HOST: [&str; 12] = [
     "/boot",
     "/dev",
@@ -198,7 +199,7 @@ impl Wire for PodWire {
         let Self { metadata, mut spec, status } = self;
         let requests = spec.requests();
         let tolerates_cordon = spec.tolerations.iter().any(TolerationWire::covers_cordon);
-        // agents of a node mean that very node
+        // DaemonSet and static pods belong to their node, so their host paths are not treated as data.
         let is_of_node =
             metadata.owner_references.iter().any(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"));
         let own = spec.rules(is_of_node);
@@ -248,7 +249,7 @@ impl Wire for PodWire {
     }
 }
 
-/// The same for whoever keeps all pods of a cluster.
+/// A Pod whose row shares data with other rows, for callers that cache every pod in a cluster.
 #[derive(Deserialize)]
 #[serde(transparent)]
 pub struct SharedPodWire(PodWire);
@@ -268,7 +269,7 @@ impl Wire for SharedPodWire {
         row.share(last);
     }
 
-    // as it is by default, but compiled in this package: no other list is as long
+    // Identical to the default, but compiled in this crate because pod lists are by far the largest.
     #[inline(never)]
     fn page(page: &[u8]) -> serde_json::Result<PageRead<Self::Row>> {
         read::<Self>(page)
@@ -276,9 +277,10 @@ impl Wire for SharedPodWire {
 }
 
 impl RunningPodSpec {
-    /// What the scheduler counts: the containers together, or the greatest of the steps before them, sidecars in
-    /// either; what is given for the pod as a whole goes before; the runtime's overhead on top
-    /// (`component-helpers/resource/helpers.go`).
+    /// Computes the pod's requests as the scheduler does (`component-helpers/resource/helpers.go`).
+    ///
+    /// This is the sum over all containers or the peak during initialization, whichever is greater, with sidecars
+    /// counted in both. Pod-level requests take precedence, and the runtime overhead is added on top.
     fn requests(&self) -> Amounts {
         let mut sidecars = Amounts::default();
         let mut before = Amounts::default();
@@ -335,7 +337,7 @@ impl RunningPodSpec {
 }
 
 impl Volume {
-    /// The claim's name; that of a generic ephemeral volume is `POD-VOLUME`.
+    /// Returns the name of the volume's PVC. For a generic ephemeral volume, this is `POD-VOLUME`.
     fn claim(&self, pod: &str) -> Option<String> {
         match (&self.persistent_volume_claim, &self.ephemeral) {
             (Some(claim), _) => Some(claim.claim_name.clone()),
@@ -380,7 +382,7 @@ fn phase(text: &str) -> PodPhase {
         "Running" => PodPhase::Running,
         "Succeeded" => PodPhase::Succeeded,
         "Failed" => PodPhase::Failed,
-        // an object without a status was created just now
+        // A pod without a status has only just been created.
         "Pending" | "" => PodPhase::Pending,
         _ => PodPhase::Unknown,
     }

@@ -1,13 +1,14 @@
-//! Quantities of resources as numbers (`apimachinery/pkg/api/resource`).
+//! Parses resource quantities as defined in `apimachinery/pkg/api/resource`.
 
 use crate::domain::placement::Amounts;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A list of resources, `requests` or `allocatable`.
+/// A resource list, such as `requests` or `allocatable`.
 pub(super) type Quantities = BTreeMap<String, Value>;
 
-/// Thousandths of a quantity, rounded up: `100m`, `1.5`, `128974848`, `129M`, `123Mi`, `1e3`. `None` = not a quantity.
+/// Parses a quantity such as `100m`, `1.5`, `128974848`, `129M`, `123Mi` or `1e3` into thousandths, rounding up.
+/// Returns `None` if it is invalid or out of range.
 pub(super) fn milli(value: &Value) -> Option<u64> {
     if let Some(number) = value.as_u64() {
         return number.checked_mul(1000);
@@ -28,6 +29,7 @@ pub(super) fn milli(value: &Value) -> Option<u64> {
     u64::try_from(scaled.div_ceil(divisor)).ok()
 }
 
+/// Returns the multiplier and divisor for a quantity suffix.
 fn scale(suffix: &str) -> Option<(u128, u128)> {
     const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     const DECIMAL: [&str; 6] = ["k", "M", "G", "T", "P", "E"];
@@ -55,7 +57,7 @@ fn whole(value: &Value) -> u64 {
     milli(value).unwrap_or(0).div_ceil(1000)
 }
 
-/// A list as amounts, without the pods (which are counted, not asked for) and without what is zero.
+/// Converts a resource list to amounts, omitting zero values and `pods`, which is a count rather than a request.
 pub(super) fn amounts(list: &Quantities) -> Amounts {
     let mut amounts = Amounts::default();
     let mut others = BTreeMap::new();
@@ -76,6 +78,7 @@ pub(super) fn amounts(list: &Quantities) -> Amounts {
     amounts
 }
 
+/// Returns the per-resource maximum of two amounts.
 pub(super) fn greater(one: Amounts, other: Amounts) -> Amounts {
     let mut most = Amounts {
         cpu_milli: one.cpu_milli.max(other.cpu_milli),

@@ -1,4 +1,4 @@
-//! Tolerations, affinities and spread constraints of pods, and the node affinity of volumes.
+//! Parses the tolerations, affinities and topology spread constraints of pods, and the node affinity of volumes.
 
 use super::selector::{RequirementWire, SelectorWire, selector};
 use super::{nullable, tidy, tidy_map};
@@ -10,9 +10,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
-/// Tolerations that every pod gets by admission; they say nothing about where it may start.
+/// Tolerations that admission adds to every pod. They do not affect where it can be scheduled.
 const OF_EVERY_POD: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
+/// An entry of a pod's `spec.tolerations`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct TolerationWire {
@@ -24,6 +25,7 @@ pub(super) struct TolerationWire {
     seconds: Option<i64>,
 }
 
+/// A pod's `spec.affinity`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_field_names, reason = "the names are Kubernetes' own")]
@@ -42,6 +44,7 @@ struct NodeAffinity {
     required_during_scheduling_ignored_during_execution: Option<TermsWire>,
 }
 
+/// A node selector, whose terms are alternatives.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct TermsWire {
@@ -77,6 +80,7 @@ struct PodTermWire {
     match_label_keys: Vec<String>,
 }
 
+/// An entry of a pod's `spec.topologySpreadConstraints`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SpreadWire {
@@ -91,7 +95,8 @@ pub(super) struct SpreadWire {
     match_label_keys: Vec<String>,
 }
 
-/// The rules of a pod, without its tolerations for what every pod tolerates. `own` are those that are read already.
+/// Adds a pod's tolerations, affinities and spread constraints to `base`, omitting the default tolerations. Returns
+/// `None` if the pod has no scheduling rules.
 pub(super) fn rules(
     tolerations: Vec<TolerationWire>,
     affinity: AffinityWire,
@@ -102,7 +107,7 @@ pub(super) fn rules(
     let stays_for = stays_for(&tolerations).filter(|stays| *stays != StaysFor::USUAL);
     let hard = spread.into_iter().filter(|wire| wire.when_unsatisfiable == "DoNotSchedule");
     let mut tolerations: Vec<Toleration> = tolerations.into_iter().filter_map(TolerationWire::read).collect();
-    // it lies where what was read lay, which took more room
+    // `collect` reuses the allocation of the larger wire type, so release the excess.
     tolerations.shrink_to_fit();
     let rules = Rules {
         tolerations,
@@ -119,7 +124,8 @@ pub(super) fn rules(
     (!rules.is_empty()).then(|| rules.into())
 }
 
-/// How long the pod stays on a node that does not answer: the shortest of what covers the taint; `None` = nothing does.
+/// Returns how long the pod stays on an unreachable node, which is the shortest matching toleration. Returns `None` if
+/// no toleration matches.
 fn stays_for(tolerations: &[TolerationWire]) -> Option<StaysFor> {
     let covers = |wire: &&TolerationWire| {
         let key = wire.key.as_deref().unwrap_or_default();
@@ -136,6 +142,7 @@ fn stays_for(tolerations: &[TolerationWire]) -> Option<StaysFor> {
 }
 
 impl TolerationWire {
+    /// Returns whether this tolerates the `node.kubernetes.io/unschedulable` taint.
     pub(super) fn covers_cordon(&self) -> bool {
         let is_exists = self.operator.as_deref() == Some("Exists");
         let has_key = match self.key.as_deref() {
@@ -161,6 +168,7 @@ impl TolerationWire {
 }
 
 impl TermsWire {
+    /// Converts the selector's terms. A term with an unknown operator matches no node.
     pub(super) fn read(self) -> Vec<NodeTerm> {
         let needs = |wires: Vec<RequirementWire>| {
             wires.into_iter().map(RequirementWire::read).collect::<Option<Vec<_>>>()
@@ -169,7 +177,7 @@ impl TermsWire {
             .into_iter()
             .map(|term| match (needs(term.match_expressions), needs(term.match_fields)) {
                 (Some(expressions), Some(fields)) => NodeTerm { expressions, fields },
-                // what cannot be read holds for no node
+                // An invalid term matches no node.
                 _ => NodeTerm::default(),
             })
             .collect()
@@ -203,7 +211,7 @@ impl SpreadWire {
     }
 }
 
-/// A selector joined with the pod's own values of some labels (`matchLabelKeys`).
+/// Extends a selector with the pod's own values for `matchLabelKeys`.
 fn joined(wire: Option<SelectorWire>, keys: Vec<String>, labels: &BTreeMap<String, String>) -> Selector {
     let mut selector = selector(wire);
     let own = keys.into_iter().filter_map(|key| labels.get_key_value(&key));

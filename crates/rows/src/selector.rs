@@ -1,10 +1,11 @@
-//! Selectors of labels, and what a node affinity asks for in the same words.
+//! Parses label selectors and the requirements that they share with node affinity.
 
 use super::{nullable, tidy, tidy_all, tidy_map};
 use crate::domain::selector::{Requirement, Selector, SelectorOperator};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
+/// A label selector.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SelectorWire {
@@ -14,6 +15,7 @@ pub struct SelectorWire {
     match_expressions: Vec<RequirementWire>,
 }
 
+/// An entry of `matchExpressions` or `matchFields`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct RequirementWire {
@@ -24,7 +26,8 @@ pub struct RequirementWire {
 }
 
 impl RequirementWire {
-    /// `None` = the server cannot read it either.
+    /// Converts the requirement, or returns `None` for an unknown operator, which the API server cannot evaluate
+    /// either.
     pub fn read(self) -> Option<Requirement> {
         let operator = match self.operator.as_str() {
             "In" => SelectorOperator::In,
@@ -39,7 +42,7 @@ impl RequirementWire {
     }
 }
 
-/// A selector; one that the server cannot read matches nothing there, and so here.
+/// Converts a label selector. As on the API server, a missing or invalid selector matches nothing.
 pub fn selector(wire: Option<SelectorWire>) -> Selector {
     let read = |wire: SelectorWire| {
         let is_of_labels =

@@ -1,10 +1,10 @@
-//! `CSINode` objects as rows: how many volumes a node takes.
+//! Converts `CSINode` objects to rows that hold each node's volume attachment limits.
 
 use super::{Meta, Wire, nullable, tidy};
 use crate::domain::placement::SlotRow;
 use serde::Deserialize;
 
-/// What is read of a `CSINode`.
+/// The fields of a `CSINode` that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct SlotWire {

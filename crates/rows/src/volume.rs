@@ -1,4 +1,5 @@
-//! PersistentVolume objects as rows: only those that are not to be reached from every node, or of which it takes only so many.
+//! Converts PersistentVolumes to rows, keeping only those with a node affinity or with a driver that may limit
+//! attachments per node.
 
 use super::rules::TermsWire;
 use super::{Meta, Wire, nullable, tidy};
@@ -6,7 +7,7 @@ use crate::domain::placement::VolumeRow;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// What is read of a PersistentVolume.
+/// The fields of a PersistentVolume that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct VolumeWire {
@@ -36,7 +37,8 @@ struct Csi {
 }
 
 impl VolumeSpec {
-    /// The CSI driver that attaches it. Volumes of the old kinds are handed on to one.
+    /// Returns the CSI driver that attaches the volume. In-tree volume types map to the driver that they were migrated
+    /// to.
     fn driver(&self) -> Option<String> {
         let old = [
             (&self.aws_elastic_block_store, "ebs.csi.aws.com"),

@@ -1,7 +1,7 @@
-//! How long a large simulated cluster takes to be there, and what it costs while nothing happens.
+//! Measures the startup time and idle cost of a large simulated cluster.
 //!
 //! ```text
-//! cargo bench -p pitstop-sim --bench start                           # both usual sizes
+//! cargo bench -p pitstop-sim --bench start                           # both default sizes
 //! cargo bench -p pitstop-sim --bench start -- big:workers=50,pods=500
 //! ```
 
@@ -13,7 +13,7 @@ use pitstop_sim::{Cluster, Pace, Scenario, serve};
 use tokio::time::Instant;
 
 const USUAL: [&str; 2] = ["big:workers=1000,pods=30000", "big:workers=1000,pods=100000"];
-/// How long the idle cluster is looked at.
+/// How long idle CPU usage is measured.
 const IDLE: Duration = Duration::from_secs(20);
 
 #[tokio::main]
@@ -41,7 +41,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// CPU time of this process so far.
+/// Returns the CPU time that this process has used.
 fn busy() -> Result<Duration, Box<dyn Error>> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();

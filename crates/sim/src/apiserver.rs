@@ -1,4 +1,5 @@
-//! The API servers of the simulated cluster: one on each control plane, over TLS, gone when their machine is.
+//! The API server processes of the simulated cluster. Each control-plane node runs one, which serves TLS and stops with
+//! its machine.
 
 use std::convert::Infallible;
 use std::io;
@@ -30,26 +31,27 @@ use super::pace::Pace;
 use super::subject;
 use super::wire::{Severable, refused};
 
-/// From the local etcd member's start until the API server answers, at speed 1.
+/// The time from the start of the local etcd member until the API server responds, at speed 1.
 const START: Duration = Duration::from_secs(3);
-/// From then on until it has read who may do what, at speed 1.
+/// The time that a newly started API server needs to load RBAC roles, at speed 1.
 const READ_ROLES: Duration = Duration::from_secs(2);
-/// Without etcd for so long its kubelet ends it (a liveness probe that fails eight times), at speed 1.
+/// How long an API server survives without etcd before eight failed liveness probes make the kubelet kill it, at speed
+/// 1.
 const ENDED: Duration = Duration::from_secs(80);
 
-/// What an API server does with a request.
+/// The lifecycle state of an API server, which determines how it handles requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Nothing listens.
+    /// The server is not listening.
     Down,
-    /// Its etcd member is gone: connections are accepted, and nothing is answered.
+    /// The local etcd member is down. The server accepts connections but never responds.
     Mute,
-    /// It has just started, and knows nobody's rights yet.
+    /// The server has just started and has not loaded RBAC roles yet.
     Early,
     Up,
 }
 
-/// The API server of one control plane.
+/// The API server on one control-plane node.
 #[derive(Clone, Debug)]
 pub struct ApiProcess {
     node: String,
@@ -57,7 +59,8 @@ pub struct ApiProcess {
 }
 
 impl ApiProcess {
-    /// The API server on `machine`: it needs the machine and the etcd member there. Ends when `stop` is cancelled.
+    /// Starts the API server on `machine`. Its state follows the machine and the local etcd member until `stop` is
+    /// cancelled.
     pub fn start(machine: &Machine, etcd: &Ensemble, pace: Pace, stop: &CancellationToken) -> Self {
         let node = machine.name().to_owned();
         let look = {
@@ -99,24 +102,24 @@ impl ApiProcess {
         &self.node
     }
 
-    /// Whether it accepts connections.
+    /// Returns `true` if the server accepts connections.
     pub fn listens(&self) -> bool {
         *self.condition.borrow() != Condition::Down
     }
 
-    /// Its condition, now and later.
+    /// Subscribes to the server's state.
     pub fn watch(&self) -> watch::Receiver<Condition> {
         self.condition.clone()
     }
 
-    /// Waits until it would answer, and says how; `None` = it ended before.
+    /// Waits until the server is responsive and returns its state, or `None` if it is down.
     pub async fn answers(&self) -> Option<Condition> {
         let mut condition = self.watch();
         let found = condition.wait_for(|now| *now != Condition::Mute).await.map(|now| *now);
         found.ok().filter(|now| *now != Condition::Down)
     }
 
-    /// Lets `router` answer once this server would. `None` = it ended before.
+    /// Passes `request` to `router` once the server is responsive. Returns `None` if the server is down.
     pub async fn serve(&self, router: Router, mut request: Request<Body>) -> Option<Response> {
         let is_watch = request.uri().query().is_some_and(|query| query.contains("watch="));
         let is_early = self.answers().await? == Condition::Early;
@@ -125,7 +128,7 @@ impl ApiProcess {
         if !is_watch {
             return Some(response);
         }
-        // what is under way falls silent too
+        // Open watches also stall while the server is unresponsive.
         let (parts, body) = response.into_parts();
         let told = futures::stream::unfold(
             (body.into_data_stream(), self.clone()),
@@ -139,7 +142,8 @@ impl ApiProcess {
     }
 }
 
-/// What becomes of a server by itself, and after how long; by whether its machine and its etcd member run.
+/// Returns the delay before a server's next state change and the new state, or `None` if the state is stable.
+/// `dependencies` holds whether the machine and the etcd member are running.
 fn next(now: Condition, found: (bool, bool)) -> Option<(Duration, Condition)> {
     match (now, found) {
         (Condition::Down, (true, true)) => Some((START, Condition::Early)),
@@ -152,7 +156,8 @@ fn next(now: Condition, found: (bool, bool)) -> Option<(Duration, Condition)> {
     }
 }
 
-/// A connection through a load balancer that tests the port only: it stays with one server for as long as that listens.
+/// A connection through a load balancer with a TCP-only health check. It sticks to one server for as long as that
+/// server is listening.
 #[derive(Clone, Debug)]
 pub struct Line {
     servers: Arc<[ApiProcess]>,
@@ -160,11 +165,12 @@ pub struct Line {
 }
 
 impl Line {
+    /// Creates a connection that tries the server at index `first` first.
     pub fn new(servers: &[ApiProcess], first: usize) -> Self {
         Self { servers: servers.into(), at: Arc::new(first.into()) }
     }
 
-    /// `None` = none listens.
+    /// Returns the current server, failing over to the next one that is listening. Returns `None` if all are down.
     pub fn server(&self) -> Option<&ApiProcess> {
         let (first, count) = (self.at.load(Ordering::Relaxed), self.servers.len());
         let at = (first..first + count).map(|at| at % count).find(|at| self.servers[*at].listens())?;
@@ -173,7 +179,7 @@ impl Line {
     }
 }
 
-/// The secure port of one API server.
+/// Accepts TLS connections for one API server.
 #[derive(Clone)]
 pub struct ApiDoor {
     process: ApiProcess,
@@ -184,7 +190,7 @@ pub struct ApiDoor {
 }
 
 impl ApiDoor {
-    /// Serves `router` for `process` with the certificate of `tls`; connections end when `stop` is cancelled.
+    /// Creates a listener that serves `router` on behalf of `process`. Its connections close when `stop` is cancelled.
     pub fn new(
         process: ApiProcess,
         router: Router,
@@ -195,11 +201,12 @@ impl ApiDoor {
         Self { process, router, faults, tls, stop }
     }
 
+    /// Returns `true` if the server is listening and no injected fault refuses connections.
     pub fn is_open(&self) -> bool {
         self.process.listens() && *self.faults.connection().borrow() != Connection::Down
     }
 
-    /// Serves `stream` in a task of its own; refused while the API server is down.
+    /// Serves `stream` in a new task. Fails with `ConnectionRefused` while the API server is down.
     pub fn accept<S>(&self, stream: S) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -221,7 +228,7 @@ impl ApiDoor {
         Ok(())
     }
 
-    /// Ends when the process or, by a fault, its connections do.
+    /// Waits until the process stops or an injected fault drops all connections.
     async fn gone(&self) {
         let (mut process, mut connection) = (self.process.watch(), self.faults.connection());
         tokio::select! {
@@ -248,10 +255,10 @@ impl ApiDoor {
             request.extensions_mut().insert(held.clone());
             answer(server.clone(), router.clone(), request, user.clone(), cut.clone())
         });
-        // Ends with an error whenever a client goes away without a word.
+        // Ignore the error that an abrupt client disconnect causes.
         let server = auto::Builder::new(TokioExecutor::new());
         let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), service).await;
-        // what was handed over lives on until its users are done
+        // Keep upgraded connections open until their tunnels close.
         let _ = tunnels.recv().await;
     }
 }
@@ -278,7 +285,8 @@ async fn answer(
     Ok(response)
 }
 
-/// Without a certificate: a token is never valid here, and the anonymous user sees what kubeadm lets it see.
+/// Handles a request without a client certificate. Tokens are always rejected, and anonymous users can access only the
+/// paths that kubeadm makes public.
 async fn stranger(router: Router, mut request: Request<Body>) -> Response {
     const OPEN: &[&str] = &["/livez", "/readyz", "/healthz", "/version"];
     if request.headers().contains_key(header::AUTHORIZATION) {

@@ -1,4 +1,4 @@
-//! A whole simulated cluster: objects, controllers, machines, etcd, API servers and hosts, tied together.
+//! Assembles a simulated cluster from its object store, controllers, machines, etcd, API servers and hosts.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -32,12 +32,15 @@ use super::trouble::{SharedFaults, Trouble};
 use super::wire::{self, Dial, refused};
 use super::world::{self, World};
 
+/// The TLS port of each API server.
 pub const API_PORT: u16 = 6443;
+/// The TLS client port of each etcd member.
 pub const ETCD_PORT: u16 = 2379;
-/// Port on which etcd members tell their health without TLS; only on the loopback interface.
+/// The plain HTTP port for etcd health checks and metrics. It is open only on the loopback interface.
 pub const HEALTH_PORT: u16 = 2381;
+/// The SSH port of each host.
 pub const SSH_PORT: u16 = 22;
-/// Further names of the API, as kubeadm puts them into its certificate.
+/// The additional subject alternative names that kubeadm puts in an API server's certificate.
 const API_NAMES: &[&str] = &[
     "kubernetes",
     "kubernetes.default",
@@ -47,7 +50,7 @@ const API_NAMES: &[&str] = &[
     "127.96.0.1",
 ];
 
-/// A running simulated cluster. Dropping it ends everything that belongs to it.
+/// A running simulated cluster. Dropping it stops all its tasks and connections.
 pub struct Cluster {
     scenario: Scenario,
     pace: Pace,
@@ -56,10 +59,12 @@ pub struct Cluster {
     ensemble: Ensemble,
     processes: Vec<ApiProcess>,
     api: Api,
+    /// The number of in-memory connections so far, used to pick API servers in round-robin order.
     connections: AtomicUsize,
     world: World,
     trouble: Trouble,
     yard: Yard,
+    /// The credentials to use unless others are adopted first.
     fresh: Arc<Credentials>,
     credentials: OnceLock<Arc<Credentials>>,
     control_planes: Mutex<BTreeMap<String, ControlPlane>>,
@@ -68,6 +73,7 @@ pub struct Cluster {
     _end: DropGuard,
 }
 
+/// The certificates and listeners of one control-plane node.
 #[derive(Clone)]
 pub(super) struct ControlPlane {
     pki: ControlPlanePki,
@@ -95,12 +101,13 @@ fn ensemble(
 }
 
 impl Cluster {
-    /// Builds the cluster of `scenario` and lets it live at `pace`, on the current tokio runtime.
+    /// Builds the cluster that `scenario` describes and runs it at `pace` on the current Tokio runtime.
     pub fn start(scenario: Scenario, pace: Pace) -> Result<Self, Error> {
         Self::start_telling(scenario, pace, &|_| ())
     }
 
-    /// As [`Self::start`]; `tell` hears now and then how many pods have been made, for a large one takes a while.
+    /// Starts the cluster like `start`, and periodically calls `on_progress` with the number of pods created so far.
+    /// Large clusters take a while to build.
     pub fn start_telling(scenario: Scenario, pace: Pace, tell: &dyn Fn(usize)) -> Result<Self, Error> {
         let stop = CancellationToken::new();
         let specs = scenario.node_specs();
@@ -181,27 +188,27 @@ impl Cluster {
         &self.ensemble
     }
 
-    /// The controllers, to let things happen.
+    /// Returns the simulated controllers, which can be used to trigger actions.
     pub fn world(&self) -> &World {
         &self.world
     }
 
-    /// Lets something happen now, as an event of the scenario would.
+    /// Performs `action` immediately, as if it were a scenario event.
     pub async fn act(&self, action: Action) {
         if !self.trouble.act(&action) {
             self.world.act(action).await;
         }
     }
 
-    /// Puts a new machine in the place of a lost one; see [`Yard::replace`].
+    /// Replaces the lost machine of `node` with a new one.
     ///
     /// # Errors
-    /// In a sentence: the cluster still counts on the old machine.
+    /// Returns a message if the cluster still depends on the old machine.
     pub fn replace(&self, node: &str) -> Result<(), String> {
         self.yard.replace(node)
     }
 
-    /// Scripted trouble of the API.
+    /// Returns the faults injected into the API server.
     pub fn faults(&self) -> &Faults {
         self.api.faults()
     }
@@ -210,46 +217,51 @@ impl Cluster {
         self.pace
     }
 
-    /// The Kubernetes API in memory; it always answers. See [`Self::endpoint`] for one that can be down.
+    /// Returns an in-memory router for the Kubernetes API that is always available. Use `endpoint` for one that can be
+    /// down.
     pub fn router(&self) -> Router {
         self.api.router()
     }
 
-    /// The Kubernetes API in memory as a client meets it, over one connection to the API servers, each time to the next of
-    /// them: calls fail while none listens.
+    /// Opens an in-memory client connection to the Kubernetes API. Successive connections go to the API servers in
+    /// round-robin order. Requests fail while no server is listening.
     pub fn endpoint(&self) -> Endpoint {
         let first = self.connections.fetch_add(1, Ordering::Relaxed);
         self.api.endpoint().through(Line::new(&self.processes, first))
     }
 
-    /// How often what was asked of the API server, and how it answered.
+    /// Returns the number of API requests by client, verb, resource and status code.
     pub fn tally(&self) -> Vec<super::api::Counted> {
         self.api.tally()
     }
 
+    /// Returns the cluster's credentials. After the first call, they can no longer be replaced.
     pub fn credentials(&self) -> &Arc<Credentials> {
         self.credentials.get_or_init(|| self.fresh.clone())
     }
 
-    /// Uses keys of an earlier run; false when others are in use already.
+    /// Reuses the credentials of an earlier run. Returns `false` if other credentials are already in use.
     pub fn adopt(&self, credentials: Credentials) -> bool {
         self.credentials.set(Arc::new(credentials)).is_ok()
     }
 
-    /// Has the Service `kubernetes` name the port at which the API servers answer.
+    /// Sets the target port of the `kubernetes` Service to the port that the API servers listen on.
     pub(super) fn name_api_port(&self, port: u16) {
-        // nobody but a scenario removes that Service, and then nobody names a port
+        // Only a scenario can remove this Service, and then there is nothing to update.
         let _ = self.store.modify(&SERVICES, "default", "kubernetes", |service| {
             service["spec"]["ports"][0]["targetPort"] = port.into();
         });
     }
 
+    /// Returns the token that is cancelled when the cluster is dropped.
     pub(super) fn stop(&self) -> &CancellationToken {
         &self.stop
     }
 
-    /// Connects to `ADDRESS:PORT` of a machine, by its internal IP or its name: 22 SSH, 2379 etcd (TLS), 6443 API
-    /// (TLS). Fails as a network would: refused where nothing listens, without a route where the machine is off.
+    /// Connects to `ADDRESS:PORT`, where the address is a machine's internal IP or name and the port is 22 (SSH), 2379
+    /// (etcd over TLS) or 6443 (API over TLS).
+    ///
+    /// Fails with `ConnectionRefused` if nothing listens on the port, or with `HostUnreachable` if the machine is off.
     #[expect(clippy::unused_async, reason = "callers treat it as a connection attempt")]
     pub async fn dial(&self, address: &str) -> io::Result<DuplexStream> {
         let (name, port) =
@@ -278,7 +290,7 @@ impl Cluster {
         self.control_plane(machine).map_err(io::Error::other)
     }
 
-    /// The services of a control plane, made when first asked for.
+    /// Returns the services of a control-plane node, creating them on first use.
     pub(super) fn control_plane(&self, machine: &Machine) -> Result<ControlPlane, Error> {
         let mut known = self.control_planes.lock();
         if let Some(plane) = known.get(machine.name()) {
@@ -306,7 +318,7 @@ impl Cluster {
         Ok(plane)
     }
 
-    /// What listens on a control plane's loopback interface.
+    /// Returns the services on a control-plane node's loopback interface, by port.
     fn local_ports(&self, machine: &Machine, plane: ControlPlane) -> BTreeMap<u16, Dial> {
         let (etcd, api) = (plane.etcd, plane.api);
         let to_etcd: Dial = Arc::new(move || {
@@ -330,7 +342,7 @@ impl Cluster {
         BTreeMap::from([(ETCD_PORT, to_etcd), (HEALTH_PORT, to_health), (API_PORT, to_api)])
     }
 
-    /// The host of a node, made when first asked for.
+    /// Returns the host of a node, creating it on first use.
     pub fn host(&self, name: &str) -> Result<Host, Error> {
         let machine = self.machine(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
         let credentials = self.credentials();
@@ -350,31 +362,31 @@ impl Cluster {
         })
     }
 
-    /// The hosts, to be made later.
+    /// Returns the registry that creates hosts on demand.
     pub(super) fn hosts(&self) -> &Hosts {
         &self.hosts
     }
 }
 
-/// What makes new machines when the API server is asked to.
+/// Returns the provisioner that the API server calls to replace a machine.
 fn provisioner(yard: &Yard) -> Provisioner {
     let yard = yard.clone();
     Provisioner::new(move |node| yard.replace(node))
 }
 
-/// The network to the nodes: it ends at a machine that is off.
+/// Returns the network to the nodes, in which machines that are off are unreachable.
 fn network(machines: &[Machine], pace: Pace) -> Network {
     let machines = machines.to_vec();
     let is_on = move |node: &str| machines.iter().any(|machine| machine.name() == node && machine.is_on());
     Network::new(is_on, pace)
 }
 
-/// Lets connections in memory fail while the scenario says so or no API server runs.
+/// Makes in-memory connections fail while the scenario takes the API down or no API server is running.
 async fn follow_connection(faults: Faults, mut api_down: watch::Receiver<bool>, processes: Vec<ApiProcess>) {
     let mut servers: Vec<_> = processes.iter().map(ApiProcess::watch).collect();
     let mut was_down = false;
     loop {
-        // Every server is looked at, so that no change already seen wakes this task again.
+        // Mark every server's state as seen, so that an old change does not wake this task again.
         let conditions = servers.iter_mut().map(|server| *server.borrow_and_update());
         let listening = conditions.filter(|condition| *condition != Condition::Down).count();
         let is_down = *api_down.borrow_and_update() || listening == 0;

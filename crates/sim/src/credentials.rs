@@ -1,4 +1,4 @@
-//! Keys of the simulated cluster: authorities, the operator's certificates, SSH keys.
+//! The credentials of the simulated cluster: certificate authorities, the operator's client certificates and SSH keys.
 
 use std::fmt::Write as _;
 
@@ -11,31 +11,35 @@ use sha2::{Digest, Sha256};
 use super::Error;
 use super::tls::{Authority, Pair, Subject};
 
-/// The account on the simulated hosts.
+/// The SSH user on the simulated hosts.
 pub const SSH_USER: &str = "ops";
 
-/// Everything secret in a simulated cluster; stored so that clients of an earlier run still fit.
+/// The secrets of a simulated cluster. They are persisted so that clients configured in an earlier run keep working.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Credentials {
-    /// Signs API servers, kubelets and users.
+    /// The CA for API servers, kubelets and users.
     pub api_authority: Authority,
-    /// Signs etcd members and their clients.
+    /// The CA for etcd members and their clients.
     pub etcd_authority: Authority,
-    /// Signs the aggregation layer's client.
+    /// The CA for the aggregation layer's client certificate.
     pub front_proxy_authority: Authority,
     /// The administrator's certificate for the API.
     pub api_client: Pair,
+    /// The operator's client certificate for etcd.
     pub etcd_client: Pair,
     /// The operator's private SSH key (ed25519, OpenSSH format).
     pub ssh_key: String,
-    /// What the SSH host keys are made from.
+    /// The seed from which SSH host keys are derived.
     host_seed: [u8; 32],
 }
 
 impl Credentials {
+    /// The administrator's user name in the Kubernetes API.
     pub const API_USER: &str = "kubernetes-admin";
+    /// The administrator's group in the Kubernetes API.
     pub const API_GROUP: &str = "system:masters";
 
+    /// Generates new certificate authorities, client certificates and SSH keys.
     pub fn generate() -> Result<Self, Error> {
         let api_authority = Authority::generate("kubernetes")?;
         let etcd_authority = Authority::generate("etcd-ca")?;
@@ -57,27 +61,29 @@ impl Credentials {
         })
     }
 
-    /// The authority's certificate that API clients need (PEM).
+    /// Returns the CA certificate for API clients, in PEM format.
     pub fn api_ca(&self) -> &str {
         &self.api_authority.pair.cert
     }
 
-    /// The authority's certificate that etcd clients need (PEM).
+    /// Returns the CA certificate for etcd clients, in PEM format.
     pub fn etcd_ca(&self) -> &str {
         &self.etcd_authority.pair.cert
     }
 
-    /// The private host key of a node: always the same for the same name.
+    /// Returns a node's private SSH host key, derived deterministically from its name.
     pub fn host_key(&self, node: &str) -> Result<PrivateKey, Error> {
         let seed = Sha256::new().chain_update(self.host_seed).chain_update(node).finalize();
         ssh_key(&seed.into(), node)
     }
 
+    /// Parses the operator's private SSH key.
     pub fn operator_key(&self) -> Result<PrivateKey, Error> {
         Ok(PrivateKey::from_openssh(&self.ssh_key)?)
     }
 
-    /// A `known_hosts` file: one line for each pair of node name and host pattern (`127.10.0.11` or `[127.0.0.1]:40001`).
+    /// Renders a `known_hosts` file with one line per pair of node name and host pattern, such as `127.10.0.11` or
+    /// `[127.0.0.1]:40001`.
     pub fn known_hosts<'a>(
         &self,
         hosts: impl IntoIterator<Item = (&'a str, String)>,

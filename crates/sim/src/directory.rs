@@ -1,4 +1,5 @@
-//! The directory of a served cluster: files for clients, and what the next run needs to be the same cluster to them.
+//! The directory of a served cluster. It holds client configuration files, and the state that keeps them valid across
+//! restarts.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -18,14 +19,15 @@ use super::error::Error;
 use super::serve::CONTEXT;
 use super::{Cluster, Credentials, Pace};
 
-/// Port by service: `api`, `api/NODE`, `etcd/NODE`, `ssh/NODE`.
+/// Ports by service name: `api`, `api/NODE`, `etcd/NODE` or `ssh/NODE`.
 pub type Ports = BTreeMap<String, u16>;
+/// Listening addresses by service name, with the same keys as `Ports`.
 pub type Addresses = BTreeMap<String, SocketAddr>;
 
-/// File that only the next run reads.
+/// The file that holds the state for the next run.
 const MEMORY: &str = ".sim.json";
 
-/// What an earlier run left.
+/// The credentials and ports saved by an earlier run.
 #[derive(Deserialize)]
 pub struct Remembered {
     pub credentials: Credentials,
@@ -38,6 +40,7 @@ struct Memory<'a> {
     ports: Ports,
 }
 
+/// The paths of the files that a client needs to connect to the cluster.
 pub struct ClientFiles {
     pub kubeconfig: PathBuf,
     pub config: PathBuf,
@@ -45,25 +48,26 @@ pub struct ClientFiles {
     pub identity: PathBuf,
 }
 
+/// The directory that holds a served cluster's files.
 pub struct Directory {
     path: PathBuf,
 }
 
 impl Directory {
-    /// Opens `path`, made (0700) when it is not there.
+    /// Opens `path`, creating it with mode 0700 if it does not exist.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let error = |source| Error::File { path: path.display().to_string(), source };
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(error)?;
         Ok(Self { path: path.canonicalize().map_err(error)? })
     }
 
-    /// What an earlier run left; `None` when there is nothing or it cannot be read.
+    /// Loads the state saved by an earlier run. Returns `None` if it is missing or unreadable.
     pub fn recall(&self) -> Option<Remembered> {
         let text = fs::read(self.path.join(MEMORY)).ok()?;
         serde_json::from_slice(&text).ok()
     }
 
-    /// Leaves something for the next run.
+    /// Saves the credentials and ports for the next run.
     pub fn remember(&self, credentials: &Credentials, addresses: &Addresses) -> Result<(), Error> {
         let ports = addresses.iter().map(|(name, address)| (name.clone(), address.port())).collect();
         let text = serde_json::to_string(&Memory { credentials, ports })
@@ -71,6 +75,7 @@ impl Directory {
         self.write(MEMORY, &text).map(drop)
     }
 
+    /// Writes the kubeconfig, pitstop configuration, SSH files and etcd client certificates.
     pub fn write_clients_files(
         &self,
         cluster: &Cluster,
@@ -99,7 +104,7 @@ impl Directory {
         })
     }
 
-    /// Replaces a file (0600) as a whole: a reader sees the old or the new one.
+    /// Atomically replaces the file `name`, with mode 0600.
     fn write(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         let path = self.path.join(name);
         let fresh = path.with_added_extension("new");
@@ -113,7 +118,7 @@ impl Directory {
         Ok(path)
     }
 
-    /// The program that plays the provisioner of this cluster.
+    /// Returns the command that replaces a machine in this cluster.
     fn provisioner(&self) -> Vec<String> {
         let program = std::env::current_exe().map_or("pitstop".into(), |path| path.display().to_string());
         let dir = self.path.display().to_string();
@@ -149,7 +154,7 @@ impl Directory {
     }
 }
 
-/// Nodes and addresses of the services whose names begin with `prefix`.
+/// Returns the node and address of each service whose name starts with `prefix`.
 fn of_service<'a>(addresses: &'a Addresses, prefix: &'a str) -> impl Iterator<Item = (&'a str, SocketAddr)> {
     addresses.iter().filter_map(move |(name, at)| name.strip_prefix(prefix).map(|node| (node, *at)))
 }
@@ -197,7 +202,7 @@ struct SnapshotConfig {
     dir: String,
 }
 
-/// Pauses that a run makes on purpose, as short as the cluster is fast.
+/// The deliberate delays of a run, scaled to the cluster's speed.
 #[derive(Serialize)]
 struct TimingConfig {
     settle: String,
@@ -220,7 +225,7 @@ impl TimingConfig {
     }
 }
 
-/// A kubeconfig with a context for the load-balanced endpoint and one (`CONTEXT-NODE`) for each API server.
+/// Renders a kubeconfig with one context for the load-balanced endpoint and one (`CONTEXT-NODE`) per API server.
 fn kubeconfig(credentials: &Credentials, addresses: &Addresses) -> String {
     let ca = STANDARD.encode(credentials.api_ca());
     let cert = STANDARD.encode(&credentials.api_client.cert);

@@ -1,24 +1,24 @@
-//! Why a simulated cluster cannot be set up.
+//! The simulator's error type.
 
-/// Why a simulated cluster cannot be set up.
+/// An error while setting up a simulated cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A certificate or key cannot be made or read.
+    /// A certificate or key could not be generated or parsed.
     #[error("the simulated cluster's certificate or key is unusable: {0}")]
     Certificate(String),
     #[error("the simulated cluster cannot set up TLS")]
     Tls(#[from] rustls::Error),
-    /// A file of the directory cannot be read or written.
+    /// A file in the cluster's directory could not be read or written.
     #[error("cannot use {path}")]
     File {
         path: String,
         #[source]
         source: std::io::Error,
     },
-    /// There is no machine of that name, or it has not what was asked for.
+    /// No machine has this name, or the machine does not run the requested service.
     #[error("the simulated cluster has no control plane or machine {0:?}")]
     Unknown(String),
-    /// No port of the loopback interface can be opened.
+    /// No port could be bound on the loopback interface.
     #[error("cannot listen on the loopback interface")]
     Listen(#[source] std::io::Error),
 }

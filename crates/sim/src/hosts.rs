@@ -1,4 +1,4 @@
-//! The hosts of the machines, each made when somebody first connects to it: a thousand of them cost nothing before.
+//! Creates each machine's host on first connection, so that a large cluster pays only for the hosts in use.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -16,7 +16,7 @@ use super::pace::Pace;
 use super::scenario::{ClusterSpec, NodeSpec};
 use super::wire::Dial;
 
-/// The hosts; clones are the same.
+/// A registry of lazily created hosts. Clones share the same registry.
 #[derive(Clone)]
 pub struct Hosts {
     inner: Arc<Inner>,
@@ -31,17 +31,17 @@ struct Inner {
     made: Mutex<HashMap<String, Host>>,
 }
 
-/// What a host has that depends on its part in the cluster.
+/// The files and services of a host that depend on its role in the cluster.
 pub struct Furniture {
     pub files: Files,
-    /// The etcd whose member runs there.
+    /// The etcd cluster that has a member on this host, if any.
     pub etcd: Option<Ensemble>,
-    /// Services on its loopback interface, by port.
+    /// The services on the host's loopback interface, by port.
     pub ports: BTreeMap<u16, Dial>,
 }
 
 impl Hosts {
-    /// The hosts of these nodes; their connections end when `stop` is cancelled.
+    /// Creates a registry for these nodes. The hosts' connections close when `stop` is cancelled.
     pub fn new(
         specs: Vec<NodeSpec>,
         cluster: &ClusterSpec,
@@ -54,6 +54,7 @@ impl Hosts {
         Self { inner: Arc::new(Inner { specs, cluster, yard, pace, stop, made: Mutex::default() }) }
     }
 
+    /// Returns the host of a worker machine, creating it on first use.
     pub fn worker(&self, machine: &Machine, credentials: &Credentials) -> Result<Host, Error> {
         self.host(machine, credentials, || {
             let files = Files::of_worker(credentials, machine)?;
@@ -61,7 +62,7 @@ impl Hosts {
         })
     }
 
-    /// The host of a machine, furnished when it is made.
+    /// Returns a machine's host. On first use, creates it with the result of `make_contents`.
     pub fn host(
         &self,
         machine: &Machine,

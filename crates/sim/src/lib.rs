@@ -1,4 +1,5 @@
-//! The simulated cluster: an honest peer that speaks the real protocols and shares no rule with the product.
+//! A simulated Kubernetes cluster that speaks the real API, etcd and SSH protocols and shares no logic with pitstop
+//! itself.
 
 mod actors;
 pub mod api;

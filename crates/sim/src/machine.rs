@@ -1,6 +1,6 @@
-//! One simulated computer per node: its power, its boots, and what goes wrong when it is told to reboot.
+//! The simulated machine under each node: its power state, boots and reboot failures.
 //!
-//! Everything that runs on a node (kubelet, etcd member, API server endpoint, SSH) follows [`Machine::power`].
+//! Everything that runs on a node (kubelet, etcd member, API server and SSH server) follows `Machine::power`.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -13,62 +13,63 @@ use tokio_util::sync::CancellationToken;
 
 use super::pace::Pace;
 
-/// From the request to reboot until the machine is off, at speed 1.
+/// The time from a reboot request until the machine is off, at speed 1.
 pub const SHUTDOWN: Duration = Duration::from_secs(6);
-/// From off until the kernel runs again, at speed 1 and where nothing else is said.
+/// The default time from power-off until the kernel runs again, at speed 1.
 pub const BOOT: Duration = Duration::from_secs(20);
 
-/// Whether a machine runs, and which of its boots this is.
+/// A machine's power state and current boot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Power {
-    /// The kernel runs. Stays true while the machine shuts down.
+    /// Whether the kernel is running. Remains `true` during a shutdown.
     pub on: bool,
-    /// A shutdown is under way: services stop one after the other.
+    /// Whether a shutdown is in progress and services are stopping.
     pub stopping: bool,
-    /// The kernel's id of this boot (`/proc/sys/kernel/random/boot_id`); the last one while the machine is off.
+    /// The current boot ID (`/proc/sys/kernel/random/boot_id`), or the last one while the machine is off.
     pub boot_id: String,
-    /// Since when `on` has its value.
+    /// When `on` last changed.
     pub since: Instant,
-    /// How many times the machine has booted; 1 for one that has been on since the start.
+    /// The number of boots, starting at 1.
     pub boots: u32,
-    /// Which computer of that name this is; 1 for the one from the start. Another one has a fresh disk.
+    /// Counts the machines that have had this name, starting at 1. Each replacement has a fresh disk.
     pub computer: u32,
 }
 
 impl Power {
-    /// On and not shutting down: services answer.
+    /// Returns `true` if the machine is on and not shutting down.
     pub fn is_serving(&self) -> bool {
         self.on && !self.stopping
     }
 }
 
-/// What a request to reboot leads to.
+/// How a machine reacts to a reboot request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RebootOutcome {
-    /// Down, up again, with a new boot id.
+    /// The machine goes down and comes back with a new boot ID.
     #[default]
     Normal,
-    /// The request is accepted, services go away and come back, but the kernel is the same (a soft reboot).
+    /// Services stop and restart, but the kernel keeps running (a soft reboot).
     KeepsBootId,
-    /// Down, and down it stays until [`Machine::power_on`].
+    /// The machine goes down and stays off until `Machine::power_on` is called.
     NeverReturns,
-    /// The request is accepted and nothing happens.
+    /// The request is accepted but has no effect.
     Ignored,
 }
 
+/// The initial configuration of a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MachineSpec {
     pub name: String,
     pub address: String,
-    /// Runs an API server and an etcd member.
+    /// Whether the machine runs an API server and an etcd member.
     pub control_plane: bool,
     pub off: bool,
     pub reboot: RebootOutcome,
-    /// From off until the kernel runs again, at speed 1.
+    /// The time from power-off until the kernel runs again, at speed 1.
     pub boot: Duration,
 }
 
-/// A handle on one computer; clones are the same computer.
+/// A handle to one simulated machine. Clones share the same machine.
 #[derive(Clone)]
 pub struct Machine {
     inner: Arc<Inner>,
@@ -76,7 +77,7 @@ pub struct Machine {
 
 struct Inner {
     spec: MachineSpec,
-    /// Tells it from a machine of the same name in another cluster.
+    /// Makes the IDs differ from those of a machine with the same name in another cluster.
     seed: u64,
     pace: Pace,
     power: watch::Sender<Power>,
@@ -85,7 +86,7 @@ struct Inner {
 }
 
 impl Machine {
-    /// A machine that follows `pace`; a reboot under way ends (unfinished) when `stop` is cancelled.
+    /// Creates a machine that runs at `pace`. Cancelling `stop` abandons any reboot in progress.
     pub fn new(spec: MachineSpec, pace: Pace, stop: CancellationToken) -> Self {
         let seed = rand::random();
         let power = Power {
@@ -105,16 +106,17 @@ impl Machine {
         &self.inner.spec.name
     }
 
+    /// Returns the machine's internal IP address.
     pub fn address(&self) -> &str {
         &self.inner.spec.address
     }
 
-    /// Whether it runs an API server and an etcd member.
+    /// Returns `true` if the machine runs an API server and an etcd member.
     pub fn is_control_plane(&self) -> bool {
         self.inner.spec.control_plane
     }
 
-    /// Content of `/etc/machine-id`: 32 hexadecimal digits, the same over all boots of one computer.
+    /// Returns the content of `/etc/machine-id`: 32 hexadecimal digits that change only when the machine is replaced.
     pub fn machine_id(&self) -> String {
         let computer = self.inner.power.borrow().computer;
         let further = (computer > 1).then(|| computer.to_string());
@@ -123,7 +125,7 @@ impl Machine {
         hex(&digest(&parts)[..16])
     }
 
-    /// The present power state and all later ones.
+    /// Subscribes to the machine's power state.
     pub fn power(&self) -> watch::Receiver<Power> {
         self.inner.power.subscribe()
     }
@@ -132,22 +134,22 @@ impl Machine {
         self.inner.power.borrow().on
     }
 
-    /// The kernel's id of the present (or, while off, the last) boot.
+    /// Returns the current boot ID, or the last one while the machine is off.
     pub fn boot_id(&self) -> String {
         self.inner.power.borrow().boot_id.clone()
     }
 
-    /// How many times the machine came up again since the start.
+    /// Returns the number of boots since the simulation started, excluding the initial one.
     pub fn reboots(&self) -> u32 {
         self.inner.power.borrow().boots - 1
     }
 
-    /// Sets what later requests to reboot lead to.
+    /// Sets how the machine reacts to future reboot requests.
     pub fn set_reboot_outcome(&self, outcome: RebootOutcome) {
         *self.inner.outcome.lock() = outcome;
     }
 
-    /// Asks for a graceful reboot and returns at once. Ignored while the machine is off or shutting down.
+    /// Starts a graceful reboot and returns immediately. Does nothing while the machine is off or shutting down.
     pub fn reboot(&self) {
         let outcome = *self.inner.outcome.lock();
         if outcome == RebootOutcome::Ignored || !self.begin_stopping() {
@@ -160,7 +162,7 @@ impl Machine {
         });
     }
 
-    /// Cuts the power: off at once, without a shutdown.
+    /// Cuts the power immediately, without a shutdown.
     pub fn power_off(&self) {
         self.inner.power.send_if_modified(|power| {
             let was_on = power.on;
@@ -171,13 +173,13 @@ impl Machine {
         });
     }
 
-    /// Switches the power on: a new boot at once, with a new boot id. Nothing when it is on already.
+    /// Boots the machine immediately with a new boot ID. Does nothing if it is already on.
     pub fn power_on(&self) {
         self.come_up(None, true);
     }
 
-    /// Puts another computer with a fresh disk in its place, under its name and address. Returns at once; it is up after
-    /// the time of a boot.
+    /// Replaces the machine with one that has a fresh disk and the same name and address. Returns immediately while the
+    /// new machine boots.
     pub fn replace(&self) {
         self.set_reboot_outcome(RebootOutcome::Normal);
         self.power_off();
@@ -216,7 +218,7 @@ impl Machine {
         self.come_up(Some(off_since), outcome != RebootOutcome::KeepsBootId);
     }
 
-    /// Off to on; `off_since` guards against a boot by somebody else in between.
+    /// Turns the machine on. If `off_since` is given, does nothing if the machine was power-cycled after that time.
     fn come_up(&self, off_since: Option<Instant>, new_kernel: bool) {
         self.inner.power.send_if_modified(|power| {
             if power.on || off_since.is_some_and(|since| since != power.since) {
@@ -231,7 +233,7 @@ impl Machine {
     }
 }
 
-/// A UUID (version 4 in form) that depends on the machine and the count of its boots only.
+/// Derives a boot ID in UUID version 4 format from the machine's seed and boot count.
 fn boot_id(seed: u64, boots: u32) -> String {
     let mut bytes = digest(&["boot", &seed.to_string(), &boots.to_string()]);
     bytes[6] = (bytes[6] & 0x0f) | 0x40;

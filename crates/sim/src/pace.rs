@@ -1,21 +1,22 @@
-//! How fast the simulated world goes.
+//! The speed of simulated time.
 
 use std::time::Duration;
 
-/// The factor by which every delay of the simulated cluster is shortened.
+/// The factor by which all delays in the simulated cluster are shortened.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Pace {
     speed: f64,
 }
 
 impl Pace {
-    /// A pace of `speed` simulated seconds a second; what is not a positive number counts as 1.
+    /// Creates a pace of `speed` simulated seconds per real second. Falls back to 1 unless `speed` is finite and
+    /// positive.
     pub fn new(speed: f64) -> Self {
         let is_usable = speed.is_finite() && speed > 0.0;
         Self { speed: if is_usable { speed } else { 1.0 } }
     }
 
-    /// How long `duration` of the simulated world lasts.
+    /// Converts a simulated `duration` to real time.
     #[must_use]
     pub fn of(self, duration: Duration) -> Duration {
         Duration::try_from_secs_f64(duration.as_secs_f64() / self.speed).unwrap_or(Duration::MAX)

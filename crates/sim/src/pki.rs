@@ -1,9 +1,9 @@
-//! The certificates of one control plane, as kubeadm lays them out.
+//! Issues the certificates that kubeadm creates on a control-plane node.
 
 use super::tls::{Pair, Subject};
 use super::{Credentials, Error};
 
-/// Certificates that a control plane's programs show.
+/// The certificates and keys of one node's control-plane components.
 #[derive(Clone, Debug)]
 pub struct ControlPlanePki {
     pub apiserver: Pair,
@@ -16,7 +16,8 @@ pub struct ControlPlanePki {
 }
 
 impl ControlPlanePki {
-    /// Issues the certificates for the control plane `name` at `address`; `api_names` are further names of the API.
+    /// Issues the certificates for the node `name` at `address`. `api_names` are additional names for the API server's
+    /// certificate.
     pub fn issue(
         credentials: &Credentials,
         name: &str,

@@ -1,4 +1,4 @@
-//! Serves a simulated cluster on the loopback interface and writes what clients need into a directory.
+//! Serves a simulated cluster on the loopback interface and writes client configuration to a directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,37 +18,37 @@ use super::error::Error;
 use super::host::Host;
 use super::machine::Machine;
 
-/// Name of the context in the kubeconfig.
+/// The name of the context in the generated kubeconfig.
 pub const CONTEXT: &str = "pitstop-sim";
-/// Name under which the port of the load-balanced API endpoint is remembered.
+/// The service name of the load-balanced API endpoint.
 const API: &str = "api";
 
-/// A cluster that is being served; ends when dropped.
+/// A cluster that is being served. Dropping it stops the listeners.
 #[derive(Debug)]
 pub struct Served {
-    /// The kubeconfig; its current context is [`CONTEXT`].
+    /// The path of the kubeconfig, whose current context is `CONTEXT`.
     pub kubeconfig: PathBuf,
     pub config: PathBuf,
     pub known_hosts: PathBuf,
-    /// The operator's SSH key.
+    /// The path of the operator's SSH key.
     pub identity: PathBuf,
-    /// Where the load-balanced API endpoint listens.
+    /// The address of the load-balanced API endpoint.
     pub api: SocketAddr,
     listeners: JoinSet<()>,
 }
 
 impl Served {
-    /// Ends the service and returns when its ports are free.
+    /// Stops the listeners and waits until their ports are released.
     pub async fn end(mut self) {
         self.listeners.shutdown().await;
     }
 }
 
-/// Takes a new connection, or resets it.
+/// Serves or resets a newly accepted connection.
 type Accept = Arc<dyn Fn(TcpStream) + Send + Sync>;
 
-/// Serves `cluster` until the result is dropped and writes its files into `dir`. Keys and ports that an earlier run
-/// left there are used again where possible, so that its clients find the cluster again.
+/// Serves `cluster` until the result is dropped, and writes its client files to `dir`. Keys and ports saved there by an
+/// earlier run are reused if possible, so that existing clients keep working.
 pub async fn serve(cluster: &Cluster, dir: &Path) -> Result<Served, Error> {
     let directory = Directory::open(dir)?;
     let remembered = directory.recall();
@@ -83,10 +83,11 @@ pub async fn serve(cluster: &Cluster, dir: &Path) -> Result<Served, Error> {
     })
 }
 
-/// Something that gets a port: `api`, `api/NODE`, `etcd/NODE`, `ssh/NODE`.
+/// A service that listens on its own port: `api`, `api/NODE`, `etcd/NODE` or `ssh/NODE`.
 struct Service {
     name: String,
-    /// The address that its node names, so that whoever reads it there finds the service.
+    /// The address to bind. It matches the node's reported address, so that clients can discover the service from the
+    /// Node.
     home: IpAddr,
     accept: Accept,
 }
@@ -112,7 +113,7 @@ fn services(cluster: &Cluster) -> Result<Vec<Service>, Error> {
     Ok(services)
 }
 
-/// Logins on a machine. The host of a worker is made by the first of them.
+/// Returns the handler for a machine's SSH port. A worker's host is created on the first connection.
 fn ssh(cluster: &Cluster, machine: &Machine) -> Result<Accept, Error> {
     if machine.is_control_plane() {
         let host = cluster.host(machine.name())?;
@@ -127,7 +128,7 @@ fn ssh(cluster: &Cluster, machine: &Machine) -> Result<Accept, Error> {
     }))
 }
 
-/// Gives each connection to the next API server that is there.
+/// Returns a handler that distributes connections round-robin over the available API servers.
 fn balance(servers: Vec<ApiDoor>) -> Accept {
     let turn = AtomicUsize::new(0);
     Arc::new(move |stream| {
@@ -142,8 +143,9 @@ fn home(machine: &Machine) -> IpAddr {
     machine.address().parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
-/// All API servers on one port, each at the address of its node: the Service `kubernetes` can name a single port only. None
-/// where a system has but one loopback address: then they listen wherever there is room.
+/// Binds all API servers to the same port, each on its node's address, because the `kubernetes` Service has only one
+/// target port. Returns an empty map if that fails, as on systems with a single loopback address, and the caller then
+/// binds any free ports.
 async fn bind_api_servers(cluster: &Cluster, wanted: &Ports) -> BTreeMap<String, TcpListener> {
     let planes = cluster.machines().iter().filter(|machine| machine.is_control_plane());
     let planes: Vec<(String, IpAddr)> =
@@ -165,7 +167,8 @@ async fn bind_api_servers(cluster: &Cluster, wanted: &Ports) -> BTreeMap<String,
     BTreeMap::new()
 }
 
-/// A listener at an address: on the port of an earlier run, else on the usual one, else on any.
+/// Binds a service to its saved port, else its standard port, else any free port. Falls back to 127.0.0.1 if `ip`
+/// cannot be bound.
 async fn bind(home: IpAddr, wanted: &Ports, service: &str) -> Result<TcpListener, Error> {
     let usual = match service.split_once('/').map(|(kind, _)| kind) {
         Some("etcd") => Some(ETCD_PORT),
@@ -182,7 +185,7 @@ async fn bind(home: IpAddr, wanted: &Ports, service: &str) -> Result<TcpListener
 
 async fn listen(listener: TcpListener, accept: Accept) {
     loop {
-        // An error concerns one connection that is gone already, or a lack of descriptors that will pass.
+        // Errors are transient: the connection has already closed, or file descriptors ran out.
         let Ok((stream, _)) = listener.accept().await else {
             tokio::task::yield_now().await;
             continue;
@@ -192,10 +195,10 @@ async fn listen(listener: TcpListener, accept: Accept) {
     }
 }
 
-/// Hands `stream` on, or resets it when nothing is there to take it.
+/// Passes `stream` to `accept` if the service is open, and resets the connection otherwise.
 fn admit(stream: TcpStream, is_open: bool, accept: impl FnOnce(TcpStream) -> io::Result<()>) {
     if is_open {
-        // Refused when the service went away this very moment: then the stream is closed.
+        // This fails only if the service has just stopped, and then the stream is closed.
         let _ = accept(stream);
     } else {
         let _ = stream.set_zero_linger();

@@ -1,8 +1,8 @@
-//! Every object of the simulated cluster, versioned: the only state that API and controllers share.
+//! The versioned object store of the simulated cluster, and the only state that the API server and controllers share.
 //!
-//! One mutex guards it and is never held across an await. Each write gets the next revision, which is the object's
-//! `resourceVersion`, and a place in the history that watches read. Removing an object does at once what the garbage
-//! collector and the namespace controller of a real cluster do a moment later (see `deletion`).
+//! One mutex guards the store and is never held across an await. Each write gets the next revision, which becomes the
+//! object's `resourceVersion`, and is recorded in the history that watches read. Removing an object immediately does
+//! the work that the garbage collector and namespace controller do asynchronously in a real cluster (see `deletion`).
 
 pub mod audit;
 pub mod clock;
@@ -29,13 +29,15 @@ pub use kinds::Kinds;
 pub use resources::Resource;
 pub use status::{FieldError, Status};
 
-/// An object of the API, shared and never changed in place.
+/// An immutable, shared Kubernetes object.
 pub type Object = Arc<Value>;
 
+/// An object's namespace and name.
 type Key = (String, String);
+/// A resource's API group and plural name.
 type Table = (&'static str, &'static str);
 
-/// The shared store; clones are the same store.
+/// A handle to the object store. Clones share the same store.
 #[derive(Clone)]
 pub struct Store {
     shared: Arc<Shared>,
@@ -53,10 +55,10 @@ struct State {
     kinds: Arc<Kinds>,
     objects: BTreeMap<Table, BTreeMap<Key, Object>>,
     uids: HashMap<String, (&'static Resource, Key)>,
-    /// Uids of the objects that name a uid as their owner.
+    /// The UIDs of each owner's dependents, by the owner's UID.
     dependents: HashMap<String, BTreeSet<String>>,
     history: feed::History,
-    /// Wakes those who wait for changes of one kind.
+    /// Notifies the subscribers of each resource.
     news: HashMap<Table, watch::Sender<u64>>,
     audit: audit::AuditLog,
 }
@@ -74,7 +76,7 @@ impl Default for Store {
 }
 
 impl Store {
-    /// An empty store whose clock starts now.
+    /// Creates an empty store whose clock starts now.
     pub fn new() -> Store {
         let (news, _) = watch::channel(0);
         let clock = clock::Clock::new();
@@ -85,7 +87,7 @@ impl Store {
         self.shared.state.lock()
     }
 
-    /// Runs `f` on the state, then tells the subscribers.
+    /// Runs `f` on the state, then notifies subscribers if the revision changed.
     fn write<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state();
         let result = f(&mut state);
@@ -95,47 +97,48 @@ impl Store {
         result
     }
 
-    /// The wall clock of the cluster.
+    /// Returns the cluster's wall clock.
     pub fn clock(&self) -> clock::Clock {
         self.shared.clock
     }
 
-    /// The time now, RFC 3339 with seconds.
+    /// Returns the current time in RFC 3339 format, with second precision.
     pub fn now(&self) -> String {
         clock::seconds(self.shared.clock.timestamp())
     }
 
-    /// The time now, RFC 3339 with microseconds.
+    /// Returns the current time in RFC 3339 format, with microsecond precision.
     pub fn now_micro(&self) -> String {
         clock::micros(self.shared.clock.timestamp())
     }
 
-    /// Revision of the last write; 1 before the first.
+    /// Returns the revision of the last write, or 1 if there has been none.
     pub fn revision(&self) -> u64 {
         self.state().current()
     }
 
+    /// Returns the built-in and custom resource kinds.
     pub fn kinds(&self) -> Arc<Kinds> {
         Arc::clone(&self.state().kinds)
     }
 
-    /// The object, if there is one. `namespace` is empty for cluster-scoped kinds.
+    /// Returns an object if it exists. `namespace` is empty for cluster-scoped kinds.
     pub fn get(&self, r: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
         self.state().get(r, &key(namespace, name)).cloned()
     }
 
-    /// All objects of a kind, of one namespace or of all, sorted by namespace and name.
+    /// Lists the objects of a kind in one namespace or in all, sorted by namespace and name.
     pub fn list(&self, r: &'static Resource, namespace: Option<&str>) -> Vec<Object> {
         self.list_at(r, namespace).1
     }
 
-    /// As [`Store::list`], with the revision the list shows.
+    /// Lists objects like `list`, and also returns the store's revision.
     pub fn list_at(&self, r: &'static Resource, namespace: Option<&str>) -> (u64, Vec<Object>) {
         let state = self.state();
         (state.current(), state.list(r, namespace))
     }
 
-    /// The list as it was at a revision that history still holds.
+    /// Lists objects as they were at `revision`. Fails if the history no longer reaches back that far.
     pub fn list_exact(
         &self,
         r: &'static Resource,
@@ -162,18 +165,19 @@ impl Store {
         Ok(objects.into_values().collect())
     }
 
-    /// Adds an object: fills uid, resourceVersion, creationTimestamp, generation and a generated name.
+    /// Creates an object, setting its UID, resource version, creation timestamp, generation and generated name.
     pub fn create(&self, r: &'static Resource, object: Value) -> Result<Object, Status> {
         let clock = self.shared.clock;
         self.write(|state| state.create(r, object, clock))
     }
 
-    /// What [`Store::create`] would store, without storing it.
+    /// Returns the object that `create` would store, without storing it.
     pub fn preview_create(&self, r: &'static Resource, object: Value) -> Result<Value, Status> {
         self.state().prepare(r, object, self.shared.clock)
     }
 
-    /// Writes a whole object; a `resourceVersion` in it must be the current one. A changed `spec` raises the generation.
+    /// Replaces an object. Fails with a conflict if it has a stale `resourceVersion`. A changed `spec` increments the
+    /// generation.
     pub fn replace(&self, r: &'static Resource, object: Value) -> Result<Object, Status> {
         let (namespace, name) = (meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
         self.try_modify(r, &namespace, &name, |current| {
@@ -186,7 +190,7 @@ impl Store {
         })
     }
 
-    /// Reads, changes and writes an object in one step. A change of nothing writes nothing.
+    /// Atomically reads, changes and writes an object. Nothing is written if the object is unchanged.
     pub fn modify(
         &self,
         r: &'static Resource,
@@ -200,7 +204,7 @@ impl Store {
         })
     }
 
-    /// As [`Store::modify`] with a change that may refuse; then nothing is written.
+    /// Modifies an object like `modify`, but writes nothing if `change` fails.
     pub fn try_modify(
         &self,
         r: &'static Resource,
@@ -212,7 +216,7 @@ impl Store {
         self.write(|state| state.modify(r, &key(namespace, name), change, clock))
     }
 
-    /// What [`Store::try_modify`] would store, without storing it.
+    /// Returns the object that `try_modify` would store, without storing it.
     pub fn preview_modify(
         &self,
         r: &'static Resource,
@@ -228,9 +232,10 @@ impl Store {
         Ok(next)
     }
 
-    /// Asks for deletion with the API's rules: grace for pods, finalizers, preconditions, propagation. Gives the object
-    /// as it is after the request, or its last state when it is gone. Kubelets end a stopped pod with
-    /// [`Deletion::now`], which respects finalizers.
+    /// Deletes an object as the API server does, honoring grace periods, finalizers, preconditions and the propagation
+    /// policy. Returns the updated object, or its last state if it was removed.
+    ///
+    /// Kubelets remove a stopped pod with `DeleteOptions::now`, which still respects finalizers.
     pub fn delete(
         &self,
         r: &'static Resource,
@@ -241,7 +246,7 @@ impl Store {
         self.delete_reporting(r, namespace, name, how).map(|(object, _)| object)
     }
 
-    /// As [`Store::delete`], also telling whether the object is gone.
+    /// Deletes an object like `delete`, and also returns whether it was removed.
     pub fn delete_reporting(
         &self,
         r: &'static Resource,
@@ -253,13 +258,13 @@ impl Store {
         self.write(|state| state.delete(r, &key(namespace, name), how, now))
     }
 
-    /// Takes an object away now, whatever its grace and finalizers; its dependents are collected.
+    /// Removes an object immediately, ignoring its grace period and finalizers, and garbage-collects its dependents.
     pub fn remove(&self, r: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
         let now = self.shared.clock.timestamp();
         self.write(|state| state.remove(r, &key(namespace, name), now))
     }
 
-    /// Every change from now on, or after a revision that history still holds.
+    /// Subscribes to all changes after `since`, or from now on. Fails if the history no longer reaches back that far.
     pub fn subscribe(&self, since: Option<u64>) -> Result<Subscription, Gone> {
         let state = self.state();
         let since = since.unwrap_or(state.current());
@@ -267,7 +272,8 @@ impl Store {
         Ok(Subscription::new(self.clone(), None, since, self.shared.news.subscribe()))
     }
 
-    /// Every change of a kind after a revision that history still holds. Other kinds do not wake the subscriber.
+    /// Subscribes to the changes of one kind after `since`. Other kinds do not wake the subscriber. Fails if the
+    /// history no longer reaches back that far.
     pub fn subscribe_to(&self, r: &'static Resource, since: u64) -> Result<Subscription, Gone> {
         let mut state = self.state();
         state.history.after(Some(r), since)?;
@@ -275,30 +281,30 @@ impl Store {
         Ok(Subscription::new(self.clone(), Some(r), since, news))
     }
 
-    /// The first change after a revision, with the revision up to which there is none when there is none.
+    /// Returns the current revision and the first change after `since`, if any.
     fn change_after(&self, r: Option<&Resource>, since: u64) -> Result<(u64, Option<Change>), Gone> {
         let state = self.state();
         Ok((state.current().max(since), state.history.after(r, since)?))
     }
 
-    /// Forgets the history, as etcd's compaction does: every older `resourceVersion` is too old from now on.
+    /// Discards the history like an etcd compaction, which expires every older `resourceVersion`.
     pub fn compact(&self) {
         let mut state = self.state();
         let revision = state.current();
         state.history.compact(revision);
     }
 
-    /// Fails when the revision was compacted away.
+    /// Fails if `revision` has been compacted.
     pub fn check_since(&self, revision: u64) -> Result<(), Gone> {
         self.state().history.check(revision)
     }
 
-    /// Notes a request that changed, or tried to change, something.
+    /// Records a mutating request in the audit log.
     pub fn audit(&self, entry: Audit) {
         self.state().audit.push(entry);
     }
 
-    /// The noted requests, oldest first.
+    /// Returns the audit log, oldest entry first.
     pub fn history(&self) -> Vec<Audit> {
         self.state().audit.all()
     }
@@ -312,7 +318,7 @@ fn key(namespace: &str, name: &str) -> Key {
     (namespace.to_owned(), name.to_owned())
 }
 
-/// Restores what no write may change, and raises the generation when the spec changed.
+/// Restores the fields that no write may change, and increments the generation if the spec changed.
 fn keep_identity(r: &Resource, old: &Value, new: &mut Value) {
     new["apiVersion"] = json!(r.api_version());
     new["kind"] = json!(r.kind);
@@ -331,7 +337,7 @@ fn keep_identity(r: &Resource, old: &Value, new: &mut Value) {
 }
 
 impl State {
-    /// Lists of an empty cluster must not say revision 0, which means "any" in requests.
+    /// Returns the current revision. It is never 0, which means "any version" in requests.
     fn current(&self) -> u64 {
         self.revision.max(1)
     }
@@ -402,7 +408,8 @@ impl State {
             return Ok(current);
         }
         let written = self.put(r, next);
-        // The last finalizer of a deleted object that owes no grace ends it (registry `ShouldDeleteDuringUpdate`).
+        // Remove a deleted object once its last finalizer is gone and its grace period is zero
+        // (`ShouldDeleteDuringUpdate` in the registry).
         let ended = meta::is_deleting(&written)
             && meta::finalizers(&written).is_empty()
             && written["metadata"]["deletionGracePeriodSeconds"].as_i64() == Some(0);
@@ -439,7 +446,7 @@ impl State {
         self.history.push(change);
     }
 
-    /// Takes an object out under the next revision.
+    /// Removes an object under the next revision, without garbage collection.
     fn take(&mut self, r: &'static Resource, key: &Key) -> Option<Object> {
         let previous = self.objects.get_mut(&table(r))?.remove(key)?;
         self.unlink(&previous);

@@ -1,32 +1,33 @@
-//! Reads whom a client certificate names: common name and organizations, straight from its DER bytes.
+//! Parses the subject's common name and organizations from a DER-encoded client certificate.
 //!
-//! Source: RFC 5280, section 4.1 (order of the fields of a certificate), X.690 (tags and lengths).
+//! Sources: RFC 5280, section 4.1 (order of the certificate's fields) and X.690 (tags and lengths).
 
-/// Content of the object identifier 2.5.4.3.
+/// The encoded object identifier 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-/// Content of the object identifier 2.5.4.10.
+/// The encoded object identifier 2.5.4.10.
 const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
 
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const OBJECT_ID: u8 = 0x06;
-/// `[0]`: the version, absent in version 1.
+/// The `[0]` tag of the version field, which version 1 certificates omit.
 const EXPLICIT_0: u8 = 0xa0;
 
+/// The subject of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Name {
     pub common_name: String,
     pub organizations: Vec<String>,
 }
 
-/// The subject of a certificate; `None` when these are not the bytes of one.
+/// Returns a certificate's subject, or `None` if `der` is malformed.
 pub fn of(der: &[u8]) -> Option<Name> {
     let (certificate, _) = take(der, SEQUENCE)?;
     let (mut fields, _) = take(certificate, SEQUENCE)?;
     if fields.first() == Some(&EXPLICIT_0) {
         fields = skip(fields)?;
     }
-    // serial number, signature algorithm, issuer, validity
+    // Skip the serial number, signature algorithm, issuer and validity.
     for _ in 0..4 {
         fields = skip(fields)?;
     }
@@ -51,7 +52,7 @@ pub fn of(der: &[u8]) -> Option<Name> {
     Some(name)
 }
 
-/// The content of the first element, which must have this tag, and what follows it.
+/// Returns the content of the first element and the remaining bytes, or `None` if its tag is not `tag`.
 fn take(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (found, content, rest) = element(bytes)?;
     (found == tag).then_some((content, rest))
@@ -61,7 +62,7 @@ fn skip(bytes: &[u8]) -> Option<&[u8]> {
     element(bytes).map(|(_, _, rest)| rest)
 }
 
-/// Tag and content of the first element, and what follows it.
+/// Returns the tag and content of the first element, and the remaining bytes.
 fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, bytes) = bytes.split_first()?;
     let (&first, mut bytes) = bytes.split_first()?;

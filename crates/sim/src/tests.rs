@@ -1,4 +1,4 @@
-//! The parts together: what a machine takes with it, connections in memory, the loopback service and its files.
+//! Tests of the assembled cluster: machine lifecycle, in-memory connections, and serving on loopback.
 
 mod replacement;
 
@@ -133,7 +133,7 @@ async fn trouble_of_members_and_hosts_comes_by_the_clock() {
     assert!(!cluster.ensemble().hangs("cp-1"));
 }
 
-/// Code and text of a request through the API server's service proxy, and how long it took.
+/// Sends a request through the API server's service proxy and returns the status code, body and latency.
 async fn ask(cluster: &Cluster, service: &str) -> (u16, String, Duration) {
     let path = format!("/api/v1/namespaces/shop/services/{service}/proxy/healthz");
     let request = http::Request::get(path).body(axum::body::Body::empty()).unwrap();

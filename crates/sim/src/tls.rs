@@ -1,4 +1,5 @@
-//! Certificate authorities and TLS for the simulated API servers and etcd members (ECDSA P-256, ring).
+//! Certificate authorities and TLS configuration for the simulated API servers and etcd members, using ECDSA P-256 and
+//! ring.
 
 use std::sync::Arc;
 
@@ -14,12 +15,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 
-/// How long a leaf certificate is valid, in years, as kubeadm makes them.
+/// The validity of a leaf certificate in years, matching kubeadm.
 const LEAF_YEARS: i16 = 1;
-/// How long an authority is valid, in years, as kubeadm makes them.
+/// The validity of a CA certificate in years, matching kubeadm.
 const AUTHORITY_YEARS: i16 = 10;
 
-/// A certificate and its private key, both PEM.
+/// A certificate and its private key, both in PEM format.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Pair {
     pub cert: String,
@@ -33,20 +34,22 @@ impl std::fmt::Debug for Pair {
     }
 }
 
-/// Whom a certificate names and what it is good for.
+/// The identity and permitted uses of a certificate to issue.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// Common name: the user for the API server.
+    /// The common name, which the API server treats as the user.
     pub common_name: &'a str,
-    /// Organization: the group for the API server. (`rcgen` writes at most one.)
+    /// The organization, which the API server treats as the group. `rcgen` writes at most one.
     pub organization: Option<&'a str>,
-    /// Host names and IP addresses; empty for a client's certificate.
+    /// The host names and IP addresses, which are empty for a client certificate.
     pub names: &'a [String],
+    /// Whether the certificate is valid for server authentication.
     pub server: bool,
+    /// Whether the certificate is valid for client authentication.
     pub client: bool,
 }
 
-/// A certificate authority: its certificate, its key and its name.
+/// A self-signed certificate authority.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Authority {
     pub name: String,
@@ -54,13 +57,14 @@ pub struct Authority {
 }
 
 impl Authority {
+    /// Generates a key and a self-signed CA certificate with the common name `name`.
     pub fn generate(name: &str) -> Result<Self, Error> {
         let key = KeyPair::generate()?;
         let cert = Self::params(name)?.self_signed(&key)?;
         Ok(Self { name: name.to_owned(), pair: Pair { cert: cert.pem(), key: key.serialize_pem() } })
     }
 
-    /// A new key and a certificate for it, signed by this authority.
+    /// Generates a key and a certificate for `subject`, signed by this authority.
     pub fn issue(&self, subject: &Subject<'_>) -> Result<Pair, Error> {
         let issuer = Issuer::new(Self::params(&self.name)?, KeyPair::from_pem(&self.pair.key)?);
         let mut params = CertificateParams::new(subject.names)?;
@@ -102,7 +106,7 @@ fn set_validity(params: &mut CertificateParams, years: i16) {
     let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
     let from = today.yesterday().unwrap_or(today);
     let day = |year: i16| {
-        // Day 28 at the most: it exists in every month of every year.
+        // Clamp to day 28, which exists in every month of every year.
         let day = from.day().clamp(1, 28);
         rcgen::date_time_ymd(year.into(), from.month().unsigned_abs(), day.unsigned_abs())
     };
@@ -110,16 +114,17 @@ fn set_validity(params: &mut CertificateParams, years: i16) {
     params.not_after = day(from.year().saturating_add(years));
 }
 
-/// Whether a client must show a certificate.
+/// Whether a client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
-    /// Without one the handshake fails, as with etcd.
+    /// The handshake fails without a certificate, as with etcd.
     Required,
-    /// Without one the client is anonymous, as with an API server.
+    /// A client without a certificate is anonymous, as with an API server.
     Optional,
 }
 
-/// A TLS server that shows `identity` and accepts clients of the authority `client_ca` (PEM).
+/// Builds a TLS server configuration that presents `identity` and verifies clients against the PEM certificate
+/// `client_ca`.
 pub fn server_config(
     identity: &Pair,
     client_ca: &str,
@@ -147,6 +152,7 @@ pub fn server_config(
     Ok(Arc::new(config))
 }
 
+/// Parses all certificates in a PEM string.
 pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()

@@ -1,4 +1,5 @@
-//! What befalls etcd members and hosts by a scenario's clock; what befalls objects and machines is the world's part.
+//! Applies a scenario's etcd member and host faults. The `world` module handles events that affect objects and
+//! machines.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,10 +13,10 @@ use super::host::HostFaults;
 use super::pace::Pace;
 use super::scenario::{Action, Event};
 
-/// What differs on a host, shared with whoever changes it.
+/// A host's faults, shared between the host and the code that changes them.
 pub type SharedFaults = Arc<Mutex<HostFaults>>;
 
-/// The levers of etcd members and hosts.
+/// Changes the faults of etcd members and hosts.
 #[derive(Clone)]
 pub struct Trouble {
     ensemble: Ensemble,
@@ -27,17 +28,19 @@ impl Trouble {
         Self { ensemble, hosts }
     }
 
+    /// Returns the shared faults of the host `node`, or detached defaults if there is no such host.
     pub fn of_host(&self, node: &str) -> SharedFaults {
         self.hosts.get(node).cloned().unwrap_or_default()
     }
 
+    /// Applies `change` to the faults of the host `node`, if it exists.
     pub fn change_host(&self, node: &str, change: impl FnOnce(&mut HostFaults)) {
         if let Some(known) = self.hosts.get(node) {
             change(&mut known.lock());
         }
     }
 
-    /// Lets `action` happen; false when it does not concern etcd or hosts.
+    /// Performs `action` if it targets an etcd member or a host, and returns whether it did.
     pub fn act(&self, action: &Action) -> bool {
         match action {
             Action::EtcdMember { node, faults } => {
@@ -51,7 +54,7 @@ impl Trouble {
         true
     }
 
-    /// Lets those of `events` that concern etcd and hosts happen in their time, until `stop` is cancelled.
+    /// Spawns a task that applies the etcd and host events at their scheduled times, until `stop` is cancelled.
     pub fn schedule(&self, events: &[Event], pace: Pace, stop: &CancellationToken) {
         let is_ours =
             |event: &&Event| matches!(event.action, Action::EtcdMember { .. } | Action::Host { .. });

@@ -1,4 +1,4 @@
-//! Byte streams that break when the machine at their far end goes away.
+//! In-memory connections, and a stream wrapper that simulates a connection reset.
 
 use std::future::Future;
 use std::io;
@@ -9,23 +9,23 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-/// Bytes that one side of an in-memory connection may be ahead of the other.
+/// The number of bytes that an in-memory connection buffers in each direction.
 const WINDOW: usize = 256 * 1024;
 
-/// Opens a connection to a service of the simulated cluster, or says why there is none.
+/// A function that connects to a service in the simulated cluster.
 pub type Dial = Arc<dyn Fn() -> io::Result<DuplexStream> + Send + Sync>;
 
-/// Both ends of an in-memory connection.
+/// Returns both ends of a new in-memory connection.
 pub fn pair() -> (DuplexStream, DuplexStream) {
     tokio::io::duplex(WINDOW)
 }
 
-/// The answer of a machine that has nothing on the port.
+/// Returns the error for a port on which nothing is listening.
 pub fn refused() -> io::Error {
     io::ErrorKind::ConnectionRefused.into()
 }
 
-/// A stream that is reset once its token is cancelled.
+/// A stream whose reads and writes fail with `ConnectionReset` once its token is cancelled.
 pub struct Severable<S> {
     stream: S,
     cut: CancellationToken,
@@ -34,7 +34,7 @@ pub struct Severable<S> {
 }
 
 impl<S> Severable<S> {
-    /// `stream`, until `cut` is cancelled.
+    /// Wraps `stream` so that cancelling `reset` resets it.
     pub fn new(stream: S, cut: CancellationToken) -> Self {
         let read_cut = Box::pin(cut.clone().cancelled_owned());
         let write_cut = Box::pin(cut.clone().cancelled_owned());

@@ -1,4 +1,6 @@
-//! One connection per member: a stream by one of the ways, TLS by ourselves (so that its errors are known), gRPC on top.
+//! Opens one gRPC connection per etcd member, over the first route that works.
+//!
+//! The TLS handshake is done here instead of in the gRPC client so that its errors can be classified.
 
 use super::options::EtcdRoute;
 use super::slots::MemberWay;
@@ -26,18 +28,21 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// From dialling to the end of the TLS handshake: straight, and through something that may have to be opened first.
+/// Timeout for a direct connection, from dialing to the end of the TLS handshake.
 const CONNECT: Duration = Duration::from_secs(2);
+/// Timeout for a connection through a tunnel, which may have to be opened first.
 const CONNECT_THROUGH: Duration = Duration::from_secs(6);
+/// Delay between the starts of concurrent attempts.
 pub(super) const STAGGER: Duration = Duration::from_secs(1);
+/// How long to wait for a TLS alert after the handshake.
 const REFUSAL: Duration = Duration::from_millis(500);
-/// Bytes in flight: a snapshot through a tunnel needs more than HTTP/2's 64 KiB.
+/// HTTP/2 flow-control window in bytes. A snapshot through a tunnel needs more than the default of 64 KiB.
 const WINDOW: u32 = 4 * 1024 * 1024;
 
-/// An attempt to open one; clones wait for the same.
+/// A connection attempt in progress. Clones await the same attempt.
 pub(super) type OpeningLink = Shared<BoxFuture<'static, Result<MemberLink, Error>>>;
 
-/// An open connection to one member; clones share it.
+/// An open connection to one member. Clones share the channel.
 #[derive(Clone)]
 pub(super) struct MemberLink {
     channel: Channel,
@@ -45,10 +50,12 @@ pub(super) struct MemberLink {
 }
 
 impl MemberLink {
+    /// Returns a client for etcd's Maintenance service.
     pub(super) fn maintenance(&self) -> MaintenanceClient<Channel> {
         MaintenanceClient::new(self.channel.clone())
     }
 
+    /// Returns a client for etcd's Cluster service.
     pub(super) fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone())
     }
@@ -57,6 +64,7 @@ impl MemberLink {
         LeaseClient::new(self.channel.clone())
     }
 
+    /// Returns a client for etcd's KV service.
     pub(super) fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone())
     }
@@ -72,8 +80,9 @@ impl EtcdRoute {
 }
 
 impl Etcd {
-    /// Asks one member one thing, within a deadline. Over a connection that proves dead the question is repeated once on a
-    /// new one: for questions that may be asked twice.
+    /// Sends a request to one member with a timeout.
+    ///
+    /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be idempotent.
     pub(super) async fn ask<T, F>(
         &self,
         slot: &Arc<MemberSlot>,
@@ -97,7 +106,9 @@ impl Etcd {
         }
     }
 
-    /// One call; a failure says whether it was the connection's.
+    /// Makes one call without retrying. The flag in the error is set if the transport failed.
+    ///
+    /// Drops the cached connection after a transport failure or a timeout.
     pub(super) async fn call_once<T>(
         &self,
         slot: &MemberSlot,
@@ -116,7 +127,7 @@ impl Etcd {
         Err((error, is_transport))
     }
 
-    /// The member's connection, opened when there is none; and whether it was opened now.
+    /// Returns the member's connection, opening it if necessary. The flag is set if it was just opened.
     pub(super) async fn link(&self, slot: &Arc<MemberSlot>) -> Result<(MemberLink, bool), Error> {
         let kept = slot.link.lock().clone();
         match kept {
@@ -125,8 +136,10 @@ impl Etcd {
         }
     }
 
-    /// The attempt that is under way, else a new one. It goes on when nobody waits for it any more, so that a host that is slow
-    /// to answer is there for the next question.
+    /// Returns the connection attempt in progress, or starts one.
+    ///
+    /// The attempt continues in the background if all callers stop waiting, so that a slow host is connected in time
+    /// for the next request.
     fn opening(&self, slot: &Arc<MemberSlot>) -> OpeningLink {
         let mut kept = slot.opening.lock();
         if let Some(opening) = kept.as_ref().filter(|opening| opening.peek().is_none()) {
@@ -154,8 +167,8 @@ impl Etcd {
         Ok(link)
     }
 
-    /// Opens the first way that works. The ways are begun in their order, a second apart; what failed on the way is kept in
-    /// the slot.
+    /// Tries the member's endpoints in order, starting them a second apart, and returns the first connection that
+    /// succeeds. Records the failed attempts in the slot.
     async fn open(&self, slot: &MemberSlot, tls: Option<&Arc<ClientConfig>>) -> Result<MemberLink, Error> {
         let mut attempts: FuturesUnordered<_> = slot
             .ways
@@ -218,13 +231,14 @@ impl Etcd {
         Ok(Box::new(shake_hands(stream, &Arc::new(tls), &self.server_name(way), &slot.label).await?))
     }
 
-    /// The name that the member's certificate must bear.
+    /// Returns the name that the member's certificate must be valid for.
     fn server_name(&self, way: &MemberWay) -> String {
         let own = || self.found().and_then(|place| place.server_name()).map(str::to_owned);
         let name = self.inner.options.server_name.clone().or_else(own);
         name.unwrap_or_else(|| split_address(way.authority(), 0).0)
     }
 
+    /// Opens a raw byte stream to `address` over `route`.
     pub(super) async fn stream(
         &self,
         slot: &MemberSlot,
@@ -261,8 +275,10 @@ impl Etcd {
         }
     }
 
-    /// Finds out why a new connection broke at its first use. A member that refuses our certificate says so only after
-    /// the handshake (TLS 1.3), and that word is often lost; a connection on which nothing is sent gets to hear it.
+    /// Determines why a new connection failed on first use.
+    ///
+    /// With TLS 1.3, a member rejects a client certificate only after the handshake, and the alert is often lost. A
+    /// connection that sends nothing can receive it.
     async fn explain(&self, slot: &MemberSlot, route: EtcdRoute, error: Error) -> Error {
         let listening = async {
             let way = slot.ways.iter().find(|way| way.route == route && !way.is_plain());
@@ -286,11 +302,12 @@ impl Etcd {
     }
 }
 
+/// Returns the error for a member that could not be connected to in time.
 pub(super) fn late(slot: &MemberSlot, deadline: Duration) -> Error {
     Error::timeout("connect to", &slot.label, "no connection", deadline)
 }
 
-/// The failure of the only way; of several, that of the first, and what was wrong with each.
+/// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.
 fn none_leads(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
     if failed.len() == 1 {
         return failed.remove(0).1;
@@ -316,7 +333,7 @@ async fn shake_hands(
     connector.connect(server_name, stream).await.map_err(|error| fault::of_tls(label, name, &error))
 }
 
-/// gRPC over a stream, which is given away once: when it breaks, the link is done and a new one must be opened.
+/// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream breaks.
 async fn over(stream: Stream, label: &str) -> Result<Channel, Error> {
     let mut once = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {

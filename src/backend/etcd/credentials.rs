@@ -1,4 +1,4 @@
-//! Certificates for etcd: from files, or read from a control-plane host and kept in memory only.
+//! Loads etcd client credentials from local files or from a control-plane host. They are kept only in memory.
 
 use super::options::Files;
 use crate::backend::error::Error;
@@ -16,8 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Where a control-plane host keeps a client certificate for its etcd: authority, certificate, key. Tried in turn when
-/// it is not known which of them it is; `{node}` stands for the node's name.
+/// Known locations of the etcd CA, client certificate and key on control-plane hosts, tried in order. `{node}` is
+/// replaced with the node's name.
 const ON_HOSTS: [[&str; 3]; 11] = [
     // kubeadm
     [
@@ -25,7 +25,7 @@ const ON_HOSTS: [[&str; 3]; 11] = [
         "/etc/kubernetes/pki/etcd/healthcheck-client.crt",
         "/etc/kubernetes/pki/etcd/healthcheck-client.key",
     ],
-    // kubeadm with an external etcd, or without the health check's certificate
+    // kubeadm with external etcd, or without the health check certificate
     [
         "/etc/kubernetes/pki/etcd/ca.crt",
         "/etc/kubernetes/pki/apiserver-etcd-client.crt",
@@ -43,7 +43,7 @@ const ON_HOSTS: [[&str; 3]; 11] = [
         "/var/lib/rancher/k3s/server/tls/etcd/client.crt",
         "/var/lib/rancher/k3s/server/tls/etcd/client.key",
     ],
-    // kubespray: for administrators, then the API server's
+    // kubespray: the admin certificate, then the API server's
     [
         "/etc/ssl/etcd/ssl/ca.pem",
         "/etc/ssl/etcd/ssl/admin-{node}.pem",
@@ -60,7 +60,7 @@ const ON_HOSTS: [[&str; 3]; 11] = [
         "/var/lib/k0s/pki/apiserver-etcd-client.crt",
         "/var/lib/k0s/pki/apiserver-etcd-client.key",
     ],
-    // kops from 1.22 on, and before
+    // kops 1.22 and later, then earlier versions
     [
         "/srv/kubernetes/kube-apiserver/etcd-ca.crt",
         "/srv/kubernetes/kube-apiserver/etcd-client.crt",
@@ -71,13 +71,13 @@ const ON_HOSTS: [[&str; 3]; 11] = [
         "/etc/kubernetes/pki/kube-apiserver/etcd-client.crt",
         "/etc/kubernetes/pki/kube-apiserver/etcd-client.key",
     ],
-    // OpenShift up to 4.16; later ones have their authority elsewhere
+    // OpenShift up to 4.16 (later versions store the CA elsewhere)
     [
         "/etc/kubernetes/static-pod-resources/etcd-certs/configmaps/etcd-serving-ca/ca-bundle.crt",
         "/etc/kubernetes/static-pod-resources/etcd-certs/secrets/etcd-all-certs/etcd-peer-{node}.crt",
         "/etc/kubernetes/static-pod-resources/etcd-certs/secrets/etcd-all-certs/etcd-peer-{node}.key",
     ],
-    // Typhoon: the API server's pod has them under another path than the host
+    // Typhoon (the API server pod mounts these at a different path)
     [
         "/etc/kubernetes/bootstrap-secrets/etcd-client-ca.crt",
         "/etc/kubernetes/bootstrap-secrets/etcd-client.crt",
@@ -85,7 +85,9 @@ const ON_HOSTS: [[&str; 3]; 11] = [
     ],
 ];
 
-/// Authority, certificate and key as PEM. Whoever holds these holds the cluster: never printed, never written.
+/// A PEM-encoded CA, client certificate and key.
+///
+/// These grant full access to the cluster, so they must never be logged or written to disk.
 pub(super) struct Credentials {
     ca: Vec<u8>,
     cert: Vec<u8>,
@@ -102,7 +104,7 @@ fn fail(what: impl AsRef<str>, why: impl AsRef<str>) -> Error {
     Error::new(FailureKind::Local, "use the etcd certificate", what, why)
 }
 
-/// What the discovery found first, then everything that is usual.
+/// Returns the certificate paths to try: the discovered ones first, then the known locations.
 fn candidates(node: &NodeName, place: Option<&EtcdLocation>) -> Vec<[String; 3]> {
     let found =
         place.map(|place| place.certs.clone()).filter(|paths| paths.iter().all(|path| !path.is_empty()));
@@ -117,6 +119,7 @@ fn candidates(node: &NodeName, place: Option<&EtcdLocation>) -> Vec<[String; 3]>
 }
 
 impl Credentials {
+    /// Reads the credentials from local files.
     pub(super) fn from_files(files: Files<'_>) -> Result<Self, Error> {
         let read = |path: &Path| {
             std::fs::read(path).map_err(|error| fail(path.display().to_string(), error.to_string()))
@@ -124,6 +127,7 @@ impl Credentials {
         Ok(Self { ca: read(files.ca)?, cert: read(files.cert)?, key: Zeroizing::new(read(files.key)?) })
     }
 
+    /// Reads the credentials as root from the first candidate location on `node` that has them.
     pub(super) async fn from_host(
         hosts: &Hosts,
         node: &NodeRow,
@@ -150,6 +154,7 @@ impl Credentials {
         })
     }
 
+    /// Builds a TLS client configuration for HTTP/2 from the credentials.
     pub(super) fn client(&self) -> Result<Arc<ClientConfig>, Error> {
         let certs = |pem: &[u8], what: &str| -> Result<Vec<CertificateDer<'static>>, Error> {
             let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();

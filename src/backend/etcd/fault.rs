@@ -1,4 +1,4 @@
-//! What went wrong with a member, in our words: TLS, connection, gRPC.
+//! Converts TLS, connection and gRPC errors from etcd members into backend errors.
 
 use crate::backend::error::{Error, root_cause};
 use crate::domain::report::FailureKind;
@@ -7,12 +7,12 @@ use std::error::Error as _;
 use std::io;
 use tonic::{Code, Status};
 
-/// Whether a status was made on this side because the connection failed, not by the member.
+/// Returns whether `status` was generated locally by a connection failure instead of being sent by the member.
 pub(super) fn is_transport(status: &Status) -> bool {
     status.source().is_some()
 }
 
-/// An answer of a member as an error. The kind is decided by the code, never by the text.
+/// Converts a gRPC status into an error. The kind depends on the status code, never on the message.
 pub(super) fn of_status(op: &'static str, label: &str, status: &Status) -> Error {
     if is_transport(status) {
         return Error::new(FailureKind::Unreachable, op, label, "the connection was lost")
@@ -33,7 +33,8 @@ pub(super) fn of_status(op: &'static str, label: &str, status: &Status) -> Error
     Error::new(kind, op, label, status.message())
 }
 
-/// A failed TLS handshake, or what was read instead of an answer after it.
+/// Converts an I/O error from a TLS handshake, or from the first read after it, into an error with a hint where
+/// possible.
 pub(super) fn of_tls(label: &str, server_name: &str, error: &io::Error) -> Error {
     let fail = |kind, message: String| Error::new(kind, "connect to", label, message);
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());

@@ -1,7 +1,8 @@
-//! Members without a certificate: their plain health port on the host's loopback, read through the same ways.
+//! Reads etcd members without a client certificate, through the plaintext health port on each host's loopback
+//! interface.
 //!
-//! It tells of one member what its metrics hold. The list of members, terms and hashes are not there: what follows from
-//! those stays unknown.
+//! The port exposes only one member's metrics and health. The member list, Raft terms and hashes are unavailable, so
+//! anything derived from them stays unknown.
 
 use super::heard::HealthHeard;
 use super::look::ask_all;
@@ -20,16 +21,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Where kubeadm, k3s and RKE2 let it listen (`--listen-metrics-urls=http://127.0.0.1:2381`).
+/// The health port used by kubeadm, k3s and RKE2 (`--listen-metrics-urls=http://127.0.0.1:2381`).
 const PORT: u16 = 2381;
+/// Timeout for reading one member over one route.
 const DEADLINE: Duration = Duration::from_secs(6);
+/// Timeout for each of `/health` and `/readyz`.
 const PATIENCE: Duration = Duration::from_secs(2);
 const LARGEST: usize = 8 * 1024 * 1024;
 const OP: &str = "read the health port of";
 const NO_WAY: &str = "set [cluster.NAME.ssh] or [cluster.NAME.etcd] in the configuration";
 
 impl Etcd {
-    /// One round over the health ports, because there is no certificate. An error when none answers, with that reason.
+    /// Builds a view from the members' health ports, as a fallback when there is no certificate.
+    ///
+    /// If no port responds, the error includes `no_certificate`.
     pub(super) async fn look_at_health(&self, no_certificate: &Error) -> Result<EtcdView, Error> {
         let place = self.found();
         let port = place.as_ref().map_or(Some(PORT), |place| place.health_port);
@@ -75,7 +80,7 @@ impl Etcd {
         Vitals::read(&text).quota
     }
 
-    /// What one member's health port says, by the first way that leads there.
+    /// Reads one member's health port over the first route that works.
     async fn vitals(&self, slot: &Arc<MemberSlot>, port: u16) -> Result<HealthHeard, Error> {
         let mut failed: Option<Error> = None;
         for way in slot.ways.iter().filter(|way| way.route != EtcdRoute::Direct) {
@@ -106,7 +111,7 @@ impl Etcd {
             return Err(Error::new(FailureKind::Unexpected, OP, &slot.label, format!("it answers {status}")));
         }
         let mut vitals = Vitals::read(&text);
-        // without a quorum a member of 3.5 and later keeps who asks for its readiness waiting for six seconds
+        // Without quorum, etcd 3.5 and later block a readiness request for six seconds.
         let (health, ready) = futures::join!(
             timeout(PATIENCE, self.get(slot, route, address, "/health")),
             timeout(PATIENCE, self.get(slot, route, address, "/readyz?verbose")),
@@ -122,7 +127,8 @@ impl Etcd {
         Ok(vitals)
     }
 
-    /// One answer of the port: through a stream, or by `curl` on a host that forwards none.
+    /// Sends a GET request to the health port and returns the status and body. Falls back to `curl` on hosts that
+    /// forbid SSH forwarding.
     async fn get(
         &self,
         slot: &MemberSlot,

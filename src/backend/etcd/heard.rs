@@ -1,4 +1,5 @@
-//! One view out of what the health ports said. Pure. It is marked as what is not the whole: nobody listed the members.
+//! Builds a view of etcd from health port responses, without I/O. The view is marked as partial because it has no
+//! member list.
 
 use super::metrics::Vitals;
 use super::options::EtcdRoute;
@@ -10,7 +11,7 @@ use crate::domain::time::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What one health port said.
+/// The response from one member's health port.
 pub(super) struct HealthHeard {
     pub(super) vitals: Vitals,
     pub(super) latency: Duration,
@@ -18,7 +19,10 @@ pub(super) struct HealthHeard {
 }
 
 impl Memory {
-    /// The view of a round. Members that answered before are kept, as silent; those that others tell of are there too.
+    /// Builds the view for one round of health port responses.
+    ///
+    /// Members that responded earlier stay in the view as unreachable, and so do members that appear only in their
+    /// peers' metrics.
     pub(super) fn assemble_heard(
         &mut self,
         replies: &[MemberView<HealthHeard>],

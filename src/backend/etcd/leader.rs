@@ -1,4 +1,4 @@
-//! Questions and requests that need the cluster as a whole: leadership, reads with a quorum, hashes.
+//! Cluster-wide etcd operations: leadership transfer, linearizable reads and keyspace hashes.
 
 use super::look::DEADLINE;
 use super::{Etcd, MemberSlot};
@@ -14,17 +14,18 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
-/// The transfer itself: the server gives up after its election timeout, and k3s sets 5 s for that.
+/// Timeout for a leadership transfer. The server gives up after its election timeout, which is 5s on k3s.
 const MOVE: Duration = Duration::from_secs(12);
+/// Timeout and polling interval for confirming the new leader.
 const CONFIRM: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(100));
 const HASH: Duration = Duration::from_mins(1);
 
-/// Which member a read goes through, as seen from a node.
+/// Which member serves a read, relative to a given node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadVia {
-    /// A healthy voter elsewhere: what remains while the node is away.
+    /// A healthy voter on another node, which tests what remains while the node is down.
     Another,
-    /// The node's own member: it serves again, as etcd's `/readyz` asks it.
+    /// The node's own member, which tests that it serves again in the same manner as etcd's `/readyz`.
     Own,
 }
 
@@ -37,7 +38,7 @@ pub(super) fn successors<'a>(view: &'a EtcdView, node: &'a NodeName) -> impl Ite
 }
 
 impl Etcd {
-    /// Moves the leadership away from a node, in each cluster that it leads; the names of the members that lead then.
+    /// Transfers leadership off a node in every etcd cluster that it leads. Returns the names of the resulting leaders.
     pub async fn move_leader(&self, away_from: &NodeName, permit: &Permit) -> Result<String, Error> {
         let mut leaders = vec![self.move_leader_here(away_from, permit).await?];
         for other in self.others() {
@@ -47,9 +48,8 @@ impl Etcd {
         Ok(leaders.join(", "))
     }
 
-    /// Moves the leadership away from the member on a node, to the most caught-up healthy voter elsewhere, and waits until
-    /// two members (all that answer, when there are fewer) say so. Returns the name of the member that leads then; when
-    /// another member leads already nothing is asked.
+    /// Transfers leadership of this cluster off a node and returns the name of the resulting leader. Sends no request
+    /// if another member already leads.
     async fn move_leader_here(&self, away_from: &NodeName, permit: &Permit) -> Result<String, Error> {
         permit.check(&Change::MoveLeader(away_from.clone()))?;
         let view = self.look_whole("move the leadership of").await?;
@@ -57,6 +57,9 @@ impl Etcd {
         self.hand_over(away_from, &view, successors(&view, away_from).max_by_key(applied)).await
     }
 
+    /// Transfers leadership to the most up-to-date healthy voter on another node and returns its name.
+    ///
+    /// Waits until two members confirm the new leader, or all responding members if there are fewer.
     pub(super) async fn hand_over(
         &self,
         away_from: &NodeName,
@@ -82,7 +85,7 @@ impl Etcd {
         let request = MoveLeaderRequest { target_id: target.id };
         let moving = async move { link.maintenance().move_leader(request).await };
         let answer = self.call_once(&slot, "move the etcd leader away from", MOVE, moving).await;
-        // whatever the answer was, what the members see decides
+        // What the members report is authoritative, whatever the response was.
         match (self.confirm(view, target.id).await, answer) {
             (true, _) => Ok(target.label()),
             (false, Err((error, _))) => Err(error),
@@ -93,6 +96,7 @@ impl Etcd {
         }
     }
 
+    /// Polls the members until enough of them report `leader`. Returns `false` on timeout.
     async fn confirm(&self, view: &EtcdView, leader: u64) -> bool {
         let slots: Vec<Arc<MemberSlot>> =
             view.members.iter().filter(|member| member.speaks()).filter_map(|m| self.slot_of(m)).collect();
@@ -111,14 +115,16 @@ impl Etcd {
         timeout(within, asking).await.is_ok()
     }
 
+    /// Hashes the keyspace of this cluster and of every additional one.
     pub async fn hash_all(&self) -> Result<Vec<KeyspaceHash>, Error> {
         let others = self.others();
         let all = std::iter::once(self).chain(&others);
         futures::future::join_all(all.map(Self::hash_kv)).await.into_iter().collect()
     }
 
-    /// Hashes the keyspace of every voter that answers at the lowest revision that all have. Reads everything: for a check
-    /// after a change, not for every round. Of this cluster alone.
+    /// Hashes the keyspace on every responding voter of this cluster, at the lowest revision that they all have.
+    ///
+    /// This reads the whole keyspace, so use it to verify a change, not for regular polling.
     pub async fn hash_kv(&self) -> Result<KeyspaceHash, Error> {
         let view = self.look_whole("hash the keys of").await?;
         let voters = || view.members.iter().filter(|member| !member.learner && member.speaks());
@@ -144,8 +150,9 @@ impl Etcd {
         Ok(KeyspaceHash { revision, readings: readings? })
     }
 
-    /// Reads one key of each cluster with the consent of a quorum; the longest time. The node's own members are those that are
-    /// known to be there: one at least.
+    /// Performs a linearizable read in every cluster and returns the highest latency.
+    ///
+    /// When reading through the node's own members, clusters without one are skipped, but at least one must exist.
     pub async fn linearizable_read(&self, node: &NodeName, through: ReadVia) -> Result<Duration, Error> {
         let others = self.others();
         let all = std::iter::once(self).chain(&others);
@@ -158,8 +165,9 @@ impl Etcd {
         })
     }
 
-    /// Reads one key of this cluster (`ReadIndex`: no entry in the log). Returns how long it took; `None` = it was to go through
-    /// the node's own member, and there is none.
+    /// Reads one key from this cluster using `ReadIndex`, which adds no log entry, and returns the latency.
+    ///
+    /// Returns `None` if the read must use the node's own member and there is none.
     async fn linearizable_read_here(
         &self,
         node: &NodeName,
@@ -184,7 +192,7 @@ impl Etcd {
             let begun = Instant::now();
             let request = RangeRequest { key: b"health".to_vec(), limit: 1, ..RangeRequest::default() };
             match link.kv().range(request).await {
-                // with etcd's own users: not for us to read, but answered with a quorum
+                // With etcd authentication enabled, a permission error still proves that there is a quorum.
                 Err(status) if status.code() != Code::PermissionDenied => Err(status),
                 _ => Ok(Some(begun.elapsed())),
             }
@@ -192,6 +200,7 @@ impl Etcd {
         .await
     }
 
+    /// Returns the slot for the node that hosts `member`.
     pub(super) fn slot_of(&self, member: &MemberRow) -> Option<Arc<MemberSlot>> {
         let node = member.node.as_ref()?;
         self.slots().into_iter().find(|slot| slot.node == *node)

@@ -1,4 +1,4 @@
-//! Rounds of questions: every member asked at once, each answer with its own deadline.
+//! Fetches the status of all etcd members concurrently, with a separate timeout for each request.
 
 use super::connect::late;
 use super::options::EtcdRoute;
@@ -20,16 +20,17 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+/// Timeout for a single status, member list or read request.
 pub(super) const DEADLINE: Duration = Duration::from_secs(2);
-/// How much later than the first to answer a member may be and still be in the round.
+/// How long to wait for the remaining members after the first one responds.
 const LATE: Duration = Duration::from_secs(3);
 
 impl Etcd {
-    /// One round: `Status` and the member list of every member, at once, each with a deadline of 2 s. None of the
-    /// questions needs a quorum or leaves an entry in the log (alarms are read from `Status`, not asked for).
+    /// Fetches `Status` and the member list from every member concurrently, with a 2s timeout per request.
     ///
-    /// A member that does not answer is in the view as silent, with its last status. An error only when no member
-    /// answers and none ever did, or when there is no way to etcd.
+    /// Neither request needs a quorum or adds a log entry, since alarms are taken from `Status`. A member that does not
+    /// respond stays in the view with its last known status. Fails only if no member has ever responded or there is no
+    /// route to etcd.
     pub async fn look(&self) -> Result<EtcdView, Error> {
         let (own, others) = futures::join!(self.look_here(), async {
             let others = self.others();
@@ -43,7 +44,7 @@ impl Etcd {
         Ok(view)
     }
 
-    /// The view of a further cluster; when there is none, one that says so and in which nothing is known.
+    /// Labels the view of an additional cluster with its name. An error becomes an empty view that records the reason.
     fn named(&self, view: Result<EtcdView, Error>) -> EtcdView {
         let blind = |error: Error| EtcdView {
             at: clock::now(),
@@ -53,10 +54,12 @@ impl Etcd {
         EtcdView { name: self.name(), ..view.unwrap_or_else(blind) }
     }
 
+    /// Returns the discovered name of this etcd cluster, or an empty string.
     pub(super) fn name(&self) -> String {
         self.found().map(|place| place.name).unwrap_or_default()
     }
 
+    /// Fetches the view of this cluster only, falling back to the health ports if no certificate is available.
     pub(super) async fn look_here(&self) -> Result<EtcdView, Error> {
         let routes = self.routes()?;
         let slots = self.slots();
@@ -65,16 +68,16 @@ impl Etcd {
             return Err(Error::new(FailureKind::NotFound, "find etcd members", "", why)
                 .hint("name the members in etcd.endpoints if they are not on control-plane nodes"));
         }
-        // what is open already needs no certificate any more
+        // An open connection no longer needs the certificate.
         let is_closed = |slot: &Arc<MemberSlot>| slot.link.lock().is_none();
         if slots.iter().all(is_closed)
             && slots.iter().any(|slot| !slot.is_plain())
             && let Err(error) = self.tls().await
         {
             return match error.kind {
-                // its own files are wrong: that is to be put right, not to be gone around
+                // Invalid configured files must be fixed, not worked around.
                 _ if self.inner.options.files().is_some() => Err(error),
-                // no host answers: none would tell its health either
+                // No host responds, so the health ports would be unreachable too.
                 _ if error.code.is_none() && routes == [EtcdRoute::Ssh] => Err(error),
                 _ => self.look_at_health(&error).await,
             };
@@ -96,7 +99,8 @@ impl Etcd {
         Ok(view)
     }
 
-    /// The same, and an error when it is not the whole: for what needs the members themselves.
+    /// Fetches the view of this cluster, failing if it is only partial. For operations that need gRPC access to the
+    /// members.
     pub(super) async fn look_whole(&self, op: &'static str) -> Result<EtcdView, Error> {
         let view = self.look_here().await?;
         match view.unseen {
@@ -113,10 +117,11 @@ impl Etcd {
                 Ok(link.cluster().member_list(request).await?.into_inner())
             })
             .await;
-        // a learner does not serve the list
+        // Learners do not serve the member list.
         Ok(MemberResponse { members: list.ok().map(|list| list.members), ..status })
     }
 
+    /// Fetches one member's status, without the member list.
     pub(super) async fn status(&self, slot: &Arc<MemberSlot>) -> Result<MemberResponse, Error> {
         let (response, latency) = self
             .ask(slot, "read the status of", DEADLINE, |link| async move {
@@ -139,7 +144,9 @@ impl Etcd {
     }
 }
 
-/// Asks all at once. Once one has answered the others get [`LATE`]: a host that is off keeps nobody from the news of the others.
+/// Runs `query` on all slots concurrently and returns the results in slot order.
+///
+/// After the first success, the rest get `STRAGGLER_TIMEOUT` so that a host that is down does not hold up the others.
 pub(super) async fn ask_all<'a, T, F>(
     slots: &'a [Arc<MemberSlot>],
     ask: impl Fn(&'a Arc<MemberSlot>) -> F,
@@ -163,6 +170,7 @@ where
     answers
 }
 
+/// Returns the routes in use and the failed connection attempts, for display.
 fn ways_taken(routes: &[EtcdRoute], slots: &[Arc<MemberSlot>]) -> (String, Vec<String>) {
     let (mut taken, mut tried) = (BTreeSet::new(), Vec::new());
     for slot in slots {
@@ -196,13 +204,15 @@ fn as_status(response: &StatusResponse, latency: Duration) -> MemberStatus {
     }
 }
 
-/// The quota, where the server tells it and can be believed: earlier servers of 3.6 tell a wrong one.
+/// Returns the reported quota if it is reliable. etcd 3.6 reports a wrong value before 3.6.6.
 fn quota(version: &str, told: u64) -> Option<u64> {
     let is_right = parse_version(version).is_some_and(|version| version >= (3, 6, 6));
     (is_right && told > 0).then_some(told)
 }
 
-/// Looks again and again until cancelled: a view after each round that had one, and how alive the source is after each.
+/// Polls etcd in a background task until cancelled or the receiver is dropped.
+///
+/// Sends the view after each successful poll, the liveness after every poll, and the member hosts whenever they change.
 pub fn observe_etcd(etcd: Etcd, every: Duration, cancel: CancellationToken) -> mpsc::Receiver<EtcdNews> {
     let (sender, receiver) = mpsc::channel(4);
     tokio::spawn(async move {

@@ -1,6 +1,7 @@
-//! What a member's metrics and health answers tell of it. Pure: texts come in, rows' fields go out.
+//! Parses an etcd member's metrics and health responses.
 //!
-//! The names are those of etcd's `server/etcdserver/metrics.go`, `server/storage/mvcc/metrics.go` and `etcdhttp/health.go`.
+//! The names come from etcd's `server/etcdserver/metrics.go`, `server/storage/mvcc/metrics.go` and
+//! `etcdhttp/health.go`.
 
 use crate::domain::etcd::MemberStatus;
 use crate::domain::text::clean;
@@ -8,7 +9,7 @@ use crate::domain::time::Stamp;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// What the health port of one member says.
+/// The state of one member as reported by its health port.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Vitals {
     pub(super) id: Option<u64>,
@@ -24,12 +25,14 @@ pub(super) struct Vitals {
     committed: u64,
     applied: u64,
     revision: u64,
+    /// The IDs of the peers that appear in the member's network metrics.
     pub(super) others: BTreeSet<u64>,
+    /// The problems reported by `/health` and `/readyz`.
     pub(super) troubles: Vec<String>,
 }
 
 impl Vitals {
-    /// Reads the text form of metrics. Lines that are not known are left out.
+    /// Parses metrics in the Prometheus text format, ignoring unknown lines.
     pub(super) fn read(text: &str) -> Self {
         let mut vitals = Self::default();
         for line in text.lines().filter(|line| line.starts_with("etcd_")) {
@@ -63,7 +66,7 @@ impl Vitals {
         }
     }
 
-    /// Takes over what `/health` answered: `{"health":"false","reason":"ALARM NOSPACE"}`.
+    /// Records any problem in a `/health` response such as `{"health":"false","reason":"ALARM NOSPACE"}`.
     pub(super) fn hear_health(&mut self, status: u16, body: &str) {
         let said: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
         if status == 200 && said["health"] == "true" {
@@ -78,7 +81,7 @@ impl Vitals {
         });
     }
 
-    /// Takes over what `/readyz?verbose` answered; servers that do not know it are not judged by it.
+    /// Records the failed checks in a `/readyz?verbose` response. A 404 from a server without that endpoint is ignored.
     pub(super) fn hear_ready(&mut self, status: u16, body: &str) {
         if matches!(status, 200 | 404) {
             return;
@@ -91,12 +94,13 @@ impl Vitals {
         ));
     }
 
+    /// Records that the given probe timed out.
     pub(super) fn hear_nothing(&mut self, about: &str) {
         self.troubles.push(format!("does not answer for its {about}"));
     }
 
-    /// As the member's own Status would say it, as far as it is known: the term is 0, and so is the id of a leader that is
-    /// another member.
+    /// Converts the metrics into a member status. The term is always 0, and so is the leader ID unless this member
+    /// leads.
     pub(super) fn status(&self, at: Stamp, latency: Duration) -> MemberStatus {
         MemberStatus {
             at,
@@ -116,7 +120,7 @@ impl Vitals {
     }
 }
 
-/// The value of one label: `To="8e9e05c52164694d"`.
+/// Returns the value of one label, such as `To="8e9e05c52164694d"`.
 fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
     labels.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"'))
 }
@@ -125,7 +129,7 @@ fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|id| *id > 0)
 }
 
-/// Metrics are floating-point numbers; these are counts of bytes and entries, exact up to 2^53.
+/// Converts a metric to an integer. Byte and entry counts are exact up to 2^53.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturates, and negative is 0")]
 fn whole(value: f64) -> u64 {
     value as u64

@@ -1,8 +1,8 @@
-//! etcd members over gRPC: what they say of themselves, who leads, snapshots.
+//! A gRPC client for etcd: member status, leadership, snapshots and maintenance.
 //!
-//! One connection per member, so that every answer is of the member that was asked. Nothing here uses the endpoints that
-//! members advertise: a member is reached by its node, straight or through something else, and known by the id in its
-//! answers. Where a distribution has more than one etcd, each is one of these, held by the first.
+//! Each member has its own connection, so every response comes from a known member. Advertised endpoints are never
+//! dialed. A member is reached through its node, directly or over a tunnel, and is identified by the ID in its
+//! responses. If a distribution runs several etcd clusters, the main client owns one client for each of the others.
 
 mod connect;
 mod credentials;
@@ -47,7 +47,7 @@ use std::sync::{Arc, OnceLock};
 use tls::Tls;
 use view::Memory;
 
-/// The etcd cluster of the Kubernetes cluster; clones are the same.
+/// A client for the etcd behind a Kubernetes cluster. Clones share their state.
 #[derive(Clone)]
 pub struct Etcd {
     inner: Arc<EtcdInner>,
@@ -57,13 +57,15 @@ struct EtcdInner {
     options: EtcdOptions,
     dialer: Dialer,
     hosts: Option<Hosts>,
+    /// The Kubernetes client used for port-forwarding.
     pods: OnceLock<Cluster>,
     slots: Mutex<BTreeMap<NodeName, Arc<MemberSlot>>>,
     memory: Mutex<Memory>,
     tls: tokio::sync::Mutex<Tls>,
     place: Mutex<Option<Discovery>>,
-    /// The place is that of an earlier process: it is still to be found out.
+    /// Whether the location was saved by an earlier process and must be rediscovered.
     is_place_old: AtomicBool,
+    /// Clients for the additional etcd clusters on the same nodes.
     others: Mutex<Vec<Etcd>>,
 }
 
@@ -73,16 +75,17 @@ impl fmt::Debug for Etcd {
     }
 }
 
-/// A place where a member is looked for.
+/// A location where a member is expected, with its connection state.
 struct MemberSlot {
     node: NodeName,
     row: Option<NodeRow>,
-    /// In the order in which they are tried; never empty.
+    /// The endpoints to try, in order. Never empty.
     ways: Vec<MemberWay>,
     pod: Option<PodKey>,
     label: String,
     link: Mutex<Option<MemberLink>>,
     opening: Mutex<Option<OpeningLink>>,
+    /// Descriptions of the routes that failed in the last connection attempt.
     tried: Mutex<Vec<String>>,
 }
 
@@ -97,8 +100,7 @@ impl MemberSlot {
 }
 
 impl Etcd {
-    /// Nothing is contacted yet. Endpoints that are configured are known from the start; the others with
-    /// [`Etcd::set_nodes`].
+    /// Creates a client without connecting. Only the configured endpoints are known until `set_nodes` is called.
     pub fn new(options: EtcdOptions, dialer: Dialer, hosts: Option<Hosts>) -> Self {
         let inner = EtcdInner {
             options,
@@ -117,26 +119,27 @@ impl Etcd {
         etcd
     }
 
+    /// Enables port-forwarding through the API server of `cluster`.
     #[must_use]
     pub fn through(self, cluster: Cluster) -> Self {
-        // a second one is the same cluster
+        // If this is already set, it is the same cluster.
         let _ = self.inner.pods.set(cluster);
         self.set_nodes(&[]);
         self
     }
 
-    /// Whether it is not known yet where etcd lives.
+    /// Returns whether etcd's location still has to be discovered.
     pub fn wants_place(&self) -> bool {
         self.inner.is_place_old.load(Ordering::Acquire) || self.inner.place.lock().is_none()
     }
 
-    /// Tells where etcd lived when that was last found out; it is still wanted.
+    /// Sets the location from an earlier discovery. It is used until discovery runs again.
     pub fn set_last_place(&self, last: EtcdLocation) {
         self.set_place(Discovery::Found(last));
         self.inner.is_place_old.store(true, Ordering::Release);
     }
 
-    /// Tells where etcd lives, as far as it was found out. What the configuration says wins.
+    /// Sets the result of discovery. Configured options take precedence over it.
     pub fn set_place(&self, found: Discovery) {
         if let Discovery::Found(place) = &found {
             *self.inner.others.lock() = place.others.iter().map(|other| self.beside(other)).collect();
@@ -145,7 +148,8 @@ impl Etcd {
         self.inner.is_place_old.store(false, Ordering::Release);
     }
 
-    /// A further cluster on the same nodes: the same certificates and ways, other ports.
+    /// Creates a client for an additional cluster on the same nodes, with the same credentials and routes but another
+    /// port.
     fn beside(&self, place: &EtcdLocation) -> Self {
         let EtcdInner { options, dialer, hosts, pods, .. } = &*self.inner;
         let endpoints = options.endpoints.iter();
@@ -160,6 +164,7 @@ impl Etcd {
         }
     }
 
+    /// Returns the name and client of each additional etcd cluster.
     pub fn beside_it(&self) -> Vec<(String, Self)> {
         self.others().into_iter().map(|other| (other.name(), other)).collect()
     }
@@ -168,15 +173,17 @@ impl Etcd {
         self.inner.others.lock().clone()
     }
 
+    /// Returns the result of discovery, or `None` if it has not been set.
     pub fn place(&self) -> Option<Discovery> {
         self.inner.place.lock().clone()
     }
 
+    /// Returns the Kubernetes distribution, if it was discovered.
     pub fn distribution(&self) -> Option<Distribution> {
         self.found().map(|place| place.distribution)
     }
 
-    /// There is no etcd that could be reached here, and none is configured.
+    /// Returns whether discovery found no reachable etcd and none is configured.
     pub fn is_absent(&self) -> bool {
         let is_none = matches!(*self.inner.place.lock(), Some(Discovery::NotAvailable { .. }));
         let options = &self.inner.options;
@@ -185,7 +192,8 @@ impl Etcd {
         is_none && options.access == Access::Auto && !is_told
     }
 
-    /// Why there is no etcd at all, and what keeps the cluster's state instead; `None` = there is one, or it cannot be told.
+    /// If the cluster uses another datastore instead of etcd, returns an explanation and a hint. Returns `None` if it
+    /// uses etcd or that is unknown.
     pub fn other_store(&self) -> Option<(String, String)> {
         match self.place().filter(|_| self.is_absent())? {
             Discovery::NotAvailable { why, hint, is_other_store: true } => Some((why, hint)),
@@ -193,17 +201,18 @@ impl Etcd {
         }
     }
 
-    /// Whether a member is looked for on a node: by its role, by what was found out, or by the configuration. Nobody has to
-    /// answer for that.
+    /// Returns whether a member is expected on `node`, based on its role, discovery or the configuration. Sends no
+    /// request.
     pub fn may_host(&self, node: &NodeName) -> bool {
         self.inner.slots.lock().contains_key(node)
     }
 
-    /// The nodes of [`Etcd::may_host`].
+    /// Returns the nodes on which a member is expected.
     pub fn hosts(&self) -> BTreeSet<NodeName> {
         self.inner.slots.lock().keys().cloned().collect()
     }
 
+    /// Returns etcd's location if discovery found it.
     pub fn found(&self) -> Option<EtcdLocation> {
         match self.place() {
             Some(Discovery::Found(place)) => Some(place),
@@ -211,8 +220,10 @@ impl Etcd {
         }
     }
 
-    /// Tells which nodes there are now; members are looked for on those with a control-plane or etcd role, where the
-    /// discovery found them, and at the configured endpoints. Connections to places that did not change are kept.
+    /// Updates the set of nodes, keeping the connections whose endpoints did not change.
+    ///
+    /// Members are expected on nodes with a control-plane or etcd role, on discovered nodes and at the configured
+    /// endpoints.
     pub fn set_nodes(&self, nodes: &[NodeRow]) {
         for other in self.others() {
             other.set_nodes(nodes);

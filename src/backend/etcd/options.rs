@@ -1,4 +1,4 @@
-//! How etcd is reached: which ways there are, in which order they are tried, and with which certificates.
+//! Options for reaching etcd: the available routes, their order and the certificates.
 
 use crate::backend::error::Error;
 use crate::domain::ids::NodeName;
@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+/// How to connect to the etcd members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Access {
-    /// The command when one is configured; straight when endpoints and certificates are. Else, for each member, what works
-    /// first of: SSH (works while the API is away), a port-forward (needs no host), straight to the node's address.
+    /// Uses the command if one is configured, or a direct connection if endpoints and certificates are.
+    ///
+    /// Otherwise each member uses the first route that works: SSH (which survives an API outage), a port-forward (which
+    /// needs no host access), or a direct connection to the node's address.
     #[default]
     Auto,
     Direct,
@@ -21,23 +24,24 @@ pub enum Access {
     None,
 }
 
-/// What the configuration says of etcd.
+/// The etcd settings from the configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EtcdOptions {
     pub access: Access,
     pub ca: Option<PathBuf>,
     pub cert: Option<PathBuf>,
     pub key: Option<PathBuf>,
-    /// The name that the members' certificates must bear, when it is not the address that is dialled.
+    /// The name that the members' certificates must be valid for, if it differs from the dialed address.
     pub server_name: Option<String>,
-    /// Address (`host:port`, or `http://host:port` without TLS) by node; the default is the node's `InternalIP` and port 2379,
-    /// or 127.0.0.1:2379 on the node itself through SSH.
+    /// Member addresses by node, as `host:port` or as `http://host:port` without TLS.
+    ///
+    /// The default is port 2379 on the node's `InternalIP`, or on 127.0.0.1 when tunneling over SSH.
     pub endpoints: BTreeMap<NodeName, String>,
-    /// The program of [`Access::Command`] and its arguments; `{node}`, `{address}` and `{port}` are filled in.
+    /// The program and arguments for `Access::Command`, with `{node}`, `{address}` and `{port}` substituted.
     pub command: Vec<String>,
 }
 
-/// The three certificate files, when all are configured.
+/// The paths of the CA, the client certificate and its key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Files<'a> {
     pub(super) ca: &'a Path,
@@ -45,13 +49,14 @@ pub(super) struct Files<'a> {
     pub(super) key: &'a Path,
 }
 
-/// What there is to go through.
+/// The tunnels that are available for reaching etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Reachable {
     pub(super) hosts: bool,
     pub(super) pods: bool,
 }
 
+/// A transport over which a member is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EtcdRoute {
     Command,
@@ -61,6 +66,7 @@ pub(super) enum EtcdRoute {
 }
 
 impl EtcdRoute {
+    /// Returns the route's display name.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -72,6 +78,7 @@ impl EtcdRoute {
 }
 
 impl EtcdOptions {
+    /// Returns the certificate paths if all three are configured.
     pub(super) fn files(&self) -> Option<Files<'_>> {
         Some(Files { ca: self.ca.as_deref()?, cert: self.cert.as_deref()?, key: self.key.as_deref()? })
     }
@@ -80,7 +87,7 @@ impl EtcdOptions {
         !self.endpoints.is_empty() && self.endpoints.values().all(|address| address.starts_with("http://"))
     }
 
-    /// The ways, in the order in which they are tried; or why there is none.
+    /// Returns the routes to try, in order, or an error that explains why there are none.
     pub(super) fn routes(&self, means: Reachable) -> Result<Vec<EtcdRoute>, Error> {
         let none =
             |why: &str, hint: &str| Err(Error::new(FailureKind::Local, "reach etcd", "", why).hint(hint));

@@ -1,4 +1,4 @@
-//! Removes a member that is lost, by its id, through one that is healthy.
+//! Removes a lost member by ID, through a healthy member.
 
 use super::{Etcd, MemberSlot};
 use crate::backend::error::Error;
@@ -13,10 +13,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const REMOVE: Duration = Duration::from_secs(12);
+/// Timeout and polling interval for confirming a removal.
 const CONFIRM: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
 const OP: &str = "remove the etcd member of";
 
 impl Etcd {
+    /// Returns the client for the etcd cluster called `name`, which may be this one.
     pub fn named_so(&self, name: &str) -> Option<Self> {
         if self.name() == name {
             return Some(self.clone());
@@ -24,9 +26,11 @@ impl Etcd {
         self.beside_it().into_iter().find(|(known, _)| known == name).map(|(_, etcd)| etcd)
     }
 
-    /// Removes the member with an id, which has to be the one on a node and must not answer. Nothing is sent before `go` has
-    /// said so. Returns the name of the member on whose list it is missing then; `None` = there was no such member any more, and
-    /// nothing was asked.
+    /// Removes the member `id`, which must be on the node `lost` and must not respond. Nothing is sent until
+    /// `before_send` succeeds.
+    ///
+    /// Returns the name of the member that confirmed the removal, or `None` if the member was already gone and no
+    /// request was sent.
     pub async fn remove_member(
         &self,
         lost: &NodeName,
@@ -61,7 +65,7 @@ impl Etcd {
         let Some((first, slot)) = others.next() else {
             return Err(fail(FailureKind::Unreachable, "no other healthy voter can be reached".to_owned()));
         };
-        // one that was not asked for it is the better witness
+        // Prefer to confirm the removal with a member other than the one that handled it.
         let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));
         let (link, _) = self.link(&slot).await?;
         go.await?;
@@ -77,6 +81,7 @@ impl Etcd {
         }
     }
 
+    /// Polls a member until its list no longer contains `id`. Returns `false` on timeout.
     async fn is_unlisted(&self, slot: &Arc<MemberSlot>, id: u64) -> bool {
         let end = Instant::now() + CONFIRM.0;
         loop {

@@ -1,4 +1,4 @@
-//! Gives back the room that databases do not need any more, and ends the alarm about it.
+//! Reclaims space in etcd's databases and disarms the NOSPACE alarm.
 
 use super::leader::successors;
 use super::{Etcd, MemberSlot};
@@ -18,11 +18,12 @@ use tonic::Code;
 
 const DEFRAGMENT: Duration = Duration::from_mins(10);
 const COMPACT: Duration = Duration::from_mins(2);
+/// Timeout and polling interval for a member to serve again after defragmentation.
 const BACK: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(200));
 const WRITE: Duration = Duration::from_secs(15);
 const OP: &str = "defragment the database of";
 
-/// What a database took before and takes now, in bytes.
+/// The size of a member's database before and after defragmentation, in bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseSize {
     pub member: String,

@@ -1,4 +1,4 @@
-//! Where members are looked for: names, the nodes to go through, the ways and their addresses. Pure.
+//! Computes where etcd members are expected and the endpoints for reaching each one, without I/O.
 
 use super::options::{EtcdOptions, EtcdRoute};
 use crate::backend::dial::joined;
@@ -8,34 +8,38 @@ use crate::domain::ids::{NodeName, PodKey};
 use crate::domain::node::NodeRow;
 use std::collections::BTreeMap;
 
+/// A route to a member and the address to connect to over it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberWay {
     pub(super) route: EtcdRoute,
-    /// `host:port` as the end of the way sees it; `http://` before it = without TLS.
+    /// The `host:port` as seen from the far end of the route. An `http://` prefix disables TLS.
     pub(super) address: String,
 }
 
 impl MemberWay {
+    /// Returns the address without its scheme.
     pub(super) fn authority(&self) -> &str {
         self.address.trim_start_matches("http://").trim_start_matches("https://")
     }
 
+    /// Returns whether the endpoint is used without TLS.
     pub(super) fn is_plain(&self) -> bool {
         self.address.starts_with("http://")
     }
 }
 
-/// A place where a member is to be looked for.
+/// A location where a member is expected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberWanted<'a> {
-    /// The node's name; the address of a member that is on none.
+    /// The node's name, or the address of a member that is not on a node.
     pub(super) name: NodeName,
     pub(super) row: Option<&'a NodeRow>,
-    /// In the order in which they are tried; never empty.
+    /// The endpoints to try, in order. Never empty.
     pub(super) ways: Vec<MemberWay>,
     pub(super) pod: Option<PodKey>,
 }
 
+/// Returns the expected member locations from the configured endpoints, discovery and node roles.
 pub(super) fn wanted<'a>(
     options: &EtcdOptions,
     routes: &[EtcdRoute],
@@ -67,7 +71,8 @@ pub(super) fn wanted<'a>(
             wanted.push(MemberWanted { name, row, ways, pod });
         }
     }
-    // members on hosts that are no nodes are reached through a control plane, which reaches them too; no pod runs them
+    // External members are reached through a control-plane node, which can reach them itself. They have no pod to
+    // forward to.
     let masters: Vec<&NodeRow> = nodes.iter().filter(|row| row.is_control_plane()).collect();
     for (index, address) in external.iter().enumerate().filter(|_| options.endpoints.is_empty()) {
         let row = masters.get(index % masters.len().max(1)).copied();
@@ -91,6 +96,7 @@ fn usual(route: EtcdRoute, row: Option<&NodeRow>, port: u16) -> Option<String> {
     }
 }
 
+/// Returns `address` with its port replaced and its scheme removed.
 pub(super) fn with_port(address: &str, port: u16) -> String {
     let authority = address.trim_start_matches("http://").trim_start_matches("https://");
     joined(&split_address(authority, 0).0, port)

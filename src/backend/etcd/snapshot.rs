@@ -1,4 +1,5 @@
-//! Snapshots: streamed from one member, checked on the way, flushed, read back, and only then named.
+//! Takes etcd snapshots. A snapshot is streamed from one member, synced, read back and verified before it gets its
+//! final name.
 
 use super::connect::MemberLink;
 use super::{Etcd, MemberSlot, fault};
@@ -19,17 +20,19 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
+/// Maximum time to wait for the next message of a stream.
 const QUIET: Duration = Duration::from_secs(30);
 const OP: &str = "take a snapshot from";
 
 impl Etcd {
-    /// Takes a snapshot of this cluster alone and stores it in a directory.
+    /// Takes a snapshot of this cluster only and stores it in `dir`.
     ///
-    /// It is read from a healthy voter, a follower when there is one, and not from the member on `not_from` unless that is
-    /// the only voter. The file gets its name (`etcd-CLUSTER-TIME.db`) and its sidecar (`….db.json`) only when the digest that
-    /// the member sent at the end is right, the size is the announced one, and the file was read back from the disk. On any
-    /// failure, and when cancelled, nothing is left behind; nothing is ever overwritten. `progress` gets bytes done and
-    /// bytes in all.
+    /// It is read from a healthy voter, preferably a follower, and not from the member on `not_from` unless that is the
+    /// only voter. The file gets its name (`etcd-CLUSTER-TIME.db`) and its `.db.json` sidecar only after it has been
+    /// read back from disk with the announced size and the member's digest.
+    ///
+    /// A failure or cancellation leaves nothing behind, and existing files are never overwritten. `progress` receives
+    /// the transferred and total byte counts.
     pub async fn snapshot(
         &self,
         not_from: Option<&NodeName>,
@@ -100,8 +103,9 @@ fn refusal(slot: &MemberSlot, why: String) -> Error {
     Error::new(FailureKind::Unexpected, OP, &slot.label, why)
 }
 
-/// Writes the stream to the file, as long as it is announced. What came is judged when the disk gives it back: so the digest
-/// that the member sent stands for the line and for the disk, and is reckoned once.
+/// Streams a snapshot into `part` and checks its length.
+///
+/// The digest is verified later, when the file is read back, so a single pass covers both the network and the disk.
 async fn receive(
     link: &MemberLink,
     slot: &MemberSlot,
@@ -128,6 +132,7 @@ async fn receive(
     Err(refusal(slot, format!("{} bytes came, {expected} were announced", part.size())))
 }
 
+/// Awaits one step of a snapshot stream. On timeout, drops the member's connection and fails.
 pub(super) async fn patiently<T>(
     slot: &MemberSlot,
     waiting: impl Future<Output = Result<T, Status>>,
@@ -143,8 +148,10 @@ pub(super) async fn patiently<T>(
     }
 }
 
-/// The member to read from: healthy before merely answering (without a quorum a snapshot is still possible), followers
-/// before the leader, the most advanced first. Never one with a corruption alarm.
+/// Selects the member to take a snapshot from.
+///
+/// Prefers healthy members to those that merely respond (a snapshot does not need quorum), then followers to the
+/// leader, then the highest applied index. Members with a corruption alarm are excluded.
 fn source<'a>(view: &'a EtcdView, not_from: Option<&NodeName>) -> Result<&'a MemberRow, Error> {
     let is_corrupt = |member: &MemberRow| matches!(&member.health, MemberHealth::Unhealthy(why) if why.iter().any(|word| word.contains("CORRUPT")));
     let is_only_voter = view.members.iter().filter(|member| !member.learner).count() == 1;

@@ -1,4 +1,5 @@
-//! The members by each member's own database: a snapshot is begun, and ended as soon as it has told them. Nothing is stored.
+//! Reads the member list from each member's own database, by streaming a snapshot until the list has arrived. Nothing
+//! is written to disk.
 
 use super::snapshot::patiently;
 use super::{Etcd, MemberSlot};
@@ -16,7 +17,9 @@ use tokio::time::timeout;
 const OP: &str = "read the members in the database of";
 
 impl Etcd {
-    /// What the database of each member of a view says, in their order, all read at once; an error where it did not tell in time.
+    /// Reads the stored member list of every member in `view` concurrently.
+    ///
+    /// The results are in member order, with an error for each member that fails or times out.
     pub async fn stored_members(
         &self,
         view: &EtcdView,

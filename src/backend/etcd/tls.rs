@@ -1,4 +1,5 @@
-//! The TLS client for all members: made from files, or from what the first host to answer has; kept in memory only.
+//! Builds and caches the TLS client configuration for all members, from local files or from the first host that
+//! provides credentials. They are kept only in memory.
 
 use super::Etcd;
 use super::connect::STAGGER;
@@ -13,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long hosts may take to hand out a certificate: a login through jump hosts, then a few commands.
+/// Timeout for reading credentials from the hosts, which takes a login through any jump hosts and a few commands.
 const READING: Duration = Duration::from_secs(15);
-/// Hosts that refused are not asked again before this time has passed: each question is an entry in their logs.
+/// How long to wait before retrying hosts that refused, since every attempt appears in their logs.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// What is known of our certificate.
+/// The cached state of the TLS client configuration.
 #[derive(Default)]
 pub(super) enum Tls {
     #[default]
@@ -28,7 +29,8 @@ pub(super) enum Tls {
 }
 
 impl Etcd {
-    /// The TLS client, made once; made again after it was refused (certificates are renewed in place).
+    /// Returns the TLS client configuration, loading it on first use and again after it was rejected, since
+    /// certificates are renewed in place.
     pub(super) async fn tls(&self) -> Result<Arc<ClientConfig>, Error> {
         let mut kept = self.inner.tls.lock().await;
         match &*kept {
@@ -44,22 +46,22 @@ impl Etcd {
         let made = credentials.and_then(|credentials| credentials.client());
         *kept = match &made {
             Ok(tls) => Tls::Ready(Arc::clone(tls)),
-            // the host answered, and has none for us
+            // The host responded but provided no certificate.
             Err(error) if error.code.is_some() => Tls::Refused(Instant::now(), Box::new(error.clone())),
             Err(_) => Tls::Unread,
         };
         made
     }
 
-    /// Certificates that were refused, or do not know the other side, are read anew the next time.
+    /// Drops the cached configuration if `error` shows that either side rejected the other's certificate.
     pub(super) async fn forget_if_refused(&self, error: &Error) {
         if matches!(error.kind, FailureKind::Unauthorized | FailureKind::Identity) {
             *self.inner.tls.lock().await = Tls::Unread;
         }
     }
 
-    /// Reads a certificate from the hosts, one after another a second apart: the first that gives one ends it. A host that is
-    /// off keeps nobody from the others.
+    /// Reads credentials from the hosts, starting them a second apart, and returns the first success. A host that is
+    /// down does not block the others.
     async fn read(&self, hosts: &Hosts) -> Result<Credentials, Error> {
         let place = self.found();
         let rows: Vec<NodeRow> = self.slots().iter().filter_map(|slot| slot.row.clone()).collect();
@@ -89,7 +91,7 @@ impl Etcd {
         if let Ok(Some(credentials)) = timeout(READING, reading).await {
             return Ok(credentials);
         }
-        // the word of the hosts that answered before that of those that did not
+        // Prefer errors from hosts that responded.
         let has_answered = |error: &Error| error.code.is_some();
         let answered = failed.iter().any(has_answered);
         let first = failed.iter().find(|error| has_answered(error) == answered).cloned();

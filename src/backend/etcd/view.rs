@@ -1,4 +1,4 @@
-//! One view out of what the members said, each for itself. Pure: the answers come in, the view goes out.
+//! Merges the responses of individual members into one view of the cluster, without I/O.
 
 use crate::backend::error::Error;
 use crate::backend::host::split_address;
@@ -11,14 +11,17 @@ use crate::domain::time::Stamp;
 use crate::proto::Member;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// One member's response to the status and member list requests.
 pub(super) struct MemberResponse {
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
     pub(super) learner: bool,
     pub(super) status: MemberStatus,
+    /// The member list, if the member provided one.
     pub(super) members: Option<Vec<Member>>,
 }
 
+/// The result of querying the member that is expected on one node.
 pub(super) struct MemberView<A = MemberResponse> {
     pub(super) node: NodeName,
     pub(super) row: Option<NodeRow>,
@@ -26,7 +29,7 @@ pub(super) struct MemberView<A = MemberResponse> {
     pub(super) answer: Result<A, Error>,
 }
 
-/// What is kept between rounds, so that a silent member stays in the view.
+/// State kept between polls so that an unreachable member stays in the view.
 #[derive(Default)]
 pub(super) struct Memory {
     cluster_id: Option<u64>,
@@ -36,7 +39,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// The view of a round. An error when no membership is known, now or from before.
+    /// Builds the view for one round of replies. Fails if no member list is known, from this round or an earlier one.
     pub(super) fn assemble(
         &mut self,
         replies: &[MemberView],
@@ -88,7 +91,7 @@ impl Memory {
         })
     }
 
-    /// Takes over what the answers agree on; returns in words what they do not.
+    /// Updates the cache with what the replies agree on, and returns a description of any disagreement.
     fn settle(&mut self, replies: &[MemberView]) -> Option<String> {
         let answers: Vec<(&NodeName, &MemberResponse)> =
             replies.iter().filter_map(|reply| Some((&reply.node, reply.answer.as_ref().ok()?))).collect();
@@ -101,7 +104,8 @@ impl Memory {
         let (most, count) = clusters.first().map(|(id, nodes)| (*id, nodes.len()))?;
         let cluster_id = match self.cluster_id {
             Some(known) if clusters.iter().any(|(id, _)| *id == known) => known,
-            // one stray answer is not a new cluster; a majority of them is (restored from a snapshot)
+            // A single stray response does not indicate a new cluster. A majority does, as after a restore from a
+            // snapshot.
             Some(known) if most != known && count * 2 <= self.members.len() => {
                 words.push(format!("what answers is of cluster {most:x}, not of {known:x} as before"));
                 known
@@ -140,8 +144,9 @@ impl Memory {
         (!words.is_empty()).then(|| words.join("; "))
     }
 
-    /// Finds the nodes of members that never answered: by name, else by what they advertise. k0s advertises the loopback address
-    /// for each: what fits more than one node tells nothing.
+    /// Finds the nodes of members that have never responded, by name or else by advertised URL.
+    ///
+    /// A URL that matches several nodes is ignored, because k0s advertises the loopback address for every member.
     fn match_silent(&mut self, replies: &[MemberView]) {
         for member in &self.members {
             if self.nodes.contains_key(&member.id) {
@@ -161,7 +166,7 @@ impl Memory {
     }
 }
 
-/// Whether a member bears the name of a node. k3s names members `NODE-xxxxxxxx`.
+/// Returns whether `member` is named after `node`. k3s names its members `NODE-xxxxxxxx`.
 fn is_named(member: &Member, node: &str) -> bool {
     let rest = member.name.strip_prefix(node).and_then(|rest| rest.strip_prefix('-'));
     member.name == node
@@ -204,7 +209,8 @@ fn health(
     })
 }
 
-/// What is wrong with a member that answered. An alarm counts for the member that it names; for all when it names none.
+/// Returns the problems of a member that responded. An alarm applies to the member that it names, or to all if it names
+/// none.
 fn problems(answer: &MemberResponse) -> Vec<String> {
     let mut problems = Vec::new();
     if answer.status.leader == 0 {
@@ -223,7 +229,7 @@ fn problems(answer: &MemberResponse) -> Vec<String> {
     problems
 }
 
-/// What two lists must agree in.
+/// Returns the parts of a member list on which all members must agree.
 fn outline(members: &[Member]) -> Vec<(u64, bool, bool)> {
     let mut outline: Vec<_> =
         members.iter().map(|member| (member.id, member.is_learner, member.name.is_empty())).collect();
@@ -231,7 +237,7 @@ fn outline(members: &[Member]) -> Vec<(u64, bool, bool)> {
     outline
 }
 
-/// Values with the nodes that gave them; the one that most gave first, then the one from the newest revision.
+/// Groups the nodes by `key`, largest group first, with ties broken by the highest Raft index.
 fn groups<K: Ord>(
     answers: &[(&NodeName, &MemberResponse)],
     key: impl Fn(&MemberResponse) -> Option<K>,

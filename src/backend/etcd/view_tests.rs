@@ -1,4 +1,4 @@
-//! Tests of the view that is put together from the members' answers.
+//! Tests for merging member responses into a view.
 
 use super::*;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Files of a host as one tar file on this side: `/etc/kubernetes` with its keys, before the host is touched.
+//! Downloads files from a host as a local tar archive, typically `/etc/kubernetes` and its keys before the host is
+//! changed.
 
 use super::exec::OutputPiece;
 use super::tar::{self, TarCheck};
@@ -17,31 +18,35 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+/// Maximum time to wait for more output from tar.
 const QUIET: Duration = Duration::from_secs(30);
 const OP: &str = "archive files of";
-/// kubeadm keeps a copy of etcd's data here at every run, and never removes one.
+/// The directory where kubeadm backs up etcd's data on every run, without ever cleaning up.
 const COPIES: &str = "/etc/kubernetes/tmp";
 const LEFT_OUT: &str = "--exclude=etc/kubernetes/tmp";
 
-/// What an archive is to hold.
+/// The contents of an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Files and directories of the host, relative to `/`, such as `etc/kubernetes`. With more than one, those that the
-    /// host does not have are left out; one at least must be there.
+    /// Files and directories on the host, relative to `/`, such as `etc/kubernetes`. Missing paths are skipped, but at
+    /// least one must exist.
     pub paths: Vec<String>,
-    /// What is put before them: names in the archive, and what is called so.
+    /// Extra entries written before the host's files, as name and contents.
     pub objects: Vec<(String, String)>,
 }
 
 impl Contents {
+    /// Creates contents that consist of host paths only.
     pub fn of(paths: &[&str]) -> Self {
         Self { paths: paths.iter().map(|path| (*path).to_owned()).collect(), objects: Vec::new() }
     }
 }
 
 impl Hosts {
-    /// Stores files of the host as tar in a directory. The file is readable by its owner only: it holds private keys.
-    /// `progress` gets the number of bytes so far. On any failure, and when cancelled, nothing is left behind.
+    /// Stores files from the host as a tar archive in `dir`, readable only by its owner because it contains private
+    /// keys.
+    ///
+    /// `progress` receives the number of bytes written so far. A failure or cancellation leaves nothing behind.
     pub async fn archive(
         &self,
         node: &NodeRow,
@@ -58,7 +63,8 @@ impl Hosts {
         }
     }
 
-    /// How many bytes kubeadm's old copies take, which no archive has; `None` = there are none, or they cannot be read.
+    /// Returns the size in bytes of kubeadm's old backups, which archives exclude. Returns `None` if there are none or
+    /// they cannot be read.
     pub async fn old_copies(&self, node: &NodeRow) -> Option<u64> {
         let target = self.target(node);
         let argv = self.as_root(&target, &["du", "-sk", COPIES]).await.ok()?;
@@ -108,10 +114,11 @@ impl Hosts {
         Ok(ArchiveFile { path, meta })
     }
 
+    /// Returns those of `paths` that exist on the host. A single path is returned unchecked.
     async fn present<'a>(&self, target: &HostTarget, paths: &'a [String]) -> Result<Vec<&'a str>, Error> {
         let all: Vec<&str> = paths.iter().map(String::as_str).collect();
         if all.len() <= 1 {
-            // tar itself says what is missing
+            // tar reports a missing path itself.
             return Ok(all);
         }
         let absolute: Vec<String> = paths.iter().map(|path| format!("/{path}")).collect();
@@ -124,7 +131,7 @@ impl Hosts {
         if found.is_empty() { Err(output.failure(&argv, target)) } else { Ok(found) }
     }
 
-    /// Takes the stream of `tar` on the host.
+    /// Runs `tar` on the host and streams its output into `sink`.
     async fn receive(
         &self,
         target: &HostTarget,
@@ -163,6 +170,7 @@ impl Hosts {
     }
 }
 
+/// The destinations of archive data: the file, the tar validator and the checksum.
 struct Sink<'a> {
     part: &'a mut PartFile,
     check: &'a mut TarCheck,

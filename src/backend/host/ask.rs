@@ -1,7 +1,7 @@
-//! What SSH needs from the engineer: the passphrase of a key, and a word on a host key that nobody has recorded.
+//! SSH prompts for the user: key passphrases and confirmation of unknown host keys.
 //!
-//! Nothing waits here. A connection that cannot be made leaves its question behind and fails; whoever has an answer gives it,
-//! and the next attempt uses it. Passphrases are used at once and forgotten; the key that one opened stays in memory.
+//! Nothing blocks on a prompt. A connection attempt registers its prompt and fails, and the next attempt uses the
+//! response. Passphrases are discarded after use, while the decrypted keys stay in memory.
 
 use super::Hosts;
 use super::keys;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-/// Open questions, and the keys that were opened.
+/// The pending prompts and the keys that have been decrypted.
 pub(super) struct PendingQuestions {
     questions: watch::Sender<Vec<HostQuestion>>,
     keys: Mutex<BTreeMap<PathBuf, Arc<PrivateKey>>>,
@@ -33,12 +33,12 @@ impl Default for PendingQuestions {
 }
 
 impl PendingQuestions {
-    /// Leaves a question, unless it stands already.
+    /// Registers a prompt unless it is already pending.
     pub(super) fn ask(&self, question: HostQuestion) {
         self.questions.send_if_modified(|questions| {
             let is_new = !questions.contains(&question);
             if is_new {
-                // a host asks about one key: the newest
+                // Keep only the newest key for each host.
                 questions.retain(|asked| !is_same_host(asked, &question));
                 questions.push(question);
             }
@@ -46,6 +46,7 @@ impl PendingQuestions {
         });
     }
 
+    /// Removes the prompts that match the predicate.
     pub(super) fn settle(&self, is_settled: impl Fn(&HostQuestion) -> bool) {
         self.questions.send_if_modified(|questions| {
             let before = questions.len();
@@ -54,6 +55,7 @@ impl PendingQuestions {
         });
     }
 
+    /// Returns the decrypted key for `path`, if it has been unlocked.
     pub(super) fn key(&self, path: &Path) -> Option<Arc<PrivateKey>> {
         self.keys.lock().get(path).cloned()
     }
@@ -64,17 +66,18 @@ fn is_same_host(a: &HostQuestion, b: &HostQuestion) -> bool {
 }
 
 impl Hosts {
+    /// Subscribes to the list of pending prompts.
     pub fn questions(&self) -> watch::Receiver<Vec<HostQuestion>> {
         self.inner.desk.questions.subscribe()
     }
 
-    /// Opens an encrypted key file with its passphrase and keeps the key in memory, until the process ends. The passphrase is
-    /// overwritten when this returns; it is in no error.
+    /// Decrypts a key file and keeps the key in memory until the process exits. The passphrase is zeroized on return
+    /// and never appears in an error.
     pub async fn unlock(&self, path: &Path, passphrase: Zeroizing<String>) -> Result<(), Error> {
         let shown = path.display().to_string();
         let fail = |why: &str| Error::new(FailureKind::Unauthorized, "open the key", &shown, why);
         let file = path.to_owned();
-        // bcrypt takes its time on purpose
+        // bcrypt is slow by design.
         let opened = tokio::task::spawn_blocking(move || keys::open(&file, &passphrase)).await;
         let key = match opened {
             Ok(Ok(key)) => key,
@@ -88,8 +91,9 @@ impl Hosts {
         Ok(())
     }
 
-    /// Records a host key that was asked about, in our own file of known hosts (`record` in the options). Only a key that a
-    /// host has shown, and that no file speaks against, can be recorded; a changed or revoked one never.
+    /// Adds a host key from a pending prompt to pitstop's own known hosts file (`record` in the options).
+    ///
+    /// Only a key that the host presented and that conflicts with no entry is accepted, never a changed or revoked one.
     pub fn trust(&self, host: &UnknownHost) -> Result<(), Error> {
         let fail = |kind, why: &str| Error::new(kind, "record the key of", &host.name, why);
         let question = HostQuestion::HostKey(host.clone());
@@ -117,7 +121,7 @@ impl Hosts {
     }
 }
 
-/// Adds a line; on the disk when this returns. The file is made for its owner only.
+/// Appends a line to `file` and syncs it. A new file is accessible only to its owner.
 fn append(file: &Path, line: &str) -> std::io::Result<()> {
     if let Some(dir) = file.parent() {
         create_private_dir(dir)?;

@@ -1,4 +1,4 @@
-//! Logging in with public keys and certificates: those of an agent and those in files. No passwords.
+//! SSH authentication with public keys and certificates, from an agent or from files. Passwords are not supported.
 
 use super::ask::PendingQuestions;
 use super::keys::{self, KeyFile, Locked, fingerprint, same};
@@ -19,13 +19,14 @@ use russh::keys::{Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg};
 use std::sync::Arc;
 use tokio::net::UnixStream;
 
-/// A server gives up after six attempts by default (`MaxAuthTries`).
+/// Stays below the server's default `MaxAuthTries` of six.
 const MOST_ATTEMPTS: usize = 5;
 
 type Agent = AgentClient<UnixStream>;
 
-/// Offers keys one after another until one is accepted; the error lists what became of each. When an encrypted key might have
-/// been the right one, its passphrase is asked for.
+/// Offers keys until one is accepted. On failure, the error lists the result for each key.
+///
+/// Registers a passphrase prompt for every encrypted key that could not be tried.
 pub(super) async fn log_in(
     handle: &mut Handle<HostKeyGuard>,
     hop: &Hop,
@@ -51,7 +52,7 @@ pub(super) async fn log_in(
     }
     let is_held = |file: &KeyFile| named.iter().any(|identity| is_of(identity, file));
     for file in &files {
-        // an agent's key was tried already; its certificates in files were not
+        // A key held by the agent was already tried, but its certificate files were not.
         let holder = agent.as_mut().filter(|_| is_held(file));
         if login.with_certificates(file, holder).await || (!is_held(file) && login.with_file(file).await) {
             return Ok(());
@@ -93,18 +94,21 @@ fn refused(login: &SshLogin<'_>, hop: &Hop) -> Error {
     error
 }
 
+/// The state of one authentication exchange.
 struct SshLogin<'a> {
     handle: &'a mut Handle<HostKeyGuard>,
     user: &'a str,
+    /// The result for each key, reported if authentication fails.
     notes: Vec<String>,
     attempts: usize,
+    /// Whether further attempts are pointless.
     over: bool,
-    /// A key was accepted, and something else is asked for besides.
+    /// Whether a key was accepted but the server requires another method too.
     wants_more: bool,
 }
 
 impl SshLogin<'_> {
-    /// Counts an attempt; false when there have been enough.
+    /// Counts an attempt. Returns `false` if no more attempts are allowed.
     fn may_try(&mut self, what: &str) -> bool {
         if self.over || self.attempts >= MOST_ATTEMPTS {
             self.notes.push(format!("{what}: not offered, {} keys were refused before", self.attempts));
@@ -193,7 +197,8 @@ impl SshLogin<'_> {
         self.is_accepted(&what, answer.map_err(|error| error.to_string()))
     }
 
-    /// The hash for a signature: RSA needs SHA-2, other keys none. `None` = the host knows only SHA-1.
+    /// Selects the signature hash: SHA-2 for RSA and none for other keys. The outer `None` means that the host supports
+    /// only SHA-1.
     async fn hash_for(&mut self, algorithm: &Algorithm, what: &str) -> Option<Option<HashAlg>> {
         if !matches!(algorithm, Algorithm::Rsa { .. }) {
             return Some(None);
@@ -204,11 +209,12 @@ impl SshLogin<'_> {
                 None
             }
             Ok(Some(hash)) => Some(hash),
-            // the host does not say: every OpenSSH since 7.2 can do this
+            // The host does not advertise its hashes. OpenSSH has supported this one since 7.2.
             Ok(None) | Err(_) => Some(Some(HashAlg::Sha256)),
         }
     }
 
+    /// Returns whether the attempt succeeded, and records the reason if it did not.
     fn is_accepted(&mut self, what: &str, answer: Result<AuthResult, String>) -> bool {
         match answer {
             Ok(AuthResult::Success) => return true,
@@ -226,7 +232,7 @@ impl SshLogin<'_> {
     }
 }
 
-/// Who signs for a certificate: it is proven by the key that is in it.
+/// The holder of the private key that signs for a certificate.
 enum Holder<'a> {
     File(Arc<PrivateKey>),
     Agent(&'a mut Agent, Box<AgentIdentity>),
@@ -257,13 +263,13 @@ impl Signer for Holder<'_> {
             }
         };
         let signature: Signature = match key.key_data() {
-            // an RSA key signs with the hash that was agreed on
+            // An RSA key signs with the negotiated hash.
             KeypairData::Rsa(key) => {
                 (key, hash).try_sign(&to_sign).map_err(|_| NotSigned("the key cannot sign"))?
             }
             _ => key.try_sign(&to_sign).map_err(|_| NotSigned("the key cannot sign"))?,
         };
-        // a string (RFC 4251) that holds the algorithm's name and the signature proper, each a string again
+        // The signature is an RFC 4251 string that contains two strings: the algorithm name and the signature bytes.
         let (name, value) = (signature.algorithm().to_string(), signature.as_bytes().to_vec());
         let inner = [string(name.as_bytes()), string(&value)].concat();
         to_sign.extend_from_slice(&string(&inner));

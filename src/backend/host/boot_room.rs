@@ -1,20 +1,24 @@
-//! Whether there is room in `/boot`: a kernel that a package manager installed into a full one does not start.
+//! Checks the free space in `/boot`, because a kernel installed into a full partition does not boot.
 //!
-//! Systems that are updated as a whole write it all or nothing, and some keep it full: Flatcar has 128 MB for two kernels of 60.
+//! Image-based systems are exempt. They update atomically, and some keep `/boot` full: Flatcar fits two 60 MB kernels
+//! into 128 MB.
 
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::backend::error::Error;
 use crate::domain::host::HostFinding;
 use crate::domain::text::bytes;
 
+/// Free space in bytes below which a reboot is blocked.
 const LEAST: u64 = 4 * 1024 * 1024;
+/// Free space in bytes below which a warning is reported.
 const LITTLE: u64 = 64 * 1024 * 1024;
 
-/// `ID` and `ID_LIKE` in the os-release of such systems; those of ostree have a mark of their own.
+/// The os-release `ID` and `ID_LIKE` values of image-based systems. ostree systems are detected by a marker file
+/// instead.
 const IMAGES: [&str; 4] = ["flatcar", "coreos", "cos", "bottlerocket"];
 
 impl Hosts {
-    /// What is wrong with the room in `/boot`.
+    /// Returns a finding if `/boot` is low on space or its free space is unknown.
     pub(super) async fn boot_room(&self, target: &HostTarget) -> Result<Option<HostFinding>, Error> {
         let (room, system, ostree) = tokio::join!(
             self.ask(target, &["df", "-Pk", "/boot"]),
@@ -32,7 +36,7 @@ fn is_image(os_release: &str) -> bool {
     ids.flat_map(|value| value.trim_matches(['"', '\'']).split(' ')).any(|id| IMAGES.contains(&id))
 }
 
-/// What `df -Pk /boot` says.
+/// Evaluates the output of `df -Pk /boot`.
 fn judge(output: &CommandOutput) -> Option<HostFinding> {
     let finding = |blocks, text: String| Some(HostFinding { check: "boot-room".to_owned(), blocks, text });
     if output.status != Some(0) {

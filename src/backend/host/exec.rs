@@ -1,4 +1,4 @@
-//! One command on a host: output and errors apart, exit status, and what it means when none came.
+//! Runs commands on hosts over SSH and collects their stdout, stderr and exit status.
 
 use super::session::{HostSession, failed};
 use super::{CommandOutput, HostTarget, Hosts, quote};
@@ -17,11 +17,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 const COMMAND: Duration = Duration::from_secs(30);
+/// Maximum number of bytes kept of stdout and of stderr.
 const MOST_OUTPUT: usize = 1024 * 1024;
 /// The files from which the kubelet reads the machine ID, in order.
 const MACHINE_ID: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 
-/// A connection and a channel on it.
+/// A session, an open channel on it and the permit for that channel.
 type Opened = (Arc<HostSession>, (Channel<Msg>, OwnedSemaphorePermit));
 
 /// Verifies that the host has the machine ID that the node reports. A host whose ID cannot be read is rejected.
@@ -55,15 +56,16 @@ pub(super) async fn is_machine(
     Err(reject(FailureKind::Unreachable, "cannot read /etc/machine-id to verify that this host is the node"))
 }
 
-/// A portion of a command's output.
+/// A chunk of a command's output.
 pub(super) enum OutputPiece {
     Out(Bytes),
     Err(Bytes),
 }
 
+/// A command that is running on a host.
 pub(super) struct Running {
     channel: Channel<Msg>,
-    /// Kept while the command runs: the connection, and the turn on it.
+    /// Keeps the session and the channel permit alive while the command runs.
     _kept: (Arc<HostSession>, OwnedSemaphorePermit),
     status: Option<u32>,
     signal: Option<String>,
@@ -88,7 +90,7 @@ impl Running {
         Ok(Self { channel, _kept: (session, turn), status: None, signal: None, refused: false })
     }
 
-    /// The next portion; `None` when it has ended or the connection was lost.
+    /// Returns the next chunk, or `None` once the command has ended or the connection is lost.
     pub(super) async fn next(&mut self) -> Option<OutputPiece> {
         while let Some(message) = self.channel.wait().await {
             match message {
@@ -100,7 +102,7 @@ impl Running {
                     self.refused = true;
                     return None;
                 }
-                // the status comes before this
+                // The exit status arrives before this.
                 ChannelMsg::Close => return None,
                 _ => {}
             }
@@ -108,10 +110,12 @@ impl Running {
         None
     }
 
+    /// Returns the exit status, once the host has sent one.
     pub(super) fn status(&self) -> Option<u32> {
         self.status
     }
 
+    /// Reads all output, up to the size limit. The flag is set if the server refused to run the command.
     async fn collect(mut self) -> (CommandOutput, bool) {
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         while let Some(piece) = self.next().await {
@@ -134,13 +138,14 @@ impl Running {
 }
 
 impl Hosts {
-    /// Runs one command within 30 s; its words are quoted for the host's shell. An exit status other than 0 is not an
-    /// error here; a lost connection is an answer without a status.
+    /// Runs a command with a 30s timeout, quoting its arguments for the remote shell.
+    ///
+    /// A non-zero exit status is not an error. A lost connection yields an output without a status.
     pub async fn run(&self, node: &NodeRow, argv: &[&str]) -> Result<CommandOutput, Error> {
         self.run_on(&self.target(node), argv).await
     }
 
-    /// As [`Self::run`]. Boxed: many commands stand in one future.
+    /// Runs a command on `target`, like `run`. The future is boxed to keep callers that run many commands small.
     pub(super) fn run_on<'a>(
         &'a self,
         target: &'a HostTarget,
@@ -149,7 +154,7 @@ impl Hosts {
         self.run_after(target, argv, async { Ok(()) })
     }
 
-    /// As [`Self::run_on`], for answers whose words are read: the host may speak another language.
+    /// Runs a command with `LC_ALL=C` so that its output can be parsed regardless of the host's locale.
     pub(super) fn ask<'a>(
         &'a self,
         target: &'a HostTarget,
@@ -158,7 +163,7 @@ impl Hosts {
         Box::pin(async move { self.run_on(target, &[&["env", "LC_ALL=C"], argv].concat()).await })
     }
 
-    /// As [`Self::run_on`]; `go` is awaited when the channel is open, right before the command is sent.
+    /// Runs a command, awaiting `before_send` after the channel is open and just before the command is sent.
     pub(super) fn run_after<'a>(
         &'a self,
         target: &'a HostTarget,
@@ -179,13 +184,15 @@ impl Hosts {
         })
     }
 
-    /// Starts a command that may last, over a connection of its own: a server may give a single session, which others wait for.
+    /// Starts a long-running command on a dedicated connection, because a server may allow only one session per
+    /// connection.
     pub(super) async fn start(&self, target: &HostTarget, argv: &[&str]) -> Result<Running, Error> {
         let session = Box::pin(self.connect(target, &target.address())).await?;
         Running::start(session, target, argv).await
     }
 
-    /// A connection found dead is replaced once, before anything is sent over it.
+    /// Opens a channel, awaits `before_send` and sends the command. A dead connection is replaced once, before anything
+    /// is sent.
     async fn start_after(
         &self,
         target: &HostTarget,
@@ -212,7 +219,7 @@ impl Hosts {
         }
     }
 
-    /// Runs a command that must succeed and returns what it printed, without the last line break.
+    /// Runs a command that must succeed and returns its stdout without trailing whitespace.
     pub(super) async fn read(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
         let output = self.run_on(target, argv).await?;
         if output.status == Some(0) {
@@ -221,7 +228,9 @@ impl Hosts {
         Err(output.failure(argv, target))
     }
 
-    /// A command's answer that has one line. More come from the login's start files, and would stand in every answer.
+    /// Runs a command that prints one line and returns it, sanitized.
+    ///
+    /// Fails on additional lines, which come from the shell's startup files and would corrupt every command's output.
     pub(super) async fn word(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
         let text = self.read(target, argv).await?;
         let Some((noise, _)) = text.trim().split_once('\n') else { return Ok(clean(text.trim())) };
@@ -230,14 +239,14 @@ impl Hosts {
             .hint("let ~/.bashrc and the like print only in a terminal: [ -t 1 ] && echo ..."))
     }
 
-    /// The content of a file, read as root. Never part of an error or a log.
+    /// Reads a file as root. Its contents never appear in an error or a log.
     pub(crate) async fn read_as_root(&self, node: &NodeRow, path: &str) -> Result<Vec<u8>, Error> {
         let target = self.target(node);
         let argv = self.as_root(&target, &["cat", path]).await?;
         self.read(&target, &argv).await.map(String::into_bytes)
     }
 
-    /// What an HTTP server of the host's own answers, asked by `curl` there: status and text.
+    /// Runs `curl` on the host to fetch `url`, and returns the HTTP status and body.
     pub(crate) async fn curl(&self, node: &NodeRow, url: &str) -> Result<(u16, String), Error> {
         let target = self.target(node);
         let argv = ["curl", "-sS", "--max-time", "5", "-w", "\\n%{http_code}", url];
@@ -254,6 +263,7 @@ impl Hosts {
         }
     }
 
+    /// Returns the UID of the SSH user, cached per session.
     pub(super) async fn uid(&self, target: &HostTarget) -> Result<u32, Error> {
         let (session, _) = self.session(target).await?;
         let uid = session.uid.get_or_try_init(|| async {
@@ -270,7 +280,7 @@ impl Hosts {
         uid.await.copied()
     }
 
-    /// The command as root: as it is for root, else through `sudo -n`.
+    /// Prefixes `argv` with `sudo -n` unless the SSH user is root.
     pub(super) async fn as_root<'a>(
         &self,
         target: &HostTarget,
@@ -282,7 +292,7 @@ impl Hosts {
 }
 
 impl CommandOutput {
-    /// What went wrong, in one line: the last line of the errors, or how it ended.
+    /// Describes the failure in one line: the last line of stderr, or how the command ended.
     pub(super) fn why(&self) -> String {
         let said = self.stderr.lines().rev().map(str::trim).find(|line| !line.is_empty());
         match (self.status, &self.signal, said) {
@@ -293,6 +303,7 @@ impl CommandOutput {
         }
     }
 
+    /// Converts the output of the failed command `argv` into an error.
     pub(super) fn failure(&self, argv: &[&str], target: &HostTarget) -> Error {
         let kind = match self.status {
             Some(_) => FailureKind::Refused,

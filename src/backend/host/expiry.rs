@@ -1,8 +1,10 @@
-//! When the certificates on a host end. A node of kubeadm whose kubelet, API server or etcd has an expired certificate does not
-//! come back from a reboot; k3s, RKE2 and k0s renew theirs when they start, so that the reboot is the cure.
+//! Checks the certificates on a host for expiry.
 //!
-//! Sources: kubeadm's "Certificate Management", docs.k3s.io "Advanced Options", docs.rke2.io "Certificate Management", k0s
-//! `pkg/certificate/manager.go`, MicroK8s `refresh-certs`.
+//! A kubeadm node whose kubelet, API server or etcd certificate has expired does not come back from a reboot. k3s, RKE2
+//! and k0s renew theirs at startup, so a reboot fixes them.
+//!
+//! Sources: kubeadm's "Certificate Management", docs.k3s.io "Advanced Options", docs.rke2.io "Certificate Management",
+//! k0s `pkg/certificate/manager.go`, MicroK8s `refresh-certs`.
 
 use super::{HostTarget, Hosts};
 use crate::backend::error::Error;
@@ -14,21 +16,24 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::time::Duration;
 
-/// So many files are read at the same time (`MaxSessions` is 10 by default).
+/// Number of files read concurrently. sshd's `MaxSessions` defaults to 10.
 const AT_ONCE: usize = 4;
 
+/// How a certificate is renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CertificateRenewal {
-    /// The engineer, by this command: one that ends within a week blocks the reboot.
+    /// Manually, with this command. Expiry within a week blocks the reboot.
     ByHand(&'static str),
-    /// The kubelet, while it runs: only one that would end during the reboot keeps the node away.
+    /// By the running kubelet. Only expiry during the reboot prevents the node from returning.
     Running,
+    /// Automatically when the node starts.
     AtStart,
-    /// Nobody: the kubelet serves with it whatever its end, and comes back with it.
+    /// Not at all. The kubelet starts and serves with the certificate even after it expires.
     Never,
 }
 
 impl CertificateRenewal {
+    /// Returns how long before expiry a reboot is blocked, or `None` if it never is.
     fn margin(self) -> Option<Duration> {
         match self {
             Self::ByHand(_) => Some(Duration::from_hours(7 * 24)),
@@ -38,11 +43,11 @@ impl CertificateRenewal {
     }
 }
 
-/// Where a certificate lies, what it is of, and who renews it.
+/// A certificate's path, description and renewal method.
 type CertificatePlace = (&'static str, &'static str, CertificateRenewal);
 
 const KUBEADM: CertificateRenewal = CertificateRenewal::ByHand("kubeadm certs renew all");
-/// Of kubeadm, and of whoever keeps its certificates in the same places. Those that are not there are left out.
+/// The certificates of kubeadm and of distributions with the same layout. Missing files are skipped.
 const USUAL: [CertificatePlace; 10] = [
     (
         "/var/lib/kubelet/pki/kubelet-client-current.pem",
@@ -94,15 +99,18 @@ const K3S: [CertificatePlace; 2] = [
 const K0S: [CertificatePlace; 1] =
     [("/var/lib/k0s/pki/server.crt", "the API server's certificate", CertificateRenewal::AtStart)];
 
-/// The places that count on a node. What another distribution left behind there does not.
+/// Returns the certificates that matter for a node with this kubelet version, ignoring leftovers from other
+/// distributions.
 fn places(version: &str) -> &'static [CertificatePlace] {
     let own: [(&str, &[CertificatePlace]); 3] = [("+rke2", &RKE2), ("+k3s", &K3S), ("+k0s", &K0S)];
     own.into_iter().find(|(word, _)| version.contains(word)).map_or(&USUAL, |(_, places)| places)
 }
 
 impl Hosts {
-    /// What ends soon or has ended, and what could not be read. A file may hold a key beside its certificate (the kubelet's
-    /// does): its content goes no further than here, and is overwritten.
+    /// Returns findings for certificates that have expired, expire soon or cannot be read.
+    ///
+    /// A file may also contain a private key, as the kubelet's does, so the contents are zeroized and never leave this
+    /// function.
     pub(super) async fn expiry(
         &self,
         target: &HostTarget,
@@ -139,7 +147,7 @@ impl Hosts {
 
 fn judge(text: &str, (path, what, renewal): &CertificatePlace, now: Stamp) -> Option<HostFinding> {
     let finding = |blocks, text| Some(HostFinding { check: "certificates".to_owned(), blocks, text });
-    // the first one is the holder's own; others are its authorities
+    // The first certificate is the leaf, and any others are its issuers.
     let Some(Ok(certificate)) = CertificateDer::pem_slice_iter(text.as_bytes()).next() else {
         return finding(false, format!("{what} cannot be understood: {}", clean(path)));
     };
@@ -161,8 +169,7 @@ fn judge(text: &str, (path, what, renewal): &CertificatePlace, now: Stamp) -> Op
     is_soon.then(|| finding(true, format!("{what} ends in {} ({path}): {cure}", brief(left)))).flatten()
 }
 
-/// The end of an X.509 certificate's validity (RFC 5280, 4.1): certificate → its signed part → the fifth field, after the
-/// version where there is one.
+/// Extracts `notAfter` from a DER-encoded X.509 certificate (RFC 5280, section 4.1).
 fn not_after(der: &[u8]) -> Option<Stamp> {
     let (_, certificate, _) = element(der)?;
     let (_, mut signed, _) = element(certificate)?;
@@ -170,7 +177,7 @@ fn not_after(der: &[u8]) -> Option<Stamp> {
     if tag == 0xa0 {
         signed = rest;
     }
-    // serial number, algorithm, issuer
+    // Skip the serial number, signature algorithm and issuer.
     for _ in 0..3 {
         signed = element(signed)?.2;
     }
@@ -180,7 +187,7 @@ fn not_after(der: &[u8]) -> Option<Stamp> {
     let text = std::str::from_utf8(text).ok()?;
     let digits = text.strip_suffix('Z')?;
     let full = match (tag, digits.len()) {
-        // UTCTime: years from 50 on are of the last century
+        // In `UTCTime`, years from 50 on are in the 1900s.
         (0x17, 12) => format!("{}{digits}", if digits[..2] < *"50" { "20" } else { "19" }),
         (0x18, 14) => digits.to_owned(),
         _ => return None,
@@ -190,7 +197,7 @@ fn not_after(der: &[u8]) -> Option<Stamp> {
     Some(Stamp(at.timestamp().as_millisecond()))
 }
 
-/// The first element of DER: its tag, its content, and what follows.
+/// Splits off the first DER element and returns its tag, its contents and the remaining bytes.
 fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
@@ -244,7 +251,7 @@ mod tests {
             let (blocks, text) = judged(&ended, renewal).expect("said");
             assert!(!blocks && text.contains("ended 10d"), "{text}");
         }
-        // short-lived ones are renewed days before their end
+        // Short-lived certificates are renewed days before they expire.
         assert_eq!(judged(&soon, CertificateRenewal::Running), None);
         assert!(judged(&ended, CertificateRenewal::Running).is_some_and(|(blocks, _)| blocks));
     }

@@ -1,4 +1,4 @@
-//! Who a host is: boot, machine, uptime, kernel, system.
+//! Reads a host's boot ID, machine ID, uptime, kernel version and operating system.
 
 use super::{HostTarget, Hosts};
 use crate::backend::clock;
@@ -12,12 +12,14 @@ use std::time::Duration;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 impl Hosts {
-    /// The boot that the host is in (`/proc/sys/kernel/random/boot_id`): the kernel's own id, new with each start of
-    /// the kernel. Uptime and lost connections prove nothing; this does.
+    /// Reads `/proc/sys/kernel/random/boot_id`, which changes with every kernel start.
+    ///
+    /// Unlike uptime or a lost connection, a changed boot ID proves that the host rebooted.
     pub async fn boot_id(&self, node: &NodeRow) -> Result<String, Error> {
         self.boot_id_of(&self.target(node)).await
     }
 
+    /// Reads the boot ID of `target`. Fails if it is empty.
     pub(super) async fn boot_id_of(&self, target: &HostTarget) -> Result<String, Error> {
         let id = self.word(target, &["cat", BOOT_ID]).await?;
         if id.is_empty() {
@@ -31,7 +33,8 @@ impl Hosts {
         Ok(id)
     }
 
-    /// Who the host is and how long it is up. What cannot be read besides boot id and uptime is left empty.
+    /// Reads the host's identity and uptime. Fields other than the boot ID and uptime are left empty if they cannot be
+    /// read.
     pub async fn facts(&self, node: &NodeRow) -> Result<HostFacts, Error> {
         let target = self.target(node);
         let boot_id = self.boot_id_of(&target).await?;
@@ -57,13 +60,13 @@ impl Hosts {
     }
 }
 
-/// The first number of `/proc/uptime`: seconds with a fraction.
+/// Parses the first field of `/proc/uptime`, in fractional seconds.
 fn parse_uptime(text: &str) -> Option<Duration> {
     let seconds: f64 = text.split_whitespace().next()?.parse().ok()?;
     Duration::try_from_secs_f64(seconds).ok()
 }
 
-/// `PRETTY_NAME` of an os-release file, without its quotes.
+/// Returns the unquoted `PRETTY_NAME` of an os-release file.
 fn pretty_name(text: &str) -> Option<String> {
     let value = text.lines().find_map(|line| line.trim().strip_prefix("PRETTY_NAME="))?;
     Some(clean(value.trim().trim_matches(['"', '\''])))

@@ -1,4 +1,4 @@
-//! Connections that nobody uses are closed: a console on a large cluster asks each host once, when it is shown.
+//! Closes idle SSH connections, which would otherwise accumulate as the console displays the hosts of a large cluster.
 
 use super::Hosts;
 use super::session::HostSession;
@@ -6,15 +6,15 @@ use crate::domain::ids::NodeName;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A connection that was not used for so long is closed, at the latest when as much has passed again.
+/// Interval between idle checks. A connection is closed after one to two intervals without use.
 const IDLE: Duration = Duration::from_mins(5);
 
-/// Of the hosts that were only looked at, so many stay connected.
+/// Number of connections kept open to hosts that were only displayed.
 const SHOWN: usize = 8;
 
 impl Hosts {
-    /// Closes a node's connection when it has not been used for a while; it is opened again when it is needed. One that carries
-    /// tunnels stays.
+    /// Spawns a task that closes the node's connection once it is idle. It is reopened on demand, and stays open while
+    /// it carries tunnels.
     pub(super) fn close_when_idle(&self, node: String, session: &Arc<HostSession>) {
         let (inner, session) = (Arc::downgrade(&self.inner), Arc::downgrade(session));
         tokio::spawn(async move {
@@ -28,13 +28,13 @@ impl Hosts {
         });
     }
 
-    /// A host was asked for what the screen shows of it: its connection goes once enough others were looked at, unless somebody
-    /// uses it meanwhile.
+    /// Records that a host was queried only for display. Its connection is closed once enough other hosts have been
+    /// displayed, unless it is used in the meantime.
     pub fn was_shown(&self, node: &NodeName) {
         if let Ok(slot) = self.slot(node.as_str()).try_lock()
             && let Some(session) = &*slot
         {
-            // from here on it is asked whether others use it
+            // Reset the flag so that only later use counts.
             session.was_used();
         }
         let oldest = {
@@ -48,12 +48,13 @@ impl Hosts {
         }
     }
 
-    /// Closes a connection that was not used since this was asked last; `false` = it was, or is.
+    /// Closes the connection if it has not been used since the previous call. Returns `false` if it was used or is in
+    /// use.
     fn close_unused(&self, node: &str) -> bool {
         let slot = self.slot(node);
-        // one that is being opened is locked
+        // The slot is locked while a connection is being opened.
         let Ok(mut slot) = slot.try_lock() else { return false };
-        // a command that runs has it too
+        // A running command also holds a reference.
         if slot.as_ref().is_some_and(|session| session.was_used() || Arc::strong_count(session) > 1) {
             return false;
         }

@@ -1,4 +1,6 @@
-//! What keeps a system from going down, by `systemd-inhibit --list`: a table, or paragraphs (systemd before 240, as on RHEL 8).
+//! Parses `systemd-inhibit --list` to find what blocks or delays a shutdown.
+//!
+//! The output is a table, or paragraphs before systemd 240 (as on RHEL 8).
 
 use super::CommandOutput;
 use super::readiness::{finding, said};
@@ -6,7 +8,7 @@ use crate::backend::error::Error;
 use crate::domain::host::HostFinding;
 use crate::domain::text::clean;
 
-/// What can be inhibited (`systemd-inhibit --what`).
+/// The operations that can be inhibited (`systemd-inhibit --what`).
 const WHATS: [&str; 8] = [
     "shutdown",
     "sleep",
@@ -18,7 +20,8 @@ const WHATS: [&str; 8] = [
     "handle-reboot-key",
 ];
 
-/// What blocks a shutdown; a `systemd-inhibit` that fails has found out nothing.
+/// Returns a finding for each inhibitor that blocks shutdown. If `systemd-inhibit` failed, reports the state as
+/// unknown.
 pub(super) fn judge(output: &CommandOutput) -> Result<Vec<HostFinding>, Error> {
     let blocking = holding(said(output)?.unwrap_or_default(), "block");
     let mut findings: Vec<HostFinding> = blocking
@@ -32,10 +35,12 @@ pub(super) fn judge(output: &CommandOutput) -> Result<Vec<HostFinding>, Error> {
     Ok(findings)
 }
 
+/// Returns the inhibitors that delay shutdown.
 pub(super) fn delaying(list: &str) -> Vec<String> {
     holding(list, "delay")
 }
 
+/// Returns the shutdown inhibitors in `list` that have the given mode.
 fn holding(list: &str, mode: &str) -> Vec<String> {
     let is_shutdown = |what: &str| what.split(':').any(|part| part == "shutdown");
     let (mut found, mut paragraph) = (Vec::new(), Paragraph::default());
@@ -58,6 +63,7 @@ fn holding(list: &str, mode: &str) -> Vec<String> {
     found
 }
 
+/// One inhibitor in the paragraph format.
 #[derive(Default)]
 struct Paragraph<'a> {
     who: &'a str,
@@ -65,7 +71,8 @@ struct Paragraph<'a> {
     why: &'a str,
 }
 
-/// The column WHAT of a row: after who it is (a text), UID, user, PID and program comes the first list of things to inhibit.
+/// Returns the WHAT column of a table row: the first list of lock types after the free-text WHO column and UID, USER,
+/// PID and COMM.
 fn what<'a>(words: &[&'a str]) -> Option<&'a str> {
     let is_number = |word: &str| word.chars().all(|c| c.is_ascii_digit());
     let ids = words.windows(3).position(|ids| is_number(ids[0]) && is_number(ids[2]))?;

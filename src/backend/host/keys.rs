@@ -1,4 +1,4 @@
-//! Private keys in files, and the certificates beside them. Errors name a file's defect and never quote its content.
+//! Loads SSH private keys and their certificates from files. Errors describe the problem without quoting file contents.
 
 use super::ask::PendingQuestions;
 use crate::backend::state_file::with_suffix;
@@ -10,20 +10,25 @@ use std::sync::Arc;
 /// Why a private key cannot be used.
 #[derive(Debug)]
 pub(super) enum Locked {
+    /// The key is encrypted and has not been unlocked.
     Passphrase,
-    /// Only the public half is there: it names a key of an agent.
+    /// Only the public key is present. It selects a key held by an agent.
     Public,
+    /// The file is unreadable, insecure or malformed.
     Defect(String),
 }
 
+/// An identity file and the certificates for its key.
 pub(super) struct KeyFile {
     pub(super) path: PathBuf,
-    /// Known even of an encrypted key, in most formats.
+    /// The public key, which most formats expose even if the private key is encrypted.
     pub(super) public: Option<PublicKey>,
     pub(super) private: Result<Arc<PrivateKey>, Locked>,
     pub(super) certificates: Vec<Certificate>,
 }
 
+/// Loads the identity files and attaches the certificates that match each key. Unreadable certificates are reported in
+/// `notes`.
 pub(super) fn read_all(
     paths: &[PathBuf],
     certificates: &[PathBuf],
@@ -92,7 +97,7 @@ fn read(path: &Path, desk: &PendingQuestions) -> KeyFile {
     let public = outline.map(|key| key.public_key().clone());
     if is_encrypted {
         return match desk.key(path) {
-            // opened before; a file that was replaced since has another key
+            // Use the key that was unlocked earlier, unless the file now contains a different one.
             Some(key) if public.as_ref().is_none_or(|public| same(public, key.public_key())) => of(key),
             _ => fail(public, Locked::Passphrase),
         };
@@ -103,17 +108,19 @@ fn read(path: &Path, desk: &PendingQuestions) -> KeyFile {
     }
 }
 
+/// Reads the key at `path` and decrypts it with `passphrase`.
 pub(super) fn open(path: &Path, passphrase: &str) -> Result<PrivateKey, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let text = zeroize::Zeroizing::new(text);
     russh::keys::decode_secret_key(&text, Some(passphrase)).map_err(|_| "the passphrase is wrong".to_owned())
 }
 
+/// Returns whether two public keys have the same key data, ignoring comments.
 pub(super) fn same(a: &PublicKey, b: &PublicKey) -> bool {
     a.key_data() == b.key_data()
 }
 
-/// `SHA256:…`, as `ssh-keygen -l` prints it.
+/// Returns the SHA-256 fingerprint in the format of `ssh-keygen -l`.
 pub(super) fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }

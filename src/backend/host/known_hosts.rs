@@ -1,17 +1,18 @@
-//! Whether a host's key is the one that was recorded: files of known hosts, read as OpenSSH reads them.
+//! Verifies host keys against known hosts files, following OpenSSH.
 //!
-//! Source: OpenSSH `hostfile.c` (`hostkeys_foreach`, `check_hostkeys_by_key_or_type`) and `sshconnect.c`
-//! (`check_host_key`). Stricter in one point: a matching line that cannot be read refuses the host.
+//! See `hostfile.c` (`hostkeys_foreach`, `check_hostkeys_by_key_or_type`) and `sshconnect.c` (`check_host_key`) in
+//! OpenSSH. This implementation is stricter in one respect: a matching line that cannot be parsed rejects the host.
 
 use crate::domain::text::matches_glob;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::path::{Path, PathBuf};
 
+/// The location of an entry in a known hosts file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KeyPlace {
     pub(super) file: PathBuf,
-    /// 0 = the file as a whole.
+    /// The 1-based line number, or 0 for the whole file.
     pub(super) line: usize,
 }
 
@@ -24,17 +25,17 @@ impl std::fmt::Display for KeyPlace {
     }
 }
 
-/// Under which names a host's key is looked for.
+/// The names under which a host's key is looked up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HostNames {
     host: String,
     pub(super) recorded: String,
-    /// Looked for when nothing is recorded under the first.
+    /// The fallback name, used if there is no entry for `recorded`.
     without_port: Option<String>,
 }
 
 impl HostNames {
-    /// An address: `host`, or `[host]:port` where the port is not 22, and then the host without a port too.
+    /// Returns the names for an address: `host` on port 22, otherwise `[host]:port` with `host` as the fallback.
     pub(super) fn of_address(host: &str, port: u16) -> Self {
         let host = host.to_ascii_lowercase();
         let (recorded, without_port) =
@@ -42,7 +43,7 @@ impl HostNames {
         Self { host, recorded, without_port }
     }
 
-    /// A `HostKeyAlias`, which stands for itself whatever the port.
+    /// Returns the names for a `HostKeyAlias`, which never includes a port.
     pub(super) fn of_alias(alias: &str) -> Self {
         let alias = alias.to_ascii_lowercase();
         Self { host: alias.clone(), recorded: alias, without_port: None }
@@ -53,21 +54,22 @@ impl HostNames {
     }
 }
 
-/// What the files say of a key. Only `Known` lets a connection go on.
+/// The result of checking a host key. Only `Known` allows the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyVerdict {
     Known,
     Unknown,
+    /// A different key of the same algorithm is recorded.
     Changed(KeyPlace),
-    /// Keys are recorded, but none of this algorithm.
+    /// Keys are recorded for the host, but none with this algorithm.
     OtherAlgorithm(KeyPlace, String),
     /// The key is marked `@revoked`.
     Revoked(KeyPlace),
-    /// Only a certificate authority is recorded, and the host shows a plain key.
+    /// Only a certificate authority is recorded, but the host presented a plain key.
     AuthorityOnly(KeyPlace),
-    /// The authority that is recorded signed the host's certificate, but it does not hold for this host or now.
+    /// A recorded authority signed the certificate, but it is not valid for this host or at this time.
     BadCertificate(KeyPlace, String),
-    /// A line for the host cannot be read, and why.
+    /// A line that matches the host cannot be parsed, for the given reason.
     Unreadable(KeyPlace, String),
 }
 
@@ -78,7 +80,7 @@ enum Marker {
     Revoked,
 }
 
-/// A line that speaks of the host.
+/// A parsed line that matches the host.
 struct HostEntry {
     place: KeyPlace,
     marker: Marker,
@@ -86,32 +88,32 @@ struct HostEntry {
     blob: Vec<u8>,
 }
 
-/// The contents of the files, in the order of the files.
+/// The contents of the known hosts files, in lookup order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KnownHosts {
     files: Vec<(PathBuf, String)>,
 }
 
-/// A public key as a host shows it.
+/// A public key presented by a host.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HostKey<'a> {
-    /// Name of its type (`ssh-ed25519`, `ssh-rsa`, …).
+    /// The key type, such as `ssh-ed25519` or `ssh-rsa`.
     pub(super) algorithm: &'a str,
     pub(super) blob: &'a [u8],
 }
 
-/// A host certificate, as far as the judgement needs it; its signature has been verified.
+/// The relevant fields of a host certificate whose signature has been verified.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HostCertificate<'a> {
     pub(super) key: HostKey<'a>,
     pub(super) authority: &'a [u8],
     pub(super) principals: &'a [String],
-    /// What else is wrong with it (not for hosts, expired, a critical option), in words.
+    /// Any other reason that the certificate is invalid, such as its type, its expiry or a critical option.
     pub(super) defect: Option<&'a str>,
 }
 
 impl KnownHosts {
-    /// Reads files; missing ones are empty.
+    /// Reads the given files, treating missing ones as empty.
     pub(super) fn load(paths: &[PathBuf]) -> Result<Self, (PathBuf, std::io::Error)> {
         let mut files = Vec::new();
         for path in paths {
@@ -124,11 +126,12 @@ impl KnownHosts {
         Ok(Self { files })
     }
 
+    /// Adds known hosts lines from a source other than a file. `source` is shown as their location.
     pub(super) fn add(&mut self, source: &str, lines: String) {
         self.files.push((PathBuf::from(source), lines));
     }
 
-    /// The algorithms of the keys recorded for a host, by the first of its names that has any.
+    /// Returns the algorithms of the keys recorded under the first of the host's names that has any.
     pub(super) fn algorithms<'a>(&self, names: impl IntoIterator<Item = &'a HostNames>) -> Vec<String> {
         let of = |name: &String| -> Vec<String> {
             let entries = self.entries(name).into_iter().flatten();
@@ -138,8 +141,8 @@ impl KnownHosts {
         all.find(|algorithms| !algorithms.is_empty()).unwrap_or_default()
     }
 
-    /// Judges a key. When nothing at all is recorded for a host with its port, a key recorded for the host without a port is
-    /// accepted too.
+    /// Checks a host key. If there is no entry for the host with its port, a key recorded without the port is accepted
+    /// too.
     pub(super) fn check(&self, names: &HostNames, key: HostKey<'_>) -> KeyVerdict {
         let verdict = self.check_name(&names.recorded, key);
         let Some(without_port) = names.without_port.as_ref().filter(|_| verdict == KeyVerdict::Unknown)
@@ -147,7 +150,7 @@ impl KnownHosts {
             return verdict;
         };
         match self.check_name(without_port, key) {
-            // what is recorded for port 22 may be another host behind the same address
+            // The entry for port 22 may belong to a different host behind the same address.
             KeyVerdict::Changed(_) | KeyVerdict::OtherAlgorithm(..) | KeyVerdict::AuthorityOnly(_) => {
                 KeyVerdict::Unknown
             }
@@ -155,15 +158,17 @@ impl KnownHosts {
         }
     }
 
-    /// Whether an authority is recorded for a host: only then is it asked for a certificate.
+    /// Returns whether a certificate authority is recorded for the host. Only then is a certificate requested.
     pub(super) fn has_authority<'a>(&self, names: impl IntoIterator<Item = &'a HostNames>) -> bool {
         let mut entries =
             names.into_iter().flat_map(HostNames::all).flat_map(|name| self.entries(name)).flatten();
         entries.any(|entry| entry.marker == Marker::Authority)
     }
 
-    /// Judges a certificate: neither its key nor its authority may be revoked, an authority recorded for the host must have
-    /// signed it, and it must name the host. Signed by an authority that is not recorded, it counts as the plain key in it.
+    /// Checks a host certificate.
+    ///
+    /// Neither its key nor its authority may be revoked, an authority recorded for the host must have signed it, and it
+    /// must list the host as a principal. A certificate from an unknown authority is checked as a plain key.
     pub(super) fn check_certificate(
         &self,
         names: &HostNames,
@@ -198,11 +203,13 @@ impl KnownHosts {
         self.check(names, certificate.key)
     }
 
+    /// Returns the entries for `name`, or `Unreadable` if any of them is malformed.
     fn readable(&self, name: &str) -> Result<Vec<HostEntry>, KeyVerdict> {
         let entries = self.entries(name).into_iter();
         entries.map(|entry| entry.map_err(|(place, why)| KeyVerdict::Unreadable(place, why))).collect()
     }
 
+    /// Checks `key` against the entries for exactly `name`.
     pub(super) fn check_name(&self, name: &str, key: HostKey<'_>) -> KeyVerdict {
         let entries = match self.readable(name) {
             Ok(entries) => entries,
@@ -248,7 +255,7 @@ fn named(principals: &[String]) -> String {
     if principals.is_empty() { "no host by name".to_owned() } else { principals.join(", ") }
 }
 
-/// The files that OpenSSH reads when none are named.
+/// Returns the known hosts files that OpenSSH reads by default.
 pub(super) fn default_files(home: Option<&Path>) -> Vec<PathBuf> {
     let own = home
         .into_iter()
@@ -258,7 +265,7 @@ pub(super) fn default_files(home: Option<&Path>) -> Vec<PathBuf> {
 
 type KeyLine = Result<(Marker, String, Vec<u8>), String>;
 
-/// `None` = does not speak of the name.
+/// Parses one line. Returns `None` if it does not apply to `name`.
 fn read_line(line: &str, name: &str) -> Option<KeyLine> {
     let mut words = line.split([' ', '\t']).filter(|word| !word.is_empty());
     let first = words.next().filter(|word| !word.starts_with('#'))?;
@@ -275,7 +282,7 @@ fn read_line(line: &str, name: &str) -> Option<KeyLine> {
         let algorithm = words.next().ok_or("the key is missing")?;
         let blob =
             BASE64.decode(words.next().ok_or("the key is missing")?).map_err(|error| error.to_string())?;
-        // a key begins with the length and the name of its type
+        // A key blob starts with its length-prefixed type name.
         let named = blob.get(4..4 + algorithm.len()) == Some(algorithm.as_bytes())
             && blob.first_chunk::<4>().map(|length| u32::from_be_bytes(*length) as usize)
                 == Some(algorithm.len());
@@ -307,7 +314,7 @@ fn is_match(patterns: &str, name: &str) -> bool {
     matched
 }
 
-/// `salt|hash`: HMAC-SHA-1 of the name with the salt as key, both in base64.
+/// Checks a hashed host name of the form `salt|hash`: the HMAC-SHA-1 of the name keyed with the salt, both in base64.
 fn is_hash_of(hashed: &str, name: &str) -> bool {
     let decoded = hashed
         .split_once('|')

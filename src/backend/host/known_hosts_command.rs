@@ -1,4 +1,4 @@
-//! `KnownHostsCommand`: a program of the operator's that prints known hosts, beside those in files.
+//! Runs the user's `KnownHostsCommand`, whose output supplements the known hosts files.
 
 use super::keys::fingerprint;
 use super::known_hosts::HostNames;
@@ -8,10 +8,12 @@ use crate::domain::shell;
 use russh::keys::PublicKey;
 use std::time::Duration;
 
+/// The name of the `ssh_config` option.
 pub(super) const NAME: &str = "KnownHostsCommand";
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What it prints for a host: before its key is known, and once more for the key that it shows.
+/// Runs the command for a host and returns its output. Called once before the host's key is known and again with the
+/// presented key.
 pub(super) async fn run(
     (command, tokens): &(String, SshTokens),
     names: &HostNames,
@@ -40,7 +42,7 @@ pub(super) async fn run(
     }
 }
 
-/// The key in base64, without its type.
+/// Returns the key in base64, without its type.
 fn body(key: &PublicKey) -> Option<String> {
     key.to_openssh().ok()?.split(' ').nth(1).map(|body| body.trim().to_owned())
 }

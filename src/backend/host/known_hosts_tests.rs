@@ -1,4 +1,4 @@
-//! What files of known hosts say.
+//! Tests for host key verification against known hosts files.
 
 use super::*;
 
@@ -56,7 +56,7 @@ fn other_ports() {
     assert_eq!(check(&text, "10.0.0.1", 2222, ED, 1), KeyVerdict::Known);
     assert_eq!(check(&text, "10.0.0.1", 22, ED, 1), KeyVerdict::Unknown);
     assert_eq!(check(&text, "10.0.0.1", 2222, ED, 9), KeyVerdict::Changed(at(1)));
-    // recorded without a port
+    // Falls back to an entry without a port.
     assert_eq!(check(&text, "10.0.0.2", 2222, ED, 2), KeyVerdict::Known);
     assert_eq!(check(&text, "10.0.0.2", 2222, ED, 9), KeyVerdict::Unknown);
 }
@@ -97,7 +97,7 @@ fn a_revoked_key_is_refused_wherever_it_stands() {
     assert_eq!(check(&text, "cp-1", 22, ED, 1), KeyVerdict::Revoked(at(2)));
     let text = format!("cp-1 {}\n@revoked * {}\n", key(ED, 1), key(ED, 7));
     assert_eq!(check(&text, "cp-1", 22, ED, 1), KeyVerdict::Known);
-    // by the name without a port too
+    // Revocation also applies through the name without a port.
     let text = format!("@revoked cp-1 {}\ncp-1 {}\n", key(ED, 1), key(ED, 1));
     assert_eq!(check(&text, "cp-1", 2222, ED, 1), KeyVerdict::Revoked(at(1)));
 }
@@ -154,7 +154,7 @@ fn a_certificate_counts_when_its_authority_is_recorded_and_it_names_the_host() {
         let verdict = certified(&text, principals, signed_by, defect);
         assert!(matches!(&verdict, KeyVerdict::BadCertificate(at, _) if at.line == 1), "{verdict:?}");
     }
-    // by another authority it is a plain key
+    // A certificate from another authority is checked as a plain key.
     assert_eq!(certified(&text, &["a.lab"], 2, None), KeyVerdict::AuthorityOnly(at(1)));
     let both = format!("{text}a.lab {}\n", key(ED, 7));
     assert_eq!(certified(&both, &["a.lab"], 2, None), KeyVerdict::Known);

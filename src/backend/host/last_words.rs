@@ -1,4 +1,4 @@
-//! What the kubelet of a host logged last: read when its node does not become Ready. Read-only.
+//! Reads the tail of a host's kubelet log, to diagnose a node that does not become Ready.
 
 use super::Hosts;
 use crate::backend::error::Error;
@@ -6,8 +6,8 @@ use crate::domain::node::NodeRow;
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 
-/// The units that a kubelet runs in: of kubeadm and most others, k3s, k0s, MicroK8s, Canonical Kubernetes and its charms.
-/// journalctl(1) passes over those that are not there.
+/// The systemd units that run the kubelet under kubeadm and most other distributions, k3s, RKE2, k0s, MicroK8s, and
+/// Canonical Kubernetes and its charms. journalctl(1) ignores units that do not exist.
 const UNITS: [&str; 10] = [
     "kubelet",
     "k3s",
@@ -20,14 +20,16 @@ const UNITS: [&str; 10] = [
     "snap.k8s.kubelet",
     "snap.kubelet.daemon",
 ];
-/// Of this boot only.
+/// The command that prints the last journal lines of the current boot.
 const JOURNAL: [&str; 7] = ["journalctl", "--no-pager", "-b", "-o", "cat", "-n", "5"];
-/// RKE2 keeps its kubelet's log apart.
+/// The command used on RKE2, which writes the kubelet log to a separate file.
 const RKE2: [&str; 4] = ["tail", "-n", "5", "/var/lib/rancher/rke2/agent/logs/kubelet.log"];
 const MOST: usize = 300;
 
 impl Hosts {
-    /// The last lines of the kubelet's log, without secrets; as root, or else as the login may read it.
+    /// Returns the last lines of the kubelet log, with secrets redacted.
+    ///
+    /// Reads the log as root, and falls back to the SSH user if that fails.
     pub async fn kubelet_log(&self, node: &NodeRow) -> Result<Vec<String>, Error> {
         let target = self.target(node);
         let journal = [&JOURNAL[..], &UNITS.map(|unit| ["-u", unit]).concat()].concat();

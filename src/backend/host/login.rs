@@ -1,4 +1,4 @@
-//! The operator's own `ssh` on a host, as this program would log in to it.
+//! Builds an `ssh` command line that connects to a host with pitstop's SSH settings.
 
 use super::{Hosts, is_host_name};
 use crate::backend::error::Error;
@@ -7,7 +7,9 @@ use crate::domain::report::FailureKind;
 use std::path::Path;
 
 impl Hosts {
-    /// The words of the command line that opens a shell on a node's host. What our configuration leaves open, `ssh` finds itself.
+    /// Returns the `ssh` command and arguments that open a shell on the node's host.
+    ///
+    /// Options that are not set in pitstop's configuration are left for `ssh` to resolve.
     pub fn login(&self, node: &NodeRow) -> Result<Vec<String>, Error> {
         let target = self.target(node);
         if !is_host_name(&target.host) {
@@ -48,7 +50,7 @@ impl Hosts {
             let files: Vec<String> = options.known_hosts.iter().map(|file| quoted(file)).collect();
             set("UserKnownHostsFile", &files.join(" "));
         }
-        // a key that was answered for in the console counts here too
+        // Also trust host keys that the user accepted in the console.
         if let Some(record) = options.record.as_ref().filter(|file| file.exists()) {
             let usual = "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2";
             set("GlobalKnownHostsFile", &format!("{usual} {}", quoted(record)));
@@ -58,7 +60,7 @@ impl Hosts {
             Some(jump) => set("ProxyJump", &jump.join(",")),
             None => {}
         }
-        // by the way that led there, if one did
+        // Reuse the route of the cached session, if there is one.
         let kept = self.slot(node.name.as_str()).try_lock().ok().and_then(|slot| slot.clone());
         let (asked, host) = kept.map_or((target.host.clone(), target.host), |session| session.host.clone());
         if asked != host {
@@ -69,6 +71,7 @@ impl Hosts {
     }
 }
 
+/// Wraps a path in double quotes for use in an `ssh -o` option.
 fn quoted(file: &Path) -> String {
     format!("\"{}\"", file.display())
 }

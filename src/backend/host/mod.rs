@@ -1,7 +1,7 @@
-//! Hosts over SSH: who they are, commands, reboot, files, tunnels.
+//! SSH access to node hosts: identity checks, commands, reboots, file transfer and tunnels.
 //!
-//! One connection per host is kept and shared; it is opened only to a host whose key is recorded in a file of known
-//! hosts. Each command is one list of words, quoted for the host's shell.
+//! One connection per host is cached and shared. A connection is only established if the host key is in a known hosts
+//! file. Commands are passed as argument lists and quoted for the remote shell.
 
 mod archive;
 mod ask;
@@ -65,38 +65,48 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// How long a connection attempt may be pending before the next route is tried in parallel.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// What the configuration says of SSH. What it leaves open, the operator's own SSH configuration decides ([`OpenSsh`]), then
-/// OpenSSH's defaults.
+/// The SSH settings from pitstop's configuration.
+///
+/// Unset options fall back to the user's OpenSSH configuration, then to OpenSSH's defaults.
 #[derive(Debug, Clone)]
 pub struct SshOptions {
-    /// Login name of the nodes; `None` = as `ssh` would, else the local user. A jump host without a name in `jump` is logged in to
-    /// as `ssh` would; where `ssh` is not asked, with this one.
+    /// The SSH user for nodes. Defaults to the user that `ssh` would choose, then to the local user.
+    ///
+    /// A jump host without a user in `jump` uses the user that `ssh` would choose, or this one if `ssh` is not
+    /// consulted.
     pub user: Option<String>,
-    /// Port where an address names none; `None` = as `ssh` would, else 22.
+    /// The port for addresses that do not specify one. Defaults to the port that `ssh` would use, then to 22.
     pub port: Option<u16>,
-    /// Private keys; empty = as `ssh` would, else `id_ed25519`, `id_ecdsa` and `id_rsa` in `~/.ssh`, as far as they exist.
+    /// Private key files. If empty, defaults to the files that `ssh` would use, then to whichever of `id_ed25519`,
+    /// `id_ecdsa` and `id_rsa` exist in `~/.ssh`.
     pub identity_files: Vec<PathBuf>,
-    /// User certificates; the one beside each key (`KEY-cert.pub`) is found without being named.
+    /// User certificates. The certificate next to each key (`KEY-cert.pub`) is found automatically.
     pub certificates: Vec<PathBuf>,
-    /// Files of known host keys; empty = as `ssh` would, else `~/.ssh/known_hosts`, `~/.ssh/known_hosts2` and their twins in
-    /// `/etc/ssh`.
+    /// Known hosts files. If empty, defaults to the files that `ssh` would use, then to `~/.ssh/known_hosts`,
+    /// `~/.ssh/known_hosts2` and their counterparts in `/etc/ssh`.
     pub known_hosts: Vec<PathBuf>,
-    /// The file in which a key is recorded that the engineer answered for; read beside the others. `None` = none is recorded.
+    /// The file that stores host keys accepted by the user, read in addition to `known_hosts`. If `None`, no keys are
+    /// stored.
     pub record: Option<PathBuf>,
+    /// Whether to authenticate with the SSH agent.
     pub agent: bool,
-    /// The agent's socket; `None` = as `ssh` would, else `$SSH_AUTH_SOCK`.
+    /// The agent's socket. Defaults to the socket that `ssh` would use, then to `$SSH_AUTH_SOCK`.
     pub agent_socket: Option<PathBuf>,
-    /// Jump hosts on the way to every node (`[user@]host[:port]`), the outermost first; empty = none; `None` = as `ssh` would.
+    /// The jump hosts (`[user@]host[:port]`) for every node, outermost first. An empty list disables jump hosts, and
+    /// `None` defers to the OpenSSH configuration.
     pub jump: Option<Vec<String>>,
-    /// Whom to ask for the operator's own configuration; `None` = nobody.
+    /// The `ssh` program that resolves the user's OpenSSH configuration. If `None`, that configuration is ignored.
     pub openssh: Option<OpenSsh>,
-    /// Whether hosts are asked by themselves whether they need a reboot, when they first answer.
+    /// Whether to check automatically if a host needs a reboot when it first responds.
     pub asks_reboot_need: bool,
-    /// How long a host may take to accept a connection; `None` = as `ssh` would, else 10 s. A login may take longer.
+    /// The timeout for a host to accept a connection, not including authentication. Defaults to the timeout that `ssh`
+    /// would use, then to 10 seconds.
     pub connect_timeout: Option<Duration>,
-    /// The one address (`host` or `host:port`) of a node; the others are found by their names and their own addresses.
+    /// Address overrides (`host` or `host:port`) by node. Other nodes are reached by their name or the addresses in
+    /// their status.
     pub addresses: BTreeMap<NodeName, String>,
 }
 
@@ -120,19 +130,20 @@ impl Default for SshOptions {
     }
 }
 
-/// What came of a command on a host.
+/// The output and exit status of a remote command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandOutput {
-    /// Standard output, not cleaned; at most 1 MiB.
+    /// Unsanitized standard output, truncated to 1 MiB.
     pub stdout: String,
-    /// Standard error, not cleaned; at most 1 MiB.
+    /// Unsanitized standard error, truncated to 1 MiB.
     pub stderr: String,
-    /// Exit status; `None` = ended by a signal, or the connection was lost before it came.
+    /// The exit status, or `None` if the command was killed by a signal or the connection was lost first.
     pub status: Option<u32>,
+    /// The name of the signal that killed the command, if any.
     pub signal: Option<String>,
 }
 
-/// The hosts of the nodes; clones share their connections.
+/// An SSH client for the hosts of a cluster's nodes. Clones share their connections.
 #[derive(Clone)]
 pub struct Hosts {
     inner: Arc<HostsInner>,
@@ -141,11 +152,12 @@ pub struct Hosts {
 struct HostsInner {
     options: SshOptions,
     dialer: Dialer,
+    /// Cached sessions, keyed by node name or jump host chain.
     slots: Mutex<BTreeMap<String, SessionSlot>>,
-    /// Nodes whose hosts were only looked at, the last one at the end.
+    /// Nodes whose hosts were contacted only for display, most recent last.
     shown: Mutex<VecDeque<NodeName>>,
     desk: ask::PendingQuestions,
-    /// The address by which a login to each node's host went well last.
+    /// The address of the last successful login for each node.
     led: Mutex<BTreeMap<NodeName, String>>,
 }
 
@@ -157,14 +169,16 @@ impl fmt::Debug for Hosts {
     }
 }
 
+/// The SSH endpoint of a node or jump host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct HostTarget {
     node: NodeName,
     host: String,
+    /// The port, or 0 if it is not resolved yet.
     port: u16,
-    /// What else may lead to a node's host: its name, its other addresses.
+    /// Other names that may reach the host: the node's name and its remaining addresses.
     also: Vec<String>,
-    /// By which the host is known when only its name led there.
+    /// The node's machine ID, used to verify a host that was reached by node name.
     machine_id: String,
 }
 
@@ -173,7 +187,7 @@ impl HostTarget {
         Self { node, host, port, also: Vec::new(), machine_id: String::new() }
     }
 
-    /// `host:port`, with brackets around an IPv6 host; without the port where it is still open (0).
+    /// Formats the target as `host:port`, with brackets around an IPv6 host. An unresolved port (0) is omitted.
     fn address(&self) -> String {
         if self.port == 0 { self.host.clone() } else { joined(&self.host, self.port) }
     }
@@ -197,13 +211,13 @@ impl Hosts {
         }
     }
 
-    /// A connection from the host to an address (`127.0.0.1:2379`), as an open stream.
+    /// Opens a stream to `address` (such as `127.0.0.1:2379`) that is forwarded through the node's host.
     pub async fn tunnel(&self, node: &NodeRow, address: &str) -> Result<Stream, Error> {
         let target = self.target(node);
         let (host, port) = split_address(address, 0);
         let (session, is_new) = self.session(&target).await?;
         match session.tunnel(&target, &host, port).await {
-            // the host answered: it is the address that cannot be reached
+            // Reconnect only if a cached session is stale. If the host responded, `address` itself is unreachable.
             Err(error) if !is_new && (session.is_lost() || error.kind == FailureKind::Timeout) => {
                 self.forget(&target, &session).await;
                 self.session(&target).await?.0.tunnel(&target, &host, port).await
@@ -216,6 +230,7 @@ impl Hosts {
         })
     }
 
+    /// Returns whether hosts are checked automatically for a pending reboot.
     pub fn asks_reboot_need(&self) -> bool {
         self.inner.options.asks_reboot_need
     }
@@ -239,7 +254,7 @@ impl Hosts {
         }
     }
 
-    /// The connection to a host, opened when there is none; and whether it was opened now.
+    /// Returns the session for a host, connecting if necessary, and whether it was newly opened.
     async fn session(&self, target: &HostTarget) -> Result<(Arc<HostSession>, bool), Error> {
         let slot = self.slot(target.node.as_str());
         let mut slot = slot.lock().await;
@@ -248,7 +263,7 @@ impl Hosts {
             return Ok((session, false));
         }
         *slot = None;
-        // boxed: the handshake is the large part of every future here
+        // Boxed because the handshake dominates the size of every future in this module.
         let session = Box::pin(self.connect(target, &asked)).await?;
         *slot = Some(Arc::clone(&session));
         self.close_when_idle(target.node.to_string(), &session);
@@ -258,7 +273,7 @@ impl Hosts {
         Ok((session, true))
     }
 
-    /// Opens a connection by the first way that leads to the host. One that is slow to answer does not hold up the others.
+    /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
     async fn connect(&self, target: &HostTarget, asked: &str) -> Result<Arc<HostSession>, Error> {
         let ways = route::find(&self.inner.options, target).await?;
         let (mut waiting, mut begun, mut failed) = (ways.iter(), FuturesUnordered::new(), Vec::new());
@@ -268,7 +283,8 @@ impl Hosts {
                 Some(reached) = begun.next() => reached,
                 () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => continue,
                 else => {
-                    // while a host is away, what stands at another of its addresses is another machine
+                    // Prefer the error from the last working address: while the host is down, anything that responds at
+                    // another of its addresses is a different machine.
                     let led = self.inner.led.lock().get(&target.node).cloned();
                     let is_it = |(way, _): &(&HostRoute, Error)| Some(way.host.target.address()) == led;
                     if let Some(at) = failed.iter().position(is_it) {
@@ -292,6 +308,7 @@ impl Hosts {
         }
     }
 
+    /// Authenticates over `stream`, and verifies the machine ID if the host was reached by node name.
     async fn log_in(
         &self,
         way: &HostRoute,
@@ -307,7 +324,9 @@ impl Hosts {
         Ok(session)
     }
 
-    /// A stream to the host, through the jump hosts on the way; their connections are kept and shared by all nodes behind them.
+    /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump session.
+    ///
+    /// Jump host sessions are cached and shared by all nodes behind them.
     async fn reach(&self, way: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream), Error> {
         let HostsInner { dialer, desk, .. } = &*self.inner;
         let (mut via, mut name) = (None, String::from("jump"));
@@ -323,7 +342,7 @@ impl Hosts {
                 let stream = session::reach(hop, via.as_ref(), dialer).await?;
                 HostSession::open(hop, name.clone(), via.take(), stream, desk).await
             };
-            // what a jump host does tells nothing of the node behind it
+            // A jump host failure indicates nothing about the state of the node behind it.
             let session = Arc::new(opened.await.map_err(|error| error.without_login(None))?);
             *slot = Some(Arc::clone(&session));
             via = Some(session);
@@ -336,7 +355,7 @@ impl Hosts {
         self.slot(target.node.as_str()).lock().await.clone()
     }
 
-    /// Does not use a connection again.
+    /// Removes `session` from the cache so that it is not reused.
     async fn forget(&self, target: &HostTarget, session: &Arc<HostSession>) {
         let slot = self.slot(target.node.as_str());
         let mut slot = slot.lock().await;
@@ -351,13 +370,14 @@ impl Hosts {
     }
 }
 
+/// Returns the cached session if it is still open and was opened for `cache_key`, and marks it as used.
 fn usable(slot: Option<&Arc<HostSession>>, asked: &str) -> Option<Arc<HostSession>> {
     let session = slot.filter(|session| !session.is_lost() && session.asked == asked)?;
     session.used.store(true, Ordering::Relaxed);
     Some(Arc::clone(session))
 }
 
-/// Host and port of `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
+/// Splits `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address into host and port.
 pub(super) fn split_address(address: &str, default_port: u16) -> (String, u16) {
     let (host, port) = split_port(address);
     (host.to_owned(), port.unwrap_or(default_port))

@@ -1,8 +1,9 @@
-//! Whether a host needs a reboot: the markers that distributions leave, and a kernel on the disk that is newer than the one that
-//! runs. Read-only, and only when asked.
+//! Detects whether a host needs a reboot, from distribution marker files and from an installed kernel that is newer
+//! than the running one. The check is read-only and runs on demand.
 //!
-//! Sources: kured's default sentinel (`/var/run/reboot-required`), needs-restarting(1) of dnf-utils and of dnf5, where it is a command
-//! of dnf's own (a status of 1 is also that of a command that does not exist, so that the words count).
+//! Sources: kured's default sentinel (`/var/run/reboot-required`) and needs-restarting(1), which is a standalone
+//! program in dnf-utils and a subcommand in dnf5. An unknown subcommand also exits 1, so the output is parsed instead
+//! of the exit status.
 
 use super::{CommandOutput, Hosts};
 use crate::backend::clock;
@@ -14,7 +15,7 @@ use crate::domain::text::{clean, count};
 use std::cmp::Ordering;
 
 impl Hosts {
-    /// Whether the host needs a reboot. What cannot be told is [`Need::Unknown`], never "no".
+    /// Checks whether the host needs a reboot. An inconclusive check is reported as unknown, never as not needed.
     pub async fn reboot_need(&self, node: &NodeRow) -> Result<RebootNeed, Error> {
         let target = self.target(node);
         let ask = |argv: &'static [&'static str]| self.run_on(&target, argv);
@@ -61,6 +62,7 @@ impl Hosts {
     }
 }
 
+/// Returns `output`, or an `Unreachable` error if the command has no exit status.
 fn ended(output: CommandOutput) -> Result<CommandOutput, Error> {
     match output.status {
         Some(_) => Ok(output),
@@ -68,8 +70,8 @@ fn ended(output: CommandOutput) -> Result<CommandOutput, Error> {
     }
 }
 
-/// Whether libraries or services of the system were updated since it started, by the first of dnf's two programs that knows it; no
-/// where there is no dnf.
+/// Returns whether system libraries or services were updated since boot, according to the first `needs-restarting`
+/// variant with recognizable output. Returns `false` if neither is installed.
 fn by_dnf(restarting: &CommandOutput, dnf: &CommandOutput) -> Result<bool, String> {
     let said = |output: &CommandOutput| match &output.stdout {
         text if text.contains("Reboot is required") => Some(true),
@@ -83,7 +85,7 @@ fn by_dnf(restarting: &CommandOutput, dnf: &CommandOutput) -> Result<bool, Strin
     }
 }
 
-/// The newest kernel on the disk, when it is newer than the running one; an error = one of them is not known.
+/// Describes the newest installed kernel if it is newer than the running one. Fails if either is unknown.
 fn newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result<Option<String>, String> {
     let running = clean(running.stdout.trim());
     if running.is_empty() {
@@ -92,11 +94,11 @@ fn newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result<Opti
     if on_disk.status != Some(0) {
         return Err("the kernels on the disk are unknown (/lib/modules cannot be listed)".to_owned());
     }
-    // kernels of another flavour are no successors
+    // A kernel of another flavor is not an upgrade.
     let names = on_disk.stdout.lines().map(|line| clean(line.trim())).filter(|name| !name.is_empty());
     let newest = names.filter(|name| flavour(name) == flavour(&running)).max_by(|a, b| compare(a, b));
     match newest {
-        // in a container, or with a kernel from elsewhere
+        // The host is a container, or its kernel was installed from elsewhere.
         None => Err(format!("no kernel like the running one ({running}) is on the disk")),
         Some(newest) if compare(&newest, &running) == Ordering::Greater => {
             Ok(Some(format!("kernel {newest} is on the disk, {running} runs")))
@@ -105,8 +107,8 @@ fn newer_kernel(running: &CommandOutput, on_disk: &CommandOutput) -> Result<Opti
     }
 }
 
-/// The words of a kernel's name that are no version: `amd64` and `generic`, but neither `el9_4` nor `deb13`, which change with the
-/// system's own version.
+/// Returns the parts of a kernel release that are not versions, such as `amd64` or `generic`. Tags like `el9_4` and
+/// `deb13` are excluded because they change with the OS release.
 fn flavour(name: &str) -> Vec<&str> {
     const VERSIONS: [&str; 10] = ["el", "fc", "deb", "bpo", "amzn", "azl", "cm", "ph", "rpt", "rc"];
     let words = name.split(|c: char| !c.is_ascii_alphabetic());

@@ -1,10 +1,11 @@
-//! Whether the packages or the image of a system are being changed: a reboot in the middle of that breaks the host.
+//! Detects package and OS image updates in progress. Rebooting during one can break the host.
 //!
-//! Told by what each kind of system has for it: locks that a change holds (Debian's, RPM's, ostree's), programs that are only
-//! started to change something, rpm-ostree's own word, and that of Flatcar's update engine. A daemon that waits, and a program
-//! that only reads, change nothing. kubeadm counts too: one that a killed run began goes on, and outlasts that run's lock.
+//! Detection uses the locks held by dpkg, RPM and ostree, running package managers, and the status of rpm-ostree and
+//! Flatcar's update engine. Idle daemons and read-only commands are ignored. kubeadm is detected too, because a kubeadm
+//! process started by a killed run can outlive that run's lock.
 //!
-//! Sources: proc_locks(5), dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1), Flatcar's `update_engine_client`.
+//! Sources: `proc_locks(5)`, dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1), Flatcar's
+//! `update_engine_client`.
 
 use super::readiness::{finding, said};
 use super::{CommandOutput, HostTarget, Hosts};
@@ -14,12 +15,13 @@ use crate::domain::node::NodeRow;
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 
-/// Programs that change packages, by the 15 characters that the kernel keeps of a name. Daemons are not among them.
+/// Programs that modify packages, excluding daemons. Names are truncated to the kernel's limit of 15 characters.
 const PROGRAMS: &str = "apt|apt-get|aptitude|dpkg|unattended-upgr|do-release-upgr|dnf|dnf-3|dnf5|dnf-automatic|microdnf|tdnf|yum|\
                         yum-cron|rpm|leapp|zypper|transactional-u|tukit|bootc|rpm-ostree";
-/// Waits for a shutdown all the time on Ubuntu, and changes nothing; by its name it is the same program as the upgrade.
+/// An idle process that always runs on Ubuntu, waiting for shutdown. It has the same truncated name as the real
+/// upgrade.
 const UPGRADE_WATCHER: &str = "unattended-upgrade-shutdown";
-/// Verbs of these programs that only read, or fetch lists: agents and timers run them at any time.
+/// Subcommands that only read or refresh package lists. Agents and timers may run these at any time.
 const READING: &str = "advisory check check-update info list list-patches list-updates lp lu makecache needs-rebooting \
                        needs-restarting patch-check pchk policy provides ps ref refresh repolist repoquery search show status \
                        updateinfo";
@@ -34,7 +36,7 @@ const LOCKS: [&str; 6] = [
 ];
 const UPDATING: [&str; 3] =
     ["UPDATE_STATUS_DOWNLOADING", "UPDATE_STATUS_VERIFYING", "UPDATE_STATUS_FINALIZING"];
-/// What kubeadm changes a host by.
+/// The kubeadm subcommands that modify a host.
 const KUBEADM: [&str; 6] = ["upgrade apply", "upgrade node", "init", "join", "reset", "certs renew"];
 const MOST: usize = 100;
 
@@ -45,6 +47,7 @@ impl Hosts {
         Ok(findings.into_iter().find(|finding| finding.blocks).map(|finding| finding.text))
     }
 
+    /// Reports package updates, OS image updates and kubeadm commands that are running on the host.
     pub(super) async fn changes(
         &self,
         target: &HostTarget,
@@ -67,7 +70,7 @@ impl Hosts {
         if findings.is_empty() {
             findings.extend(locked(said(&held)?.unwrap_or_default(), &files.stdout));
         }
-        // its daemon is started by every question and stays for a while
+        // Any query starts the rpm-ostree daemon and it lingers, so check for an actual transaction.
         if findings.is_empty() && programs.contains("rpm-ostree") {
             findings.extend(transaction(&self.ask(target, &["rpm-ostree", "status"]).await?));
         }
@@ -76,7 +79,9 @@ impl Hosts {
         Ok(findings)
     }
 
-    /// What Flatcar's update engine does; nothing on other systems. Root and the user `core` may ask it.
+    /// Checks whether Flatcar's update engine is writing an update. Returns `None` on other systems.
+    ///
+    /// Only root and the `core` user may query the engine.
     async fn image(&self, target: &HostTarget, as_root: bool) -> Result<Option<HostFinding>, Error> {
         let asking = ["sudo", "-n", "update_engine_client", "-status"];
         let mut output = self.ask(target, &asking[2..]).await?;
@@ -99,13 +104,14 @@ fn short(line: &str) -> HostFinding {
     changed(&scrub(line).chars().take(MOST).collect::<String>())
 }
 
-/// The arguments in a line of `pgrep -a`, where its program is kubeadm.
+/// Returns the arguments from a `pgrep -a` line if its program is kubeadm.
 fn kubeadm(line: &str) -> Option<Vec<&str>> {
     let mut words = line.split_whitespace().skip(1);
     (words.next()?.rsplit('/').next()? == "kubeadm").then(|| words.collect())
 }
 
-/// Only its verbs are told: the arguments of a join are secrets.
+/// Reports a kubeadm process that is modifying the host. Only the subcommand is included, because the arguments of
+/// `join` contain secrets.
 fn kubeadm_at_work(line: &str) -> Option<HostFinding> {
     let words = kubeadm(line).filter(|words| !words.contains(&"--dry-run"))?;
     let words = format!(" {} ", words.join(" "));
@@ -113,7 +119,7 @@ fn kubeadm_at_work(line: &str) -> Option<HostFinding> {
     Some(finding("kubeadm", true, format!("kubeadm {verb} is running there: wait until it has ended")))
 }
 
-/// Whether a line of `pgrep -a` (process id, command line) is of a program at work on packages.
+/// Returns whether a `pgrep -a` line (PID and command line) shows a process that is modifying packages.
 fn is_changing(line: &str) -> bool {
     if line.contains(UPGRADE_WATCHER) || line.contains("rpm-ostree") {
         return false;
@@ -133,8 +139,10 @@ fn is_changing(line: &str) -> bool {
     }
 }
 
-/// The first of some files that somebody has locked for writing. `held` is `/proc/locks`; `files` has a device number in hex, an
-/// inode and a path a line.
+/// Reports the first file in `files` that has a write lock.
+///
+/// `proc_locks` is the content of `/proc/locks`. Each line of `files` has a hexadecimal device number, an inode number
+/// and a path.
 fn locked(held: &str, files: &str) -> Option<HostFinding> {
     let held: Vec<(&str, Inode)> = held.lines().filter_map(writer).collect();
     files.lines().find_map(|line| {
@@ -149,7 +157,7 @@ fn locked(held: &str, files: &str) -> Option<HostFinding> {
     })
 }
 
-/// A file by where it lies.
+/// Identifies a file by device and inode number.
 #[derive(Debug, PartialEq, Eq)]
 struct Inode {
     major: u64,
@@ -158,7 +166,8 @@ struct Inode {
 }
 
 impl Inode {
-    /// File systems without a device of their own (btrfs) have several numbers for it.
+    /// Returns whether both identify the same file. The minor number is ignored on anonymous devices, because a file
+    /// system such as btrfs reports several.
     fn is_same(&self, other: &Self) -> bool {
         self.number == other.number
             && self.major == other.major
@@ -166,7 +175,7 @@ impl Inode {
     }
 }
 
-/// Process and file of a lock for writing that is held: `1: POSIX  ADVISORY  WRITE 4121 08:02:131090 0 EOF`.
+/// Parses the PID and inode of a held write lock, such as `1: POSIX  ADVISORY  WRITE 4121 08:02:131090 0 EOF`.
 fn writer(line: &str) -> Option<(&str, Inode)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [_, _, _, "WRITE", process, file, ..] = words[..] else { return None };
@@ -261,7 +270,7 @@ mod tests {
             "1: FLOCK  ADVISORY  READ 1 08:01:5 0 EOF\n2: POSIX  ADVISORY  WRITE 7 103:02:77 0 EOF",
             ".rpm.lock is locked by process 7"
         ));
-        // another number of the same file system without a device
+        // An anonymous device matches regardless of its minor number.
         assert!(is_held("1: OFDLCK ADVISORY  WRITE -1 00:1c:99 0 EOF", "/ostree/lock is locked"));
         for held in [
             "1: POSIX  ADVISORY  READ 4121 fe:00:382079 0 EOF",

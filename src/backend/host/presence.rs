@@ -1,4 +1,4 @@
-//! Whether a machine runs whose SSH server gives no login: its kernel answers for it.
+//! Detects whether a machine is still running when SSH login fails, by probing its SSH port.
 
 use super::route::{self, HostRoute};
 use super::{HostTarget, Hosts};
@@ -13,18 +13,20 @@ use tokio::time::timeout;
 const KNOCK: Duration = Duration::from_secs(3);
 
 impl Hosts {
-    /// Why the machine of a node may run although SSH failed; `None` = nothing speaks for it. A connection to a port of this
-    /// machine that leads to it tells nothing: somebody else answers there.
+    /// Returns a reason to believe that the node's machine is running although SSH failed, or `None` if there is none.
+    ///
+    /// Loopback addresses are not probed, because a local port forward responds whether or not the machine is up.
     pub async fn may_run(&self, node: &NodeRow, failure: &Error) -> Option<&'static str> {
         const UNKNOWN: &str = "the way to it cannot be found";
         let target = self.target(node);
         let Ok(ways) = route::find(&self.inner.options, &target).await else { return Some(UNKNOWN) };
-        // another machine may have got the bare name meanwhile
+        // The bare node name may since have been assigned to another machine.
         let is_meant = |way: &&HostRoute| !way.is_by_name || way.host.target.host != way.host.asked;
         let is_direct = |way: &&HostRoute| way.jumps.is_empty() && way.host.proxy_command.is_none();
         let direct: Vec<_> = ways.iter().filter(is_meant).filter(is_direct).collect();
         if direct.is_empty() {
-            // a jump host, or a program in its place, does not tell the one from the other
+            // Behind a jump host or `ProxyCommand`, a refused connection is indistinguishable from a machine that is
+            // down.
             let is_told = failure.kind == FailureKind::Unreachable;
             return is_told
                 .then_some("behind a jump host, a machine that refuses looks like one that is gone");
@@ -33,6 +35,7 @@ impl Hosts {
         futures::future::join_all(knocks).await.into_iter().flatten().next()
     }
 
+    /// Dials the SSH port. Both an accepted and a refused connection show that the machine is running.
     async fn knock(&self, target: &HostTarget) -> Option<&'static str> {
         let host = target.host.as_str();
         if host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()) {

@@ -1,6 +1,6 @@
-//! Whether the login of a host may ask for a reboot, by the rules of its sudo: from files, LDAP or SSSD.
+//! Determines whether the SSH user may reboot a host, based on sudo rules from files, LDAP or SSSD.
 //!
-//! Sources: sudo(8), sudoers(5): the last rule that fits decides.
+//! Sources: sudo(8) and sudoers(5). The last matching rule wins.
 
 use super::readiness::REBOOT;
 use super::{HostTarget, Hosts};
@@ -8,13 +8,15 @@ use crate::backend::error::Error;
 use crate::domain::host::Privilege;
 use crate::domain::text::{clean, matches_glob};
 
+/// The prefixes that start an entry in the output of `sudo -l -l`.
 const HEADS: [&str; 3] = ["Sudoers entry:", "LDAP Role:", "SSSD Role:"];
 
 impl Hosts {
-    /// Whether the login may ask for a reboot.
+    /// Determines whether the SSH user may reboot the host.
     ///
-    /// No question to sudo tells it alone: `sudo -n true` denies a rule for the command only, `sudo -n -l COMMAND` grants a rule
-    /// that still asks for a password, and the list has the rules as they are written, with patterns of several kinds.
+    /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command, `sudo -n -l
+    /// COMMAND` succeeds even if the rule requires a password, and the rule list contains several kinds of unexpanded
+    /// patterns.
     pub(super) async fn privilege(&self, target: &HostTarget) -> Result<Privilege, Error> {
         if self.uid(target).await? == 0 {
             return Ok(Privilege::Root);
@@ -48,15 +50,16 @@ impl Hosts {
     }
 }
 
-/// An entry of the long list.
+/// An entry in the output of `sudo -l -l`.
 struct SudoRule<'a> {
     is_free: bool,
     is_for_root: bool,
     commands: Vec<&'a str>,
 }
 
-/// Whether a command that sudo allows needs no password, by the long list of `sudo -l -l`: because no rule asks for one, or by
-/// the last rule that covers it.
+/// Returns whether an allowed command runs without a password, given the output of `sudo -l -l`.
+///
+/// This is the case if no rule requires a password, or if the last rule matching the command does not.
 fn needs_no_password(listed: &str, command: &str) -> bool {
     let rules = rules(listed);
     if rules.iter().all(|rule| rule.is_free) {
@@ -71,7 +74,7 @@ fn needs_no_password(listed: &str, command: &str) -> bool {
 fn rules(listed: &str) -> Vec<SudoRule<'_>> {
     let lines: Vec<&str> = listed.lines().map(str::trim).collect();
     let mut parts = lines.split(|line| HEADS.iter().any(|head| line.starts_with(head)));
-    // before the first entry stand the defaults of the login
+    // The user's defaults precede the first entry.
     let is_free = parts.next().is_some_and(|lines| lines.iter().any(|line| has(line, "!authenticate")));
     parts.map(|lines| rule(lines, is_free)).collect()
 }
@@ -91,8 +94,10 @@ fn has(list: &str, word: &str) -> bool {
     list.split(',').any(|one| one.trim() == word)
 }
 
-/// Whether a rule's command covers one (sudoers(5)): `ALL`, the program alone (with any words), or the same words, with
-/// wildcards. `/bin` and `/usr/bin` are one directory wherever systemd runs.
+/// Returns whether the command pattern of a sudoers(5) rule matches `command`.
+///
+/// A pattern matches if it is `ALL`, the bare program (which allows any arguments), or a glob matching the whole
+/// command line. `/bin` is treated as `/usr/bin`, since they are the same directory on systemd hosts.
 fn covers(rule: &str, command: &str) -> bool {
     let program = command.split(' ').next().unwrap_or(command);
     let rule = match rule.strip_prefix("/bin/") {

@@ -1,4 +1,5 @@
-//! `ProxyCommand`: a program of the operator's whose input and output are the connection, as tunnels of clouds have it.
+//! Support for `ProxyCommand`, which carries the connection over the stdin and stdout of a program such as a cloud
+//! provider's tunnel.
 
 use crate::backend::dial::Stream;
 use crate::backend::process;
@@ -11,7 +12,8 @@ use tokio::time::timeout;
 const ON_ITS_WAY: usize = 64 * 1024;
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Starts it as `ssh` does, by a shell. It is ended with the connection.
+/// Spawns `command` through a shell, as `ssh` does, and returns its stdio as a stream. The process is terminated when
+/// the connection closes.
 pub(super) fn open(command: &str) -> io::Result<Stream> {
     let (mut child, mut input, mut output, errors) =
         process::spawn_piped(process::command("sh").args(["-c", &format!("exec {command}")]))?;
@@ -19,18 +21,19 @@ pub(super) fn open(command: &str) -> io::Result<Stream> {
     let (mut from_us, mut to_us) = split(theirs);
     tell(errors);
     tokio::spawn(async move {
-        // whichever side ends first ends the connection
+        // The connection ends as soon as either direction does.
         tokio::select! {
             _ = copy(&mut from_us, &mut input) => {}
             _ = copy(&mut output, &mut to_us) => {}
         }
         drop((input, output));
-        // ended by force after that
+        // The child is killed on drop if it outlives the grace period.
         let _ = timeout(FAREWELL, child.wait()).await;
     });
     Ok(Box::new(ours))
 }
 
+/// Forwards the child's stderr to the log, with secrets redacted.
 fn tell(errors: ChildStderr) {
     tokio::spawn(async move {
         let mut lines = BufReader::new(errors).lines();

@@ -1,10 +1,11 @@
-//! One command line for the shell that sshd starts, from separate words.
+//! Quotes arguments into a command line for the shell that sshd starts.
 
 use crate::backend::error::Error;
 use crate::domain::report::FailureKind;
 use crate::domain::shell;
 
-/// Joins words so that a POSIX shell takes them apart into the same words again.
+/// Joins `argv` so that a POSIX shell splits it back into the same arguments. Fails if it is empty or contains a NUL
+/// byte.
 pub(super) fn command(argv: &[&str]) -> Result<String, Error> {
     if argv.is_empty() || argv.iter().any(|word| word.contains('\0')) {
         return Err(Error::new(FailureKind::Local, "run", "", "a command needs words, without NUL"));

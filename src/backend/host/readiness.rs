@@ -1,6 +1,7 @@
-//! Whether a host may be asked to reboot, and what stands in the way. Read-only.
+//! Read-only checks of whether a host can be rebooted safely.
 //!
-//! Sources: systemctl(1) (a reboot silently becomes a kexec or a soft reboot), systemd-logind's `/run/systemd/shutdown/scheduled`.
+//! Sources: systemctl(1), according to which a reboot can silently become a kexec or a soft reboot, and
+//! systemd-logind's `/run/systemd/shutdown/scheduled`.
 
 use super::{CommandOutput, HostTarget, Hosts, inhibitors};
 use crate::backend::clock;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// The command that a reboot is, without sudo. A narrow sudoers rule names exactly this.
+/// The reboot command, without sudo. A least-privilege sudoers rule must match it exactly.
 pub(super) const REBOOT: [&str; 2] = ["/usr/bin/systemctl", "reboot"];
 
 const PREPARES: [&str; 6] = [
@@ -28,8 +29,8 @@ const PREPARES: [&str; 6] = [
 const LOOKUP: Duration = Duration::from_secs(5);
 
 impl Hosts {
-    /// Whether the host may be asked to reboot, and what stands in the way. Checks that the host has no program for are
-    /// left out.
+    /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not installed are
+    /// skipped.
     pub async fn readiness(&self, node: &NodeRow) -> Result<HostReadiness, Error> {
         let target = self.target(node);
         let privilege = self.privilege(&target).await?;
@@ -56,11 +57,12 @@ impl Hosts {
         Ok(HostReadiness { at: clock::now(), privilege, findings })
     }
 
-    /// Whether the host holds the address at which the API is reached, although it is none of the node's own: a virtual one that
-    /// moves with the reboot. What cannot be told is no obstacle.
+    /// Warns if the host holds the API server's virtual IP, which has to fail over during the reboot.
+    ///
+    /// The node's own addresses are ignored. Returns `None` if the check is inconclusive.
     pub async fn api_address(&self, node: &NodeRow, server: &str) -> Option<HostFinding> {
         let host = server.rsplit_once(':').map_or(server, |(host, _)| host).trim_matches(['[', ']']);
-        // an address is found at once, a name is looked up
+        // IP addresses resolve immediately. Only host names need a DNS lookup.
         let found = timeout(LOOKUP, lookup_host((host, 0))).await.ok()?.ok()?;
         let is_own = |address: &String| node.addresses.contains(address);
         let addresses = found.map(|at| at.ip()).filter(|ip| !ip.is_loopback()).map(|ip| ip.to_string());
@@ -77,7 +79,8 @@ impl Hosts {
         })
     }
 
-    /// What a host that was asked to reboot waits for, in words; `None` = it does not say that it is going down.
+    /// Describes what is delaying the host's shutdown, or returns `None` if the host does not report that it is
+    /// shutting down.
     pub async fn held_by(&self, node: &NodeRow) -> Result<Option<String>, Error> {
         let target = self.target(node);
         let (state, jobs, prepares, inhibitors) = tokio::join!(
@@ -102,6 +105,7 @@ impl Hosts {
         Ok(is_going.then_some(waits))
     }
 
+    /// Checks whether a reboot would become a kexec or a soft reboot.
     async fn next_boot(&self, target: &HostTarget) -> Result<Vec<HostFinding>, Error> {
         let (kexec, next_root) = tokio::join!(
             self.ask(target, &["cat", "/sys/kernel/kexec_loaded"]),
@@ -121,6 +125,7 @@ impl Hosts {
         Ok(findings)
     }
 
+    /// Checks for scheduled or running shutdowns, inhibitor locks and a degraded system.
     async fn shutdowns(&self, target: &HostTarget) -> Result<Vec<HostFinding>, Error> {
         let (scheduled, inhibitors, state, jobs) = tokio::join!(
             self.ask(target, &["cat", "/run/systemd/shutdown/scheduled"]),
@@ -148,7 +153,8 @@ impl Hosts {
     }
 }
 
-/// A shutdown that `shutdown` planned, by the words of systemd-logind: `USEC=` since 1970, `MODE=reboot`.
+/// Describes a shutdown from logind's schedule file, which has lines such as `USEC=` (Unix time in microseconds) and
+/// `MODE=reboot`.
 fn planned(text: &str) -> String {
     let value = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
     let at = value("USEC").and_then(|usec| jiff::Timestamp::from_microsecond(usec.parse().ok()?).ok());
@@ -157,7 +163,7 @@ fn planned(text: &str) -> String {
     format!("a {mode} is scheduled already{when}: shutdown -c cancels it")
 }
 
-/// What a command printed, whatever its status; an error = the connection was lost before it ended.
+/// Returns the stdout of a command regardless of its exit status. Fails if the connection was lost before it exited.
 fn known(output: &CommandOutput) -> Result<&str, Error> {
     match output.status {
         Some(_) => Ok(output.stdout.as_str()),
@@ -165,7 +171,7 @@ fn known(output: &CommandOutput) -> Result<&str, Error> {
     }
 }
 
-/// Whether a line of `systemctl list-jobs` takes the system down.
+/// Returns whether a line of `systemctl list-jobs` is a job that shuts the system down.
 fn goes_down(line: &str) -> bool {
     let targets = [
         "reboot.target",
@@ -178,16 +184,18 @@ fn goes_down(line: &str) -> bool {
     line.split_whitespace().nth(1).is_some_and(|unit| targets.contains(&unit))
 }
 
+/// Creates a finding for `check`. If `blocks` is false, it is only a warning.
 pub(super) fn finding(check: &str, blocks: bool, text: impl Into<String>) -> HostFinding {
     HostFinding { check: check.to_owned(), blocks, text: text.into() }
 }
 
+/// Returns the stdout of a command that exited 0 and printed something. Fails unless the exit status is 0, 1 or 127.
 pub(super) fn said(output: &CommandOutput) -> Result<Option<&str>, Error> {
     ended(output)?;
     Ok((output.status == Some(0) && !output.stdout.trim().is_empty()).then_some(output.stdout.as_str()))
 }
 
-/// A check that found something (0), found nothing (1), or has no program here (127).
+/// Fails unless a check exited 0 (found), 1 (not found) or 127 (program not installed).
 fn ended(output: &CommandOutput) -> Result<(), Error> {
     match output.status {
         Some(0 | 1 | 127) => Ok(()),
@@ -196,7 +204,7 @@ fn ended(output: &CommandOutput) -> Result<(), Error> {
     }
 }
 
-/// The first of the addresses that `ip -o addr show` names.
+/// Returns the first address in the output of `ip -o addr show` that is one of `addresses`.
 fn held_address<'a>(shown: &'a str, addresses: &[String]) -> Option<&'a str> {
     let mut held = shown.split_whitespace().filter_map(|word| Some(word.split_once('/')?.0));
     held.find(|one| addresses.iter().any(|address| address == one))

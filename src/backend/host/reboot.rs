@@ -1,4 +1,4 @@
-//! Asking a host to reboot: once, the right host, and with an honest answer.
+//! Requests a reboot of a host, at most once and only after verifying its boot ID.
 
 use super::readiness::REBOOT;
 use super::{CommandOutput, HostTarget, Hosts};
@@ -8,23 +8,25 @@ use crate::domain::guard::Permit;
 use crate::domain::node::NodeRow;
 use crate::domain::report::FailureKind;
 
-/// What a host answered to being asked for a reboot. A refusal is an error.
+/// A host's response to a reboot request. A rejected request is reported as an error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebootAnswer {
-    /// It will reboot: exit status 0, or the connection was cut before a status came (`None`), as happens when the SSH
-    /// server is stopped first.
+    /// The host accepted the request. `status` is 0, or `None` if the connection closed first, which happens when the
+    /// SSH server is stopped early.
     Requested { status: Option<u32> },
 }
 
 impl Hosts {
-    /// Asks the host to reboot, once (`systemctl reboot`, through `sudo -n` unless the login is root).
+    /// Reboots the host with `systemctl reboot`, through `sudo -n` unless the SSH user is root.
     ///
-    /// Before that the host's boot id is read: when the node's kubelet reported another one, the address leads to
-    /// another host, or the host has rebooted meanwhile, and nothing is asked. Never repeats the request: after an error
-    /// of kind `Timeout` it is not known whether the host will reboot, and its boot id must be read first.
+    /// The boot ID is read first. If it differs from the one the kubelet reported, either the address belongs to
+    /// another host or the host has already rebooted, and no request is sent.
     ///
-    /// `go` is awaited immediately before the request is sent, when nothing else is left to do; its error is returned and
-    /// nothing is sent.
+    /// The request is never retried. After a `Timeout` error the outcome is unknown, and the caller must read the boot
+    /// ID before trying again.
+    ///
+    /// `before_send` is awaited immediately before the request is sent. If it fails, its error is returned and nothing
+    /// is sent.
     pub async fn reboot(
         &self,
         node: &NodeRow,
@@ -45,7 +47,7 @@ impl Hosts {
         }
         let argv = self.as_root(&target, &REBOOT).await?;
         let answer = self.run_after(&target, &argv, go).await;
-        // whatever it said, this connection will not be used again
+        // Never reuse this connection, whatever the result.
         if let Some(session) = self.session_kept(&target).await {
             self.forget(&target, &session).await;
             session.leave().await;
@@ -59,8 +61,10 @@ impl Hosts {
     }
 }
 
-/// Exit status 0, or none because the connection was cut, is a yes; another status a no with the host's own words. Ended
-/// by a signal it is not known: the request may have been handed over before.
+/// Interprets the result of the reboot command.
+///
+/// Exit status 0 and a dropped connection count as accepted. Any other status is a rejection that carries the host's
+/// message. A signal leaves the outcome unknown, because the request may already have been submitted.
 fn judge(output: &CommandOutput, argv: &[&str], target: &HostTarget) -> Result<RebootAnswer, Error> {
     match (output.status, &output.signal) {
         (Some(0), _) | (None, None) => Ok(RebootAnswer::Requested { status: output.status }),
@@ -73,7 +77,7 @@ fn judge(output: &CommandOutput, argv: &[&str], target: &HostTarget) -> Result<R
             let mut error = Error::new(FailureKind::Refused, "reboot", target.label(), output.why())
                 .because(format!("the command was {}", argv.join(" ")));
             error.code = output.status.and_then(|status| u16::try_from(status).ok());
-            // sudo speaks the host's language: its name and "tty" are the same in all of them
+            // sudo's messages are localized, but its name and "tty" appear in every language.
             let why = output.why().to_lowercase();
             if why.starts_with("sudo: ") && why.contains("tty") {
                 error = error.hint("sudo needs a terminal there. In sudoers: Defaults:USER !requiretty");

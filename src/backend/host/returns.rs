@@ -1,8 +1,8 @@
-//! What keeps a host from coming back as it is now: units that are not started again, swap that is turned on again, and mounts
-//! whose device is gone.
+//! Detects configuration that would keep a node from coming back after a reboot: disabled units, swap that is
+//! re-enabled at boot, and mounts whose device is missing.
 //!
-//! Sources: systemctl(1), fstab(5), systemd.special(7): a local mount that fails leads to `emergency.target`; the kubelet's
-//! `failSwapOn`.
+//! Sources: systemctl(1), fstab(5), systemd.special(7) (a failed local mount leads to `emergency.target`), and the
+//! kubelet's `failSwapOn`.
 
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
@@ -11,9 +11,11 @@ use crate::domain::host::HostFinding;
 use crate::domain::node::NodeRow;
 use crate::domain::text::clean;
 
-/// What nodes run in, and who is asked about swap: the others allow it by themselves.
+/// The standalone kubelet's unit. Swap is only checked for this unit, because the distributions that bundle a kubelet
+/// allow swap.
 const KUBELET: &str = "kubelet";
 const RUNTIMES: [&str; 3] = ["containerd", "crio", "cri-docker"];
+/// The units of distributions that bundle the kubelet, keyed by the suffix of the kubelet version.
 const OWN: [(&str, [&str; 2]); 3] = [
     ("+k3s", ["k3s", "k3s-agent"]),
     ("+rke2", ["rke2-server", "rke2-agent"]),
@@ -25,7 +27,7 @@ const SETTINGS: [&str; 4] = [
     "/etc/default/kubelet",
     "/etc/sysconfig/kubelet",
 ];
-/// A mount with one of these does not hold up the start.
+/// Mount options that keep a failed mount from blocking the boot.
 const OPTIONAL: [&str; 4] = ["noauto", "nofail", "_netdev", "x-systemd.automount"];
 
 fn units(node: &NodeRow) -> Vec<&'static str> {
@@ -34,18 +36,20 @@ fn units(node: &NodeRow) -> Vec<&'static str> {
 }
 
 impl Hosts {
+    /// Describes the state of the node's kubelet and container runtime units, such as `kubelet is active`.
     pub async fn unit_states(&self, node: &NodeRow) -> Result<String, Error> {
         let units = units(node);
         let argv = [&["systemctl", "is-active"], &units[..]].concat();
         let said = self.ask(&self.target(node), &argv).await?.stdout;
         let states: Vec<(&str, &str)> = units.iter().copied().zip(said.lines().map(str::trim)).collect();
-        // those that are not installed are inactive too
+        // Units that are not installed are also reported as inactive.
         let has_other = states.iter().any(|(unit, state)| *unit != KUBELET && *state == "active");
         let told =
             states.iter().filter(|(unit, state)| *unit == KUBELET || *state != "inactive" || !has_other);
         Ok(told.map(|(unit, state)| clean(&format!("{unit} is {state}"))).collect::<Vec<_>>().join(", "))
     }
 
+    /// Reports disabled units, swap entries and missing devices that would break the node's next boot.
     pub(super) async fn returns(
         &self,
         target: &HostTarget,
@@ -61,7 +65,7 @@ impl Hosts {
             self.ask(target, &["cat", "/proc/swaps"]),
         );
         let (fstab, mounts, swaps) = (fstab?.stdout, mounts?.stdout, swaps?.stdout);
-        // a provider's own program may start them
+        // On a managed node, the provider's agent may start the units.
         let blocks = node.managed_group().is_none();
         let not_started = not_started?.into_iter().flatten().map(|unit| {
             let words = format!(
@@ -96,7 +100,7 @@ impl Hosts {
         Ok(findings)
     }
 
-    /// The unit, when it runs, is not started by itself at the next boot, and by no other unit either.
+    /// Returns `unit` if it is active but would not be started at the next boot, either directly or by another unit.
     async fn not_started<'a>(&self, target: &HostTarget, unit: &'a str) -> Result<Option<&'a str>, Error> {
         let state = self.ask(target, &["systemctl", "is-enabled", unit]).await?;
         if !matches!(state.stdout.trim(), "disabled" | "masked" | "masked-runtime" | "enabled-runtime") {
@@ -112,6 +116,7 @@ impl Hosts {
         Ok((active?.stdout.trim() == "active" && is_alone).then_some(unit))
     }
 
+    /// Returns whether a swap entry is harmless, because `failSwapOn` is false or `swap.target` is masked.
     async fn may_swap(&self, target: &HostTarget, as_root: bool) -> Result<bool, Error> {
         let grep = [&["grep", "-hisE", "fail-?swap-?on"], &SETTINGS[..]].concat();
         let grep = if as_root { self.as_root(target, &grep).await? } else { grep };
@@ -121,7 +126,7 @@ impl Hosts {
     }
 }
 
-/// A line of fstab(5).
+/// An entry in fstab(5).
 #[derive(Debug, Clone, Copy)]
 struct FstabLine<'a> {
     source: &'a str,
@@ -148,7 +153,7 @@ impl FstabLine<'_> {
         self.kind == "swap" && !self.has(&["noauto"])
     }
 
-    /// Whether the start of the host needs a device that is not mounted now.
+    /// Returns whether booting requires this entry's device and it is not currently mounted.
     fn is_needed(&self, mounts: &str) -> bool {
         let is_device = self.source.starts_with("/dev/") || self.source.contains("UUID=");
         let is_device = is_device || self.source.contains("LABEL=");

@@ -1,4 +1,5 @@
-//! Host keys that are not accepted any more: the file of `RevokedHostKeys`, a list of public keys or a key revocation list (KRL).
+//! Checks host keys against the `RevokedHostKeys` file, which is either a list of public keys or a key revocation list
+//! (KRL).
 
 use crate::backend::process;
 use russh::keys::{Certificate, PublicKey, PublicKeyOrCertificate};
@@ -9,11 +10,12 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-/// What a KRL begins with (OpenSSH's `PROTOCOL.krl`).
+/// The magic bytes at the start of a KRL (see OpenSSH's `PROTOCOL.krl`).
 const KRL: &[u8] = b"SSHKRL\n\0";
-/// For `ssh-keygen`, which only reads the list.
+/// The timeout for `ssh-keygen`, which only has to read the list.
 const LIMIT: Duration = Duration::from_secs(5);
 
+/// Returns whether `file` revokes the presented key, its certificate or the certificate's authority.
 pub(super) async fn is_revoked(file: &Path, shown: &PublicKeyOrCertificate) -> Result<bool, String> {
     let list = tokio::fs::read(file).await.map_err(|error| error.to_string())?;
     let certificate = shown.certificate();
@@ -45,7 +47,8 @@ fn in_list(list: &str, keys: &[PublicKey]) -> Result<bool, String> {
     Ok(false)
 }
 
-/// `ssh-keygen -Q`: status 0 = not revoked, 1 = revoked, which it says.
+/// Queries the KRL with `ssh-keygen -Q`, which exits 0 for a valid key, and prints `REVOKED` and exits 1 for a revoked
+/// one.
 async fn in_krl(file: &Path, key: &str) -> Result<bool, String> {
     let fail = |error: std::io::Error| match error.kind() {
         ErrorKind::NotFound => "ssh-keygen, which reads it, is not installed".to_owned(),

@@ -1,5 +1,7 @@
-//! The way to a host: login, port, keys and jump hosts, from our configuration, else from the operator's own (`ssh -G`), else
-//! OpenSSH's defaults.
+//! Resolves the routes to a host: user, port, keys and jump hosts.
+//!
+//! Settings come from pitstop's configuration, then the user's OpenSSH configuration (`ssh -G`), then OpenSSH's
+//! defaults.
 
 use super::ask::PendingQuestions;
 use super::known_hosts::{self, HostNames, KnownHosts};
@@ -15,58 +17,60 @@ use crate::domain::report::FailureKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// So many jump hosts at most; a configuration that leads in circles ends here.
+/// The maximum number of jump hosts in a route. This also stops cyclic configurations.
 const MOST_JUMPS: usize = 6;
 
-/// A way to a node's host.
+/// A chain of SSH connections that ends at a node's host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HostRoute {
-    /// The outermost first.
+    /// The jump hosts, outermost first.
     pub(super) jumps: Vec<Hop>,
     pub(super) host: Hop,
-    /// The node's name led here, not one of its addresses: another cluster may have a host of that name.
+    /// Whether the route uses the node's name rather than one of its addresses. A host of that name could belong to
+    /// another cluster.
     pub(super) is_by_name: bool,
 }
 
-/// One SSH connection of a way.
+/// One SSH connection in a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hop {
     pub(super) target: HostTarget,
-    /// The node behind it; `None` = a jump host.
+    /// The node at this hop, or `None` for a jump host.
     pub(super) node: Option<NodeName>,
     pub(super) user: String,
-    /// The program that is the connection; `None` = TCP, or through the hop before.
+    /// The `ProxyCommand` that carries the connection. If `None`, it uses TCP or the previous hop.
     pub(super) proxy_command: Option<String>,
-    /// What `ssh` is asked for to get there.
+    /// The destination as it would be passed to `ssh`.
     pub(super) asked: String,
     pub(super) names: HostNames,
-    /// Other names of the same host: a key that is recorded under one of them is known too.
+    /// Other names of the same host. A key recorded under any of them is accepted.
     also: Vec<HostNames>,
     pub(super) known_hosts: Vec<PathBuf>,
-    /// A file of host keys that are not accepted any more.
+    /// The `RevokedHostKeys` file.
     pub(super) revoked: Option<PathBuf>,
     pub(super) known_hosts_command: Option<(String, SshTokens)>,
     pub(super) record: Option<PathBuf>,
     pub(super) identity_files: Vec<PathBuf>,
     pub(super) certificates: Vec<PathBuf>,
-    /// The agent's socket; `None` = none.
+    /// The agent's socket, or `None` if no agent is used.
     pub(super) agent: Option<PathBuf>,
-    /// Only the agent's keys that are also named files are offered.
+    /// Whether to offer only those agent keys that match an identity file.
     pub(super) identities_only: bool,
     pub(super) connect_timeout: Option<Duration>,
 }
 
 impl Hop {
-    /// Its own names first.
+    /// Returns all names of the host, starting with this hop's own.
     pub(super) fn all_names(&self) -> impl Iterator<Item = &HostNames> {
         std::iter::once(&self.names).chain(&self.also)
     }
 }
 
-/// A host as somebody names it.
+/// A destination before the SSH configuration is applied.
 #[derive(Clone)]
 struct Asked<'a> {
     host: String,
+    /// An address to connect to instead of the configured `HostName`.
     at: Option<String>,
     port: Option<u16>,
     user: Option<String>,
@@ -74,6 +78,7 @@ struct Asked<'a> {
 }
 
 impl Asked<'_> {
+    /// Parses a jump host of the form `[ssh://][user@]host[:port]`.
     fn jump(text: &str) -> Self {
         let text = text.strip_prefix("ssh://").unwrap_or(text);
         let (user, address) = match text.rsplit_once('@') {
@@ -85,8 +90,10 @@ impl Asked<'_> {
     }
 }
 
-/// The ways to a node's host, the likeliest first: by its name where the SSH configuration or a recorded key knows that, by its
-/// addresses, and by its name where only the resolver may know it.
+/// Returns the routes to a node's host, most likely first.
+///
+/// The node's name comes first if the SSH configuration or a known hosts file mentions it, followed by the node's
+/// addresses. Otherwise the name depends on DNS alone and comes last.
 pub(super) async fn find(options: &SshOptions, target: &HostTarget) -> Result<Vec<HostRoute>, Error> {
     let asked = |host: &String, at: Option<&String>| Asked {
         host: host.clone(),
@@ -100,7 +107,7 @@ pub(super) async fn find(options: &SshOptions, target: &HostTarget) -> Result<Ve
     for host in &target.also {
         let (found, named) = match way(options, target, asked(host, None)).await {
             Ok(found) => found,
-            // another one may be good
+            // Another address may still be valid.
             Err(error) if error.kind == FailureKind::Denied => continue,
             Err(error) => return Err(error),
         };
@@ -112,7 +119,7 @@ pub(super) async fn find(options: &SshOptions, target: &HostTarget) -> Result<Ve
         let is_bare = found.host.target.host == *host && found.host.proxy_command.is_none();
         let is_known = has_entry || !is_bare || is_recorded(&found.host);
         by_name.push((is_known, found));
-        // the entry says how to log in, and the cluster where the host is
+        // Combine the login settings of the `Host` entry with the address that the cluster reports.
         if has_entry && is_bare {
             by_name.push((true, way(options, target, asked(host, Some(&target.host))).await?.0));
         }
@@ -124,7 +131,7 @@ pub(super) async fn find(options: &SshOptions, target: &HostTarget) -> Result<Ve
     for way in &mut ways {
         way.host.also = names.iter().filter(|names| **names != way.host.names).cloned().collect();
     }
-    // the nodes of a simulated cluster are called as somebody's real ones may be
+    // Simulated nodes may share their names with real hosts, so stay on loopback.
     if is_here(&target.host) {
         ways.retain(|way| is_here(&way.host.target.host));
     }
@@ -140,6 +147,7 @@ fn is_recorded(hop: &Hop) -> bool {
         .is_ok_and(|known| !known.algorithms([&hop.names]).is_empty() || known.has_authority([&hop.names]))
 }
 
+/// Resolves the route to one destination, and returns it with the OpenSSH settings of its last hop.
 async fn way(
     options: &SshOptions,
     target: &HostTarget,
@@ -149,7 +157,7 @@ async fn way(
     let (mut host, advice) = hop(options, asked).await?;
     let mut pending: Vec<String> = options.jump.clone().unwrap_or_else(|| advice.jump.clone());
     let mut jumps = Vec::new();
-    // from the node outwards
+    // Walk outwards from the node.
     while let Some(name) = pending.pop() {
         if jumps.len() >= MOST_JUMPS {
             let words = format!("more than {MOST_JUMPS} jump hosts");
@@ -161,7 +169,7 @@ async fn way(
             pending = advice.jump;
         }
     }
-    // the others are reached through the one before them; no jump hosts by our configuration means none by a program either
+    // Only the outermost hop may use a `ProxyCommand`. Configuring an empty jump host list disables it as well.
     let inner = jumps.len().saturating_sub(1);
     jumps.iter_mut().take(inner).for_each(|jump| jump.proxy_command = None);
     if !jumps.is_empty() || options.jump.is_some() {
@@ -171,8 +179,10 @@ async fn way(
     Ok((HostRoute { jumps, host, is_by_name }, advice))
 }
 
-/// The failure that tells most of several ways: where a login was tried, else where the machine answered. Of equal ones an
-/// address's, and only its question stays.
+/// Selects the most informative error from several failed routes.
+///
+/// A failed login ranks above a refused connection, which ranks above no response. Ties go to a route by address. Host
+/// key prompts from the other routes are dismissed.
 pub(super) fn why(failed: Vec<(&HostRoute, Error)>, desk: &PendingQuestions, target: &HostTarget) -> Error {
     let told = |(way, error): &(&HostRoute, Error)| {
         let answer = match error.no_login {
@@ -198,6 +208,7 @@ pub(super) fn why(failed: Vec<(&HostRoute, Error)>, desk: &PendingQuestions, tar
     error
 }
 
+/// Validates a destination and resolves its connection settings.
 async fn hop(options: &SshOptions, asked: Asked<'_>) -> Result<(Hop, Advice), Error> {
     let called = asked.node.map_or_else(|| format!("jump host {}", asked.host), |node| node.0.clone().into());
     let refuse = |what: &str| {
@@ -255,7 +266,7 @@ async fn hop(options: &SshOptions, asked: Asked<'_>) -> Result<(Hop, Advice), Er
     Ok((hop, advice))
 }
 
-/// The local user: the login where nothing says otherwise.
+/// Returns the name of the local user, which is the default SSH user.
 pub(super) fn local_user() -> String {
     let named = std::env::var("USER").ok().filter(|name| !name.is_empty());
     named.or_else(account).unwrap_or_else(|| "root".to_owned())
@@ -283,10 +294,10 @@ fn identity_files(options: &SshOptions, advice: &Advice) -> Vec<PathBuf> {
     if !options.identity_files.is_empty() {
         return options.identity_files.clone();
     }
-    // the public half alone names a key of an agent
+    // A public key file alone is enough to select a key in the agent.
     let is_there = |path: &PathBuf| path.exists() || with_suffix(path, ".pub").exists();
     if advice.identity_files.iter().any(is_there) {
-        // ssh names its defaults too, whether they exist or not
+        // `ssh -G` also lists the default files, whether or not they exist.
         return advice.identity_files.iter().filter(|path| is_there(path)).cloned().collect();
     }
     let usual =

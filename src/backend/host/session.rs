@@ -1,4 +1,4 @@
-//! One SSH connection: opened only to a host whose key is recorded, and the channels over it.
+//! An SSH connection and its channels. The connection is only established if the host key is known.
 
 use super::ask::PendingQuestions;
 use super::auth::log_in;
@@ -22,32 +22,36 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-/// For a connection to be accepted, unless the configuration says otherwise.
+/// The default timeout for a host to accept a connection.
 const CONNECT: Duration = Duration::from_secs(10);
-/// For the host's word and the login, which a slow directory or DNS may hold up for half of it. A host that goes down in the middle
-/// of it is noticed after this time.
+/// The timeout for the handshake and authentication. A slow directory service or DNS can take half of it, and a host
+/// that goes down mid-login is only detected when it expires.
 const LOGIN: Duration = Duration::from_mins(1);
-/// OpenSSH's own `MaxSessions`; a server that gives fewer is found out.
+/// OpenSSH's default `MaxSessions`. A lower limit on the server is detected at runtime.
 const MOST_COMMANDS: usize = 10;
 const OPEN: Duration = Duration::from_secs(5);
+/// The keepalive interval, and the number of missed replies after which the connection is closed.
 const KEEPALIVE: (Duration, usize) = (Duration::from_secs(5), 3);
 
-/// An open connection, logged in.
+/// An open, authenticated SSH connection.
 pub(super) struct HostSession {
     handle: Handle<HostKeyGuard>,
+    /// The address or jump host chain that the session was opened for.
     pub(super) asked: String,
-    /// What `ssh` is asked for to get there, and the name or address behind it.
+    /// The destination as it would be passed to `ssh`, and the host name or address it resolved to.
     pub(super) host: (String, String),
-    /// The session that carries it; kept open as long as this one.
+    /// The jump host session that carries this one, held to keep it open.
     _via: Option<Arc<Self>>,
     pub(super) used: AtomicBool,
     carries_tunnels: AtomicBool,
+    /// The number of concurrent commands that the server is assumed to allow.
     most: AtomicUsize,
     turns: Arc<Semaphore>,
     pub(super) uid: tokio::sync::OnceCell<u32>,
 }
 
 impl HostSession {
+    /// Performs the handshake over `stream`, verifies the host key and authenticates, all within `LOGIN_TIMEOUT`.
     pub(super) async fn open(
         hop: &Hop,
         asked: String,
@@ -84,7 +88,7 @@ impl HostSession {
         let config = Arc::new(config(&all.algorithms(hop.all_names()), all.has_authority(hop.all_names())));
         let refused = Refused::default();
         let guard = HostKeyGuard::new(known, hop, Arc::clone(&refused));
-        // a tunnel that ends says nothing of its other end
+        // A tunnel that closes indicates nothing about the host at its far end.
         let is_direct = via.is_none() && hop.proxy_command.is_none();
         let limit = hop.connect_timeout.unwrap_or(LOGIN);
         let opened = timeout(limit, client::connect_stream(config, stream, guard)).await;
@@ -117,11 +121,13 @@ impl HostSession {
         self.handle.is_closed()
     }
 
+    /// Returns whether the session was used since the last call, and resets the flag. A session that has opened a
+    /// tunnel always counts as used.
     pub(super) fn was_used(&self) -> bool {
         self.used.swap(false, Ordering::Relaxed) || self.carries_tunnels.load(Ordering::Relaxed)
     }
 
-    /// A channel for a command. A server gives so many at a time (`MaxSessions`), and the others wait for their turn.
+    /// Opens a channel for a command, waiting if the server's `MaxSessions` limit has been reached.
     pub(super) async fn command_channel(
         &self,
         target: &HostTarget,
@@ -133,10 +139,11 @@ impl HostSession {
             let is_full = |opened: &_| matches!(opened, Ok(Err(russh::Error::ChannelOpenFailure(_))));
             let mut opened = open().await;
             if is_full(&opened) {
-                // OpenSSH counts a session that has ended until it has read all that came with the end: by its answer it has
+                // OpenSSH counts a closed session until it has processed all pending input. It has done so by the time
+                // it replies, so retry once.
                 opened = open().await;
             }
-            // one turn always stays: nobody would be left to end, and to let the others go on
+            // Keep at least one permit, or the waiting commands would deadlock.
             let lowers = |most: usize| most.checked_sub(1).filter(|most| *most > 0);
             if is_full(&opened) && self.most.fetch_update(Ordering::AcqRel, Ordering::Acquire, lowers).is_ok()
             {
@@ -147,6 +154,7 @@ impl HostSession {
         }
     }
 
+    /// Opens a stream to `host:port` that is forwarded through this session.
     pub(super) async fn tunnel(&self, target: &HostTarget, host: &str, port: u16) -> Result<Stream, Error> {
         let opened = self.handle.channel_open_direct_tcpip(host, u32::from(port), "127.0.0.1", 0);
         let channel = opened_in_time(target, timeout(OPEN, opened).await)?;
@@ -155,12 +163,12 @@ impl HostSession {
     }
 
     pub(super) async fn leave(&self) {
-        // an error means that it is gone already
+        // An error means that the connection is already closed.
         let _ = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
     }
 }
 
-/// A stream to a host: dialled, by its program, or through a session that is open already.
+/// Opens a stream to a hop through the jump session `via`, through its `ProxyCommand`, or over TCP.
 pub(super) async fn reach(
     hop: &Hop,
     via: Option<&Arc<HostSession>>,
@@ -190,7 +198,7 @@ fn late(hop: &Hop, what: &str, limit: Duration) -> Error {
     Error::timeout("connect to", hop.target.label(), what, limit).without_login(Some(NoLogin::Silent))
 }
 
-/// What a connection that was not made tells of its other end. An error of the resolver has no kind of its own.
+/// Classifies a failed connection attempt. DNS errors have no `ErrorKind` of their own and are matched by message.
 fn no_way(error: &std::io::Error) -> Option<NoLogin> {
     match error.kind() {
         ErrorKind::ConnectionRefused => Some(NoLogin::Refused),
@@ -213,10 +221,11 @@ fn opened_in_time<T>(
     }
 }
 
-/// Algorithms in our order, but those that are recorded for the host before all others; never SHA-1. So a host shows a
-/// key that can be compared, as long as it has one (OpenSSH `sshconnect2.c`, `order_hostkeyalgs`).
+/// Builds the client configuration, excluding SHA-1 host key algorithms.
 ///
-/// Certificates are asked for only where an authority is recorded for the host; then they come before plain keys.
+/// Algorithms with a recorded key are preferred, so that the host presents a key that can be verified if it has one
+/// (see `order_hostkeyalgs` in OpenSSH's `sshconnect2.c`). Certificates are requested only if an authority is recorded
+/// for the host, and then take precedence over plain keys.
 fn config(recorded: &[String], has_authority: bool) -> Config {
     let strong = |key: &&Algorithm| !matches!(key, Algorithm::Rsa { hash: None } | Algorithm::Dsa);
     let mut keys: Vec<Algorithm> = Preferred::DEFAULT.key.iter().filter(strong).cloned().collect();
@@ -242,6 +251,7 @@ fn config(recorded: &[String], has_authority: bool) -> Config {
     }
 }
 
+/// Converts a russh error from the operation `op` into an `Error`.
 pub(super) fn failed(op: &'static str, target: &HostTarget, error: &russh::Error) -> Error {
     let (kind, message, hint) = match error {
         russh::Error::ChannelOpenFailure(ChannelOpenFailure::AdministrativelyProhibited) => (
@@ -286,7 +296,7 @@ mod tests {
         };
         assert_eq!(names(&[])[0], "ssh-ed25519");
         assert_eq!(names(&["ssh-rsa"])[..2], ["rsa-sha2-512", "rsa-sha2-256"]);
-        // among those recorded, our own order decides
+        // The recorded algorithms keep their default relative order.
         let both = names(&["ssh-rsa", "ecdsa-sha2-nistp384"]);
         assert_eq!(both[..3], ["ecdsa-sha2-nistp384", "rsa-sha2-512", "rsa-sha2-256"]);
         assert!(!names(&["ssh-rsa"]).contains(&"ssh-rsa".to_owned()));

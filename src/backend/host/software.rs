@@ -1,4 +1,4 @@
-//! What a host has of Kubernetes, and where it gets it. Read-only.
+//! Read-only inspection of a host's Kubernetes packages and package repositories.
 
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::backend::error::Error;
@@ -10,6 +10,7 @@ use crate::domain::version::Version;
 
 const SOURCES: [&str; 4] =
     ["/etc/apt/sources.list", "/etc/apt/sources.list.d", "/etc/yum.repos.d", "/etc/zypp/repos.d"];
+/// The locations where kubelet flags may be set.
 const FLAGS: [&str; 5] = [
     "/etc/default/kubelet",
     "/etc/sysconfig/kubelet",
@@ -17,6 +18,7 @@ const FLAGS: [&str; 5] = [
     "/etc/systemd/system/kubelet.service.d",
     "/usr/lib/systemd/system/kubelet.service.d",
 ];
+/// The files that may specify the container runtime endpoint.
 const RUNTIME: [&str; 3] = [
     "/var/lib/kubelet/config.yaml",
     "/var/lib/kubelet/instance-config.yaml",
@@ -24,6 +26,9 @@ const RUNTIME: [&str; 3] = [
 ];
 
 impl Hosts {
+    /// Fetches the packages, repositories, disk usage and kubelet settings that an upgrade depends on.
+    ///
+    /// Fails if the host has no supported package manager or the SSH user cannot run commands as root.
     pub async fn software(&self, node: &NodeRow) -> Result<Software, Error> {
         let target = self.target(node);
         let programs: Vec<&str> = [&["ls"], &PROGRAMS.map(|(path, _)| path)[..]].concat();
@@ -69,14 +74,15 @@ impl Hosts {
         })
     }
 
-    /// The versions of kubeadm of these minors in the host's own repositories.
+    /// Lists the kubeadm versions of the given minor releases that the host's repositories provide.
     pub async fn offered(&self, node: &NodeRow, minors: [u32; 2]) -> Result<Vec<Version>, Error> {
         let task = self.software(node).await?.offers(minors);
         let argv: Vec<&str> = task.argv.iter().map(String::as_str).collect();
         Ok(Software::offered(&self.ask(&self.target(node), &argv).await?.stdout))
     }
 
-    /// What kubeadm there brings beside a version; empty = it is of another minor, and does not know.
+    /// Lists the images that the host's kubeadm uses for a Kubernetes version. Returns an empty list if kubeadm is from
+    /// another minor release.
     pub async fn images(&self, node: &NodeRow, to: Version) -> Result<Vec<Image>, Error> {
         let target = self.target(node);
         let own = self.ask(&target, &["kubeadm", "version", "-o", "short"]).await?;
@@ -104,14 +110,16 @@ fn clean_lines(text: &str) -> String {
     text.lines().map(clean).collect::<Vec<_>>().join("\n")
 }
 
-/// `containerRuntimeEndpoint: "unix:///run/x.sock"` or `container-runtime-endpoint=unix:///run/x.sock`.
+/// Parses the value of `containerRuntimeEndpoint: "unix:///run/x.sock"` or
+/// `container-runtime-endpoint=unix:///run/x.sock`.
 fn endpoint(line: &str) -> Option<String> {
     let (_, value) = line.split_once(['=', ':'])?;
     let value = clean(value.trim().trim_matches('"'));
     (!value.is_empty()).then_some(value)
 }
 
-/// A line of a file: `/etc/apt/sources.list.d/kubernetes.list:deb […] https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /`.
+/// Parses a Kubernetes repository from a line of `grep` output, such as `/etc/apt/sources.list.d/kubernetes.list:deb
+/// https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /`.
 fn source(line: &str) -> Option<RepositoryFile> {
     let (file, text) = line.split_once(':')?;
     if text.trim_start().starts_with('#') || text.contains("cri-o") {

@@ -1,7 +1,7 @@
-//! The operator's own SSH configuration, as OpenSSH itself reads it: `ssh -G HOST`.
+//! Reads the user's OpenSSH configuration by running `ssh -G HOST`.
 //!
-//! Parsing `ssh_config` anew would get `Match`, `Include` and tokens wrong. The program is started with plain words, never
-//! through a shell; a name that could be taken for an option, or that no host can have, is refused before.
+//! Reimplementing the `ssh_config` parser would get `Match`, `Include` and tokens wrong. `ssh` is never run through a
+//! shell, and names that are invalid or could be mistaken for an option are rejected beforehand.
 
 use super::tokens::{Connection, SshTokens};
 use crate::backend::error::Error;
@@ -10,19 +10,19 @@ use crate::domain::report::FailureKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Usually 5 ms; a `Match exec` of the operator may take longer.
+/// The timeout for `ssh -G`. It typically takes 5 ms, but `Match exec` can be slower.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The `ssh` program that is asked for its configuration.
+/// The `ssh` program used to resolve the user's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenSsh {
-    /// The program, by name or path. Not there = our own settings alone decide.
+    /// The name or path of the program. If it is not installed, only pitstop's settings apply.
     pub program: PathBuf,
-    /// A configuration file instead of the usual ones (`-F`).
+    /// A configuration file that replaces the default ones (`-F`).
     pub config: Option<PathBuf>,
 }
 
-/// What OpenSSH would do for a host, as far as it matters here.
+/// The relevant OpenSSH settings for one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Advice {
     pub(super) user: Option<String>,
@@ -34,7 +34,7 @@ pub(super) struct Advice {
     pub(super) agent: Option<AgentAdvice>,
     pub(super) certificates: Vec<PathBuf>,
     pub(super) known_hosts: Vec<PathBuf>,
-    /// The file of host keys that are not accepted any more.
+    /// The `RevokedHostKeys` file.
     pub(super) revoked: Option<PathBuf>,
     pub(super) known_hosts_command: Option<String>,
     pub(super) tokens: SshTokens,
@@ -44,32 +44,37 @@ pub(super) struct Advice {
 }
 
 impl Advice {
+    /// Returns whether both have the same settings, ignoring the host name and tokens.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let bare = |advice: &Self| Self { hostname: None, tokens: SshTokens::default(), ..advice.clone() };
         bare(self) == bare(other)
     }
 }
 
+/// An explicit `IdentityAgent` setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AgentAdvice {
     None,
     Socket(PathBuf),
 }
 
-/// Whether a name can be a host's: letters, digits, dots, hyphens, underscores; colons and a zone for IPv6. Never one that
-/// begins like an option.
+/// Returns whether `name` is a plausible host name or IP address.
+///
+/// Allows letters, digits, dots, hyphens and underscores, plus colons and a zone for IPv6. A leading hyphen is rejected
+/// because it would be parsed as an option.
 pub(crate) fn is_host_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:%".contains(c);
     !name.is_empty() && name.len() <= 255 && !name.starts_with('-') && name.chars().all(is_plain)
 }
 
+/// Returns whether `name` is safe to pass to `ssh` as a user name.
 pub(super) fn is_user_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@\\+$".contains(c);
     !name.is_empty() && !name.starts_with('-') && name.chars().all(is_plain)
 }
 
 impl OpenSsh {
-    /// Asks; `None` = there is no such program.
+    /// Runs `ssh -G` for `host`. Returns `None` if the program is not installed.
     pub(super) async fn advise(
         &self,
         host: &str,
@@ -85,7 +90,7 @@ impl OpenSsh {
         if let Some(port) = port {
             command.arg("-p").arg(port.to_string());
         }
-        // `Match user` and tokens depend on it
+        // `Match user` and some tokens depend on the user.
         if let Some(user) = user {
             command.arg("-l").arg(user);
         }
@@ -100,7 +105,7 @@ impl OpenSsh {
         };
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
-            // the last line only says that it ends there
+            // Prefer the line that locates the error. The last line only reports that `ssh` is terminating.
             let mut lines = said.lines().filter(|line| !line.trim().is_empty());
             let line = lines.find(|line| line.contains(": line ")).or_else(|| said.lines().last());
             let line = line.unwrap_or("ssh -G failed");
@@ -112,7 +117,8 @@ impl OpenSsh {
     }
 }
 
-/// `ssh -G` prints one lower-case key and its value a line; names of files with the tokens that are in them.
+/// Parses the output of `ssh -G`, which has one lowercase key and its value per line. Tokens in file names are not yet
+/// expanded.
 fn parse(text: &str, asked: &str) -> Result<Advice, String> {
     let lines: Vec<(&str, &str)> = text
         .lines()
@@ -159,7 +165,7 @@ fn parse(text: &str, asked: &str) -> Result<Advice, String> {
     })
 }
 
-/// The files of a line: names with blanks stand there without quotes, so the longest one that exists counts.
+/// Splits a list of paths. `ssh -G` does not quote paths that contain spaces, so the longest one that exists is chosen.
 fn files(line: &str, tokens: &SshTokens) -> Result<Vec<PathBuf>, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let (mut found, mut at) = (Vec::new(), 0);
@@ -173,7 +179,7 @@ fn files(line: &str, tokens: &SshTokens) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// `IdentityAgent`: a socket, a variable that names one (`$X`), the usual variable, or none at all.
+/// Parses `IdentityAgent`, which is a socket path, an environment variable (`$X`), `SSH_AUTH_SOCK` or `none`.
 fn agent(lines: &[(&str, &str)], tokens: &SshTokens) -> Result<Option<AgentAdvice>, String> {
     let Some((_, value)) = lines.iter().find(|(key, _)| *key == "identityagent") else { return Ok(None) };
     Ok(match *value {

@@ -1,30 +1,34 @@
-//! A tar stream on its way: whether it is whole, and the digest of each file in it.
+//! Validates a tar stream as it arrives and computes the digest of each file in it.
 //!
-//! Source: POSIX `pax` interchange format (`ustar` headers, records of kind `x`), and GNU tar's long names (kind `L`).
+//! Sources: the POSIX `pax` interchange format (`ustar` headers and type `x` records) and GNU tar's long names (type
+//! `L`).
 
 use crate::backend::store::part::hex;
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 
 const BLOCK: usize = 512;
+/// The maximum size in bytes of a long name or pax header that is buffered.
 const LONGEST: u64 = 64 * 1024;
 
-/// Follows the headers of a tar stream: counts entries, digests files, and knows whether it ended properly.
+/// A streaming tar parser that counts entries, hashes files and detects truncation.
 #[derive(Default)]
 pub(super) struct TarCheck {
     block: Vec<u8>,
-    /// Bytes of content until the next header, padding aside.
+    /// The bytes left in the current entry, excluding padding.
     content: u64,
     now: Content,
     long_name: Option<String>,
     entries: u64,
+    /// Hex-encoded SHA-256 digests by file name.
     files: BTreeMap<String, String>,
     zero_blocks: u64,
     defect: Option<String>,
 }
 
-/// A regular file of the root user as an entry of a tar file, to stand before others. The name has 100 bytes at most; `written`
-/// is in seconds of Unix time.
+/// Encodes a root-owned regular file as a tar entry that can be prepended to an archive.
+///
+/// `name` is truncated to 100 bytes, and `mtime` is in seconds since the Unix epoch.
 pub(super) fn entry(name: &str, content: &[u8], written: i64) -> Vec<u8> {
     let mut header = [0_u8; BLOCK];
     let mut put = |at: usize, bytes: &[u8]| header[at..at + bytes.len()].copy_from_slice(bytes);
@@ -34,7 +38,7 @@ pub(super) fn entry(name: &str, content: &[u8], written: i64) -> Vec<u8> {
     put(116, b"0000000\0");
     put(124, format!("{:011o}\0", content.len()).as_bytes());
     put(136, format!("{:011o}\0", written.max(0)).as_bytes());
-    // the sum is made with blanks in its own place; then the kind of a regular file
+    // The checksum is computed with its own field set to spaces. The trailing `0` is the type flag of a regular file.
     put(148, b"        0");
     put(257, b"ustar\x0000");
     let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
@@ -43,18 +47,20 @@ pub(super) fn entry(name: &str, content: &[u8], written: i64) -> Vec<u8> {
     [&header[..], content, &[0; BLOCK][..padding]].concat()
 }
 
+/// The content of the entry being read.
 #[derive(Default)]
 enum Content {
     #[default]
     Other,
     File(String, Box<Context>),
-    /// A name of the next entry (GNU).
+    /// A GNU long name for the next entry.
     LongName(Vec<u8>),
-    /// Records about the next entry (pax).
+    /// Pax records for the next entry.
     Records(Vec<u8>),
 }
 
 impl TarCheck {
+    /// Processes the next chunk of the stream, which may have any length.
     pub(super) fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let count = (BLOCK - self.block.len()).min(bytes.len());
@@ -87,7 +93,7 @@ impl TarCheck {
 
     fn begin(&mut self, header: &[u8], size: u64) {
         let kind = header[156];
-        // names longer than 100 characters come in a block of their own kind
+        // Long names (over 100 characters) and pax records have their own headers, but are not entries.
         let is_entry = !matches!(kind, b'L' | b'K' | b'x' | b'g');
         self.entries += u64::from(is_entry);
         self.now = match kind {
@@ -127,7 +133,7 @@ impl TarCheck {
         }
     }
 
-    /// The number of entries and the files' digests, or in words why the stream is not a whole archive.
+    /// Returns the number of entries and the file digests, or a message if the archive is invalid, truncated or empty.
     pub(super) fn finish(self) -> Result<(u64, BTreeMap<String, String>), String> {
         if let Some(defect) = self.defect {
             return Err(defect);
@@ -150,26 +156,26 @@ fn text_until_zero(bytes: &[u8]) -> String {
 
 fn name(header: &[u8]) -> String {
     let (name, prefix) = (text_until_zero(&header[..100]), text_until_zero(&header[345..500]));
-    // GNU's own headers keep times where POSIX keeps the prefix
+    // GNU headers store timestamps where POSIX headers store the prefix.
     let is_posix = header.get(257..263) == Some(b"ustar\0".as_slice());
     if prefix.is_empty() || !is_posix { name } else { format!("{prefix}/{name}") }
 }
 
-/// The record `path` of pax records: `LENGTH path=NAME`, each on a line.
+/// Extracts the path from pax records, where it is a line of the form `LENGTH path=NAME`.
 fn path_record(records: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(records);
     let mut paths = text.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix("path="));
     paths.next().map(crate::domain::text::clean)
 }
 
-/// The size of the content that follows a header; `None` = it is no header.
+/// Returns the content size from a header, or `None` if `block` is not a valid header.
 fn header_size(block: &[u8]) -> Option<u64> {
     if block.get(257..262) != Some(b"ustar") {
         return None;
     }
     let field = block.get(124..136)?;
     if field[0] & 0x80 != 0 {
-        // GNU's binary form for sizes from 8 GiB on
+        // GNU tar uses a binary encoding for sizes of 8 GiB and above.
         return Some(field[4..].iter().fold(0, |size, byte| size << 8 | u64::from(*byte)));
     }
     let text = std::str::from_utf8(field).ok()?;

@@ -1,25 +1,28 @@
-//! Tokens and variables in the names of files and the commands of an ssh_config (ssh_config(5), TOKENS and ENVIRONMENT VARIABLES):
-//! `ssh -G` prints most of them as they are written.
+//! Expands tokens and environment variables in `ssh_config` paths and commands, most of which `ssh -G` prints verbatim.
+//!
+//! See TOKENS and ENVIRONMENT VARIABLES in `ssh_config(5)`.
 
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use std::env::var;
 use std::path::PathBuf;
 
+/// The values of the `%` tokens for one connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SshTokens {
     values: Vec<(char, String)>,
     home: String,
 }
 
-/// What a connection is, as far as tokens tell it.
+/// The connection parameters that tokens can refer to.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Connection<'a> {
+    /// The host as given on the command line, before `HostName` is applied.
     pub(super) asked: &'a str,
     pub(super) host: &'a str,
     pub(super) alias: Option<&'a str>,
     pub(super) port: u16,
     pub(super) user: &'a str,
-    /// `ProxyJump` as it is written.
+    /// The verbatim `ProxyJump` value.
     pub(super) jump: &'a str,
 }
 
@@ -50,16 +53,19 @@ impl SshTokens {
         Self { values, home }
     }
 
+    /// Returns a copy with additional tokens.
     pub(super) fn with(&self, more: impl IntoIterator<Item = (char, String)>) -> Self {
         let mut all = self.clone();
         all.values.extend(more);
         all
     }
 
+    /// Expands tokens and `${VAR}` references. Fails on an unknown token or an unset variable.
     pub(super) fn expand(&self, text: &str) -> Result<String, String> {
         self.replace(text, true)
     }
 
+    /// Expands the tokens in a command, leaving variables to the shell.
     pub(super) fn command(&self, text: &str) -> Result<String, String> {
         self.replace(text, false)
     }
@@ -87,7 +93,7 @@ impl SshTokens {
         Ok(out)
     }
 
-    /// The same for the name of a file, which may begin with `~/`.
+    /// Expands tokens, variables and a leading `~/` in a path.
     pub(super) fn path(&self, text: &str) -> Result<PathBuf, String> {
         let text = self.expand(text)?;
         Ok(match text.strip_prefix("~/") {
@@ -97,6 +103,7 @@ impl SshTokens {
     }
 }
 
+/// Splits a leading `${NAME}` into the name and the remaining text.
 fn variable(text: &str) -> Option<(&str, &str)> {
     text.strip_prefix("${")?.split_once('}')
 }
@@ -105,7 +112,8 @@ fn variable(text: &str) -> Option<(&str, &str)> {
 mod tests {
     use super::*;
 
-    /// `ssh` names the socket that it does not find; nothing is connected to. The name of a socket is shorter than 108 bytes.
+    /// Compares against the control socket path in the error message of `ssh -O check`, so no connection is made.
+    /// Socket paths must be shorter than 108 bytes.
     #[test]
     fn tokens_are_what_ssh_makes_of_them() {
         let to = Connection {

@@ -1,4 +1,4 @@
-//! Whether the host that answers is the one that was meant, and what to tell the engineer when it is not.
+//! Host key verification, and the errors shown when it fails.
 
 use super::ask::PendingQuestions;
 use super::keys::fingerprint;
@@ -17,7 +17,8 @@ use russh::keys::{Certificate, HashAlg, PublicKey, PublicKeyOrCertificate};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// `ssh` shows the key's fingerprint, and records it where it is looked for here.
+/// Returns the hint for an unknown host key. Logging in with `ssh` shows the fingerprint and records the key where
+/// pitstop reads it.
 fn log_in(hop: &Hop) -> String {
     if hop.known_hosts.first().is_some_and(|file| file.as_path() == Path::new("/dev/null")) {
         let host = &hop.target.host;
@@ -28,14 +29,14 @@ fn log_in(hop: &Hop) -> String {
     "log in once with ssh, then retry".to_owned()
 }
 
-/// What was not trusted, and why.
+/// A slot in which the handler stores a rejected key and its verdict.
 pub(super) type Refused = Arc<Mutex<Option<(KeyVerdict, PublicKey)>>>;
 
-/// Decides on the host's key while the connection is being opened.
+/// The russh handler that verifies the host key during the handshake.
 pub(super) struct HostKeyGuard {
-    /// Until the host's key was accepted: such files are long where there are many hosts.
+    /// Cleared once a key is accepted, because known hosts files can be large.
     known: KnownHosts,
-    /// The key with which the connection was opened; no other one may follow on it.
+    /// The key accepted in the initial handshake. Later key exchanges must present the same key.
     accepted: Option<PublicKey>,
     names: Vec<HostNames>,
     revoked: Option<PathBuf>,
@@ -55,6 +56,7 @@ impl HostKeyGuard {
         }
     }
 
+    /// Checks the key against `RevokedHostKeys`, then against `KnownHostsCommand` and the known hosts files.
     async fn judge(
         &mut self,
         shown: &PublicKeyOrCertificate,
@@ -98,8 +100,10 @@ impl HostKeyGuard {
         Ok(self.by_any_name(|names| self.known.check_certificate(names, &shown)))
     }
 
-    /// A key that is recorded under any name of the host is its own, and one that is revoked under any is not. Otherwise the name
-    /// decides by which it was reached: another cluster may have a host of the other name.
+    /// Combines the verdicts for all names of the host.
+    ///
+    /// A key revoked under any name is rejected, and otherwise a key known under any name is accepted. Failing both,
+    /// the name used to connect decides, because the other names may belong to a host in another cluster.
     fn by_any_name(&self, judge: impl Fn(&HostNames) -> KeyVerdict) -> KeyVerdict {
         let mut verdicts: Vec<KeyVerdict> = self.names.iter().map(judge).collect();
         let is_revoked = |verdict: &KeyVerdict| matches!(verdict, KeyVerdict::Revoked(_));
@@ -128,7 +132,8 @@ impl client::Handler for HostKeyGuard {
     }
 }
 
-/// What speaks against a host certificate, apart from whom it names (`PROTOCOL.certkeys`): signature, type, time, options.
+/// Describes why a host certificate is invalid, if it is. Checks the type, critical options, validity period and
+/// signature, but not the principals (see `PROTOCOL.certkeys`).
 fn defect(certificate: &Certificate) -> Option<String> {
     let seconds = u64::try_from(clock::now().0 / 1000).unwrap_or_default();
     if certificate.cert_type() != CertType::Host {
@@ -147,8 +152,9 @@ fn defect(certificate: &Certificate) -> Option<String> {
     certificate.validate_at(seconds, [&signer]).err().map(|_| "its signature does not hold".to_owned())
 }
 
-/// The host is not who it should be: says what is recorded where, and what to do about it. A key that nobody has recorded
-/// may be answered for; everything else is never overridable.
+/// Builds the error for a rejected host key, with the location of the conflicting entry and a hint.
+///
+/// For an unknown key, this also queues a prompt to accept it. Other rejections cannot be overridden.
 pub(super) fn not_trusted(
     verdict: &KeyVerdict,
     key: &PublicKey,
@@ -193,6 +199,7 @@ pub(super) fn not_trusted(
     }
 }
 
+/// Queues a prompt to accept `key`, unless there is no file to store it in.
 fn ask(key: &PublicKey, hop: &Hop, desk: &PendingQuestions) {
     let Some(file) = &hop.record else { return };
     desk.ask(HostQuestion::HostKey(UnknownHost {

@@ -1,6 +1,6 @@
-//! Work on a host that outlives the connection: each command runs in a unit of systemd, which is asked how far it is.
+//! Runs commands in transient systemd units, so that they outlive the SSH connection and can be polled.
 //!
-//! `kubeadm upgrade` must not be cut off half-way (systemd-run(1), journalctl(1)).
+//! `kubeadm upgrade` must not be interrupted midway. See systemd-run(1) and journalctl(1).
 
 use super::output::display_line;
 use super::{CommandOutput, Hosts};
@@ -13,9 +13,10 @@ use crate::domain::report::FailureKind;
 use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 
+/// The state of a transient systemd unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unit {
-    /// How its command ended; `None` = it runs.
+    /// The command's exit code (-1 if it did not exit normally), or `None` while it is running.
     pub ended: Option<i32>,
     invocation: String,
 }
@@ -33,6 +34,7 @@ pub(super) fn systemd_run(unit: &str, options: &[&str]) -> Vec<String> {
 }
 
 impl Hosts {
+    /// Starts `argv` as root in a transient unit and returns without waiting for it to finish.
     pub async fn begin_unit(
         &self,
         node: &NodeRow,
@@ -45,7 +47,7 @@ impl Hosts {
             "--remain-after-exit",
             "--setenv=LC_ALL=C",
             "--setenv=DEBIAN_FRONTEND=noninteractive",
-            // else Ubuntu restarts services whose libraries are new, on nodes that nobody has drained
+            // Otherwise Ubuntu restarts services with updated libraries, even on nodes that are not drained.
             "--setenv=NEEDRESTART_SUSPEND=1",
         ];
         let launcher = systemd_run(unit, &options);
@@ -53,13 +55,14 @@ impl Hosts {
         self.as_root_there(node, &words).await.map(drop)
     }
 
-    /// How a unit is; `None` = there is none of that name.
+    /// Fetches the state of a unit, or `None` if it does not exist.
     pub async fn unit(&self, node: &NodeRow, unit: &str) -> Result<Option<Unit>, Error> {
         let properties = "LoadState,ActiveState,SubState,ExecMainStatus,Result,InvocationID";
         let answer = self.as_root_there(node, &["systemctl", "show", "-p", properties, unit]).await?;
         Ok(read(&answer.stdout))
     }
 
+    /// Fetches the unit's journal lines, with secrets redacted.
     pub async fn unit_lines(&self, node: &NodeRow, unit: &Unit) -> Result<Vec<String>, Error> {
         let of = format!("_SYSTEMD_INVOCATION_ID={}", unit.invocation);
         let answer = self.as_root_there(node, &["journalctl", "--no-pager", "-q", "-o", "cat", &of]).await?;
@@ -67,11 +70,13 @@ impl Hosts {
         Ok(lines.filter(|line| !line.trim().is_empty()).collect())
     }
 
+    /// Unloads a finished unit so that its name can be reused.
     pub async fn forget_unit(&self, node: &NodeRow, unit: &Unit, name: &str) -> Result<(), Error> {
         let verb = if unit.ended == Some(0) { "stop" } else { "reset-failed" };
         self.as_root_there(node, &["systemctl", verb, name]).await.map(drop)
     }
 
+    /// Runs `argv` as root and fails unless it exits 0.
     async fn as_root_there(&self, node: &NodeRow, argv: &[&str]) -> Result<CommandOutput, Error> {
         let target = self.target(node);
         let argv = self.as_root(&target, argv).await?;
@@ -80,7 +85,7 @@ impl Hosts {
     }
 }
 
-/// Reads `systemctl show`.
+/// Parses the output of `systemctl show`. Returns `None` if the unit does not exist.
 fn read(text: &str) -> Option<Unit> {
     let value = |key: &str| {
         let found = text.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
@@ -92,7 +97,7 @@ fn read(text: &str) -> Option<Unit> {
     let status = value("ExecMainStatus").parse().unwrap_or(-1);
     let ended = match (value("ActiveState"), value("SubState")) {
         ("active", "exited") | ("inactive", _) => Some(status),
-        // ended by a signal, its status is the signal's number
+        // After a signal, the status is the signal number rather than an exit code.
         ("failed", _) => Some(if value("Result") == "exit-code" { status } else { -1 }),
         _ => None,
     };
@@ -100,6 +105,7 @@ fn read(text: &str) -> Option<Unit> {
 }
 
 impl Unit {
+    /// Returns the error for a unit that disappeared from the host while it was being polled.
     pub fn lost(node: &NodeRow) -> Error {
         let why = "the host does not know of it any more: it was perhaps rebooted meanwhile";
         Error::new(FailureKind::Unexpected, "follow the work on", node.name.as_str(), why)

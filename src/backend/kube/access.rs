@@ -1,4 +1,4 @@
-//! What we may do here: asked of the server, not guessed from a refusal in the middle of a run.
+//! Checks RBAC permissions up front, so that a run does not fail midway on a missing one.
 
 use super::Cluster;
 use super::request::ApiRequest;
@@ -31,11 +31,12 @@ struct UserInfo {
     groups: Vec<String>,
 }
 
-/// Whose members may do everything: that cannot be taken from them by any role.
+/// The superuser group, which bypasses RBAC.
 const MASTERS: &str = "system:masters";
 
 impl Cluster {
-    /// Who we are to the server (SelfSubjectReview).
+    /// Returns the authenticated user name from a SelfSubjectReview, with a warning appended if the user is in
+    /// `system:masters`.
     pub async fn who(&self) -> Result<String, Error> {
         let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let to = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
@@ -50,16 +51,19 @@ impl Cluster {
         Ok(format!("{}{all}", clean(&username)))
     }
 
-    /// Asks the server whether we may (SelfSubjectAccessReview); `Some(why)` = no, with the missing rule in words.
-    /// Empty `group` = the core group; empty `subresource` and `namespace` = none.
+    /// Checks one permission with a SelfSubjectAccessReview. Returns `None` if it is allowed, or a description of the
+    /// missing rule.
+    ///
+    /// An empty group means the core group.
     pub async fn answer(&self, right: &Right) -> Result<Option<String>, Error> {
         let place = if right.in_namespace { self.maintenance_namespace() } else { "" };
-        // a role may name the one lease that there is; creating cannot be restricted to a name
+        // A role may be restricted to the maintenance lease by name, except for `create`.
         let name = if right.is_of_lease() && right.verb != "create" { super::lease::NAME } else { "" };
         let Right { verb, group, resource, subresource, .. } = right;
         self.may_named([verb, group, resource, subresource, place, name]).await
     }
 
+    /// Checks several permissions concurrently and pairs each with its denial reason, if any.
     pub async fn answers(&self, rights: Vec<Right>) -> Result<Vec<AccessReview>, Error> {
         let asked = rights.into_iter().map(|right| async move {
             let answer = self.answer(&right).await?;
@@ -68,6 +72,10 @@ impl Cluster {
         futures::future::join_all(asked).await.into_iter().collect()
     }
 
+    /// Checks whether the user may perform `verb` on a resource. Returns `None` if it is allowed, or a description of
+    /// the missing rule.
+    ///
+    /// An empty `group` means the core group. An empty `subresource` or `namespace` means none.
     pub async fn may(
         &self,
         verb: &str,

@@ -1,4 +1,4 @@
-//! Which pods serve admission webhooks: while none of them answers, no pod may be created.
+//! Finds the pods that serve admission webhooks. Pod creation can fail while all of a webhook's pods are down.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -11,11 +11,11 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
-/// Namespace and name of a Service.
+/// The namespace and name of a Service.
 type WebhookService = (String, String);
 
 impl Cluster {
-    /// The Services that admission webhooks call, by what they select. Read at most every 20 s.
+    /// Fetches the selectors of the Services behind admission webhooks. The result is cached for 20 seconds.
     pub async fn admission(&self) -> Result<Admission, Error> {
         if let Some(known) = self.inner.recent.admission() {
             return Ok(known);
@@ -35,12 +35,12 @@ impl Cluster {
     async fn called_by(&self, op: &'static str, plural: &str) -> Result<BTreeSet<WebhookService>, Error> {
         let to = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
         let found = self.inner.fetch::<Items<ConfigurationWire>>(&ApiRequest::get(op, "", to)).await;
-        // no such kind: nothing is called
+        // The API is not served, so there are no webhooks.
         let found = ignore_not_found(found)?.into_iter().flat_map(|list| list.items);
         Ok(found.flat_map(ConfigurationWire::services).collect())
     }
 
-    /// What a Service selects, in its namespace; `None` = there is no such Service.
+    /// Fetches the namespace and selector of a Service, or `None` if it does not exist.
     async fn selected(
         &self,
         (namespace, name): &WebhookService,

@@ -1,7 +1,7 @@
-//! How a request is sent and its answer read: bounded by a deadline, a failure put in words.
+//! Sends API requests and reads their responses, with timeouts and descriptive errors.
 //!
-//! An attempt that did not even get a connection is made again, on another endpoint. What a server may have seen is repeated
-//! only by [`late`](super::late), or when it changes nothing.
+//! A request that fails to connect is retried on another endpoint. A request that may have reached a server is only
+//! repeated if it is read-only, or by the `hedge` module.
 
 use super::endpoints::Route;
 use super::request::ApiRequest;
@@ -21,20 +21,21 @@ use tokio::time::Instant;
 
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 const LARGEST: usize = 512 << 20;
-/// So much room is made at once for an answer that tells its length.
+/// The most memory to preallocate for a response that declares its length.
 const ANNOUNCED: usize = 16 << 20;
-/// So many times, once a second, a question is asked again whose connection broke.
+/// How often a read is retried, at one-second intervals, after its connection is lost.
 const AGAIN: usize = 5;
 
-/// A good answer (2xx), read to its end.
+/// A successful (2xx) response with its complete body.
 #[derive(Debug)]
 pub(super) struct ApiResponse {
     pub body: Vec<u8>,
+    /// The server's time, from the `Date` header.
     pub date: Option<Stamp>,
 }
 
 impl ClusterInner {
-    /// One attempt; on another endpoint when no connection to the preferred one comes about.
+    /// Sends a request to the preferred endpoint, failing over to the others if it cannot connect.
     pub(super) async fn connect(&self, ask: &ApiRequest) -> Result<Response<Body>, Error> {
         let first = match open_on(ask, &self.routes.current()).await {
             Ok(response) => return Ok(response),
@@ -47,7 +48,7 @@ impl ClusterInner {
                     self.routes.prefer(&route);
                     return Ok(response);
                 }
-                // a sibling with a wrong certificate is not one
+                // Skip endpoints that present the wrong certificate.
                 Err((error, is_unconnected)) if is_unconnected || error.kind == FailureKind::Identity => {}
                 Err((error, _)) => return Err(error),
             }
@@ -55,10 +56,10 @@ impl ClusterInner {
         Err(first)
     }
 
-    /// Sends a request and reads the whole answer within its deadline; a status of 400 and above is an error.
+    /// Sends a request and reads the whole response within the request's timeout. A non-2xx status is an error.
     ///
-    /// An API server that goes down takes its connections along, and a load balancer needs a moment to know: what only reads is
-    /// asked again.
+    /// Reads are retried after a lost connection, because an API server that shuts down drops its connections before
+    /// the load balancer notices.
     pub(super) async fn ask(&self, ask: &ApiRequest) -> Result<ApiResponse, Error> {
         let whole = Box::pin(async {
             let (mut is_lost, mut left) = (false, if ask.changes() { 0 } else { AGAIN });
@@ -76,17 +77,19 @@ impl ClusterInner {
         self.in_time(ask, whole).await
     }
 
-    /// The same on one given endpoint only.
+    /// Executes a request on the given endpoint, without failover or retries.
     pub(super) async fn ask_on(&self, ask: &ApiRequest, route: &Route) -> Result<ApiResponse, Error> {
         let opened = async { open_on(ask, route).await.map_err(|(error, _)| error) };
         self.in_time(ask, async { self.finish(ask, opened.await?).await }).await
     }
 
+    /// Executes a request and deserializes the JSON response.
     pub(super) async fn fetch<T: DeserializeOwned>(&self, ask: &ApiRequest) -> Result<T, Error> {
         let answer = self.ask(ask).await?;
         decode(ask, &answer.body)
     }
 
+    /// Sends a request and returns the status code and body, without treating any status as an error.
     pub(super) async fn raw(&self, ask: &ApiRequest) -> Result<(u16, Vec<u8>), Error> {
         let whole = async {
             let (parts, body) = self.open(ask).await?.into_parts();
@@ -95,6 +98,7 @@ impl ClusterInner {
         self.in_time(ask, whole).await
     }
 
+    /// Reads the response body, and converts a non-2xx status into an error.
     pub(super) async fn finish(
         &self,
         ask: &ApiRequest,
@@ -108,7 +112,7 @@ impl ClusterInner {
         Err(fault::status(ask, parts.status.as_u16(), retry_after(&parts.headers), &body, &self.who))
     }
 
-    /// Bounds a call by its [deadline](ApiRequest::deadline).
+    /// Runs `call` with the request's timeout. A timeout of zero disables the limit.
     pub(super) async fn in_time<T>(
         &self,
         ask: &ApiRequest,
@@ -136,9 +140,10 @@ impl ClusterInner {
     }
 }
 
-/// One attempt on one endpoint; `true` beside an error = no connection came about.
+/// Sends a request to one endpoint, renewing the credentials once after a 401. The flag in the error is `true` if no
+/// connection was established.
 ///
-/// On the heap: a connection in the making is large, and a run asks from deep inside.
+/// The future is boxed because it is large and is awaited deep inside a run.
 pub(super) fn open_on<'a>(
     ask: &'a ApiRequest,
     route: &'a Route,
@@ -147,7 +152,7 @@ pub(super) fn open_on<'a>(
     Box::pin(async move {
         let (client, turn) = route.client().await.map_err(plain)?;
         let answer = send(ask, route, client).await?;
-        // who asks is judged before anything else: what was refused so has changed nothing and may be sent again
+        // Authentication happens first, so a request rejected with 401 had no effect and is safe to resend.
         if answer.status() == http::StatusCode::UNAUTHORIZED
             && let Some(client) = route.renewed(turn).await.map_err(plain)?
         {
@@ -157,6 +162,7 @@ pub(super) fn open_on<'a>(
     })
 }
 
+/// Sends a request once with `client`. The flag in the error is `true` if no connection was established.
 pub(super) async fn send(
     ask: &ApiRequest,
     route: &Route,
@@ -169,16 +175,19 @@ pub(super) async fn send(
     })
 }
 
+/// Deserializes a JSON response body.
 pub(super) fn decode<T: DeserializeOwned>(ask: &ApiRequest, body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|error| unreadable(ask, &error))
 }
 
+/// Returns the error for a response body that cannot be deserialized.
 pub(super) fn unreadable(ask: &ApiRequest, error: &serde_json::Error) -> Error {
     Error::new(FailureKind::Unexpected, ask.op, &ask.target, "the answer cannot be read")
         .because(error.to_string())
         .hint("correct server in the kubeconfig's cluster: something else than an API server answers there")
 }
 
+/// Reads a body to its end. Fails if it exceeds `MAX_BODY_BYTES`.
 pub(super) async fn read(ask: &ApiRequest, mut body: Body) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0).min(ANNOUNCED));
     while let Some(chunk) = next_chunk(&mut body).await {
@@ -194,12 +203,13 @@ pub(super) async fn read(ask: &ApiRequest, mut body: Body) -> Result<Vec<u8>, Er
     Ok(bytes)
 }
 
+/// Returns the error for a connection that was lost while reading a response.
 pub(super) fn lost(ask: &ApiRequest, error: &(dyn std::error::Error + 'static)) -> Error {
     let failure = Error::new(FailureKind::Unreachable, ask.op, &ask.target, "the connection was lost");
     Error { is_lost: true, ..failure.because(fault::chain(error)) }
 }
 
-/// The next piece of a body's data; `None` at its end.
+/// Returns the next data frame of `body`, or `None` at its end.
 pub(super) async fn next_chunk(body: &mut Body) -> Option<Result<bytes::Bytes, ::kube::Error>> {
     loop {
         match body.frame().await?.map(Frame::into_data) {
@@ -210,25 +220,26 @@ pub(super) async fn next_chunk(body: &mut Body) -> Option<Result<bytes::Bytes, :
     }
 }
 
-/// `Retry-After` in seconds (the API server writes no dates).
+/// Parses the `Retry-After` header. Only seconds are supported, since the API server never sends a date.
 pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let value = headers.get(http::header::RETRY_AFTER)?.to_str().ok()?;
     pause(value.trim().parse().ok()?)
 }
 
-/// A pause that a server asks for: none is no word, so that whoever asks again keeps to a pause of its own; and no server makes
-/// anybody wait for longer than [`LONGEST_PAUSE`].
+/// Converts a server-requested delay, capped at `MAX_RETRY_AFTER`. Returns `None` for zero, so that the caller uses its
+/// own backoff.
 pub(super) fn pause(seconds: u64) -> Option<Duration> {
     (seconds > 0).then(|| Duration::from_secs(seconds).min(LONGEST_PAUSE))
 }
 
-/// `Date` (RFC 9110, section 5.6.7): whole seconds.
+/// Parses the `Date` header (RFC 9110, section 5.6.7), which has a resolution of one second.
 fn date(headers: &HeaderMap) -> Option<Stamp> {
     let text = headers.get(http::header::DATE)?.to_str().ok()?;
     let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
     Some(Stamp(time.as_millisecond()))
 }
 
+/// Awaits `call` and returns how long it took.
 pub(super) async fn timed<T>(call: impl Future<Output = Result<T, Error>>) -> Result<Duration, Error> {
     let begun = Instant::now();
     call.await.map(|_| begun.elapsed())

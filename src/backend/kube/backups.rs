@@ -1,4 +1,4 @@
-//! Backups of etcd that the cluster makes by itself: the CronJobs and Jobs that do it, and when they last succeeded.
+//! Discovers the CronJobs and Jobs that back up etcd, and when they last succeeded.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -11,6 +11,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 impl Cluster {
+    /// Lists the CronJobs and standalone Jobs, in all namespaces, that appear to back up etcd.
     pub async fn etcd_backups(&self) -> Result<Vec<ScheduledBackup>, Error> {
         let list = |plural: &str| path(&["apis", "batch", "v1", plural]);
         let (crons, jobs) = (
@@ -25,7 +26,7 @@ impl Cluster {
     }
 }
 
-/// One row for each CronJob, with what its Jobs say, and one for each Job that none owns.
+/// Returns one row per backup CronJob, including the results of its Jobs, and one per backup Job that no CronJob owns.
 fn gather(crons: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<ScheduledBackup> {
     let mut found: BTreeMap<(String, String), ScheduledBackup> = BTreeMap::new();
     for cron in crons {
@@ -73,6 +74,7 @@ fn gather(crons: Vec<CronWire>, jobs: Vec<WorkloadObject>) -> Vec<ScheduledBacku
     found.into_values().collect()
 }
 
+/// Extracts the name, labels, images and arguments by which a backup job is recognized.
 fn look(metadata: &Meta, labels: &[&BTreeMap<String, String>], spec: &WorkloadSpec) -> JobLook {
     let pod = &spec.template;
     let labels = labels.iter().copied().chain([&metadata.labels, &pod.metadata.labels]);

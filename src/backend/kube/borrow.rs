@@ -1,5 +1,7 @@
-//! The changes that a way out of a block makes for a while, and takes back: each holds only for the object as it was
-//! read (uid and resourceVersion), and each answer is checked.
+//! Applies and reverts the temporary changes that remedy a blocked eviction.
+//!
+//! Patches are conditional on the UID and `resourceVersion` that were read, and their responses are checked to confirm
+//! the change.
 
 use super::Cluster;
 use super::owners::{BudgetDetail, budget_path, detail, int, object_path};
@@ -10,21 +12,22 @@ use crate::domain::guard::Permit;
 use crate::domain::report::FailureKind;
 use serde_json::{Value, json};
 
-/// An object's size as its `/scale` tells it.
+/// The `/scale` subresource of a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScaleObject {
-    /// `spec.replicas`.
+    /// The desired number of replicas (`spec.replicas`).
     pub replicas: i32,
-    /// `metadata.uid`.
+    /// The workload's UID.
     pub uid: String,
     version: String,
 }
 
+/// The minimum replica count of a HorizontalPodAutoscaler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bound {
-    /// `spec.minReplicas`; `None` = not set, which the server reads as 1.
+    /// The value of `spec.minReplicas`, or `None` if it is unset, which the server treats as 1.
     pub min: Option<i32>,
-    /// `metadata.uid`.
+    /// The autoscaler's UID.
     pub uid: String,
     version: String,
 }
@@ -46,7 +49,7 @@ fn undone(ask: &ApiRequest) -> Error {
 }
 
 impl Cluster {
-    /// Changes a budget's fields. It must still be the one that was read, in its whole state: else a conflict (409).
+    /// Patches the spec of a PDB. Fails with a conflict (409) if the PDB changed in any respect since it was read.
     pub async fn patch_budget(
         &self,
         was: &BudgetDetail,
@@ -65,6 +68,7 @@ impl Cluster {
         detail(&answer).filter(|after| after.spec == *to).ok_or_else(|| undone(&ask))
     }
 
+    /// Fetches the `/scale` subresource of a built-in workload.
     pub async fn scale(&self, key: &ObjectKey) -> Result<ScaleObject, Error> {
         let op = "read the scale of";
         let to = builtin_path(op, key, &["scale"])?;
@@ -73,6 +77,7 @@ impl Cluster {
             .ok_or_else(|| Error::new(FailureKind::Unexpected, op, key.to_string(), "the answer is no scale"))
     }
 
+    /// Sets a workload's replica count. Fails with a conflict if the workload changed since it was read.
     pub async fn set_scale(
         &self,
         key: &ObjectKey,
@@ -93,12 +98,14 @@ impl Cluster {
         scale_of(&answer).filter(|after| after.replicas == replicas).ok_or_else(|| undone(&ask))
     }
 
+    /// Fetches the minimum replica count of a HorizontalPodAutoscaler.
     pub async fn bound(&self, key: &ObjectKey) -> Result<Bound, Error> {
         let op = "read autoscaler";
         let to = builtin_path(op, key, &[])?;
         Ok(bound_of(&self.inner.fetch(&ApiRequest::get(op, key.to_string(), to)).await?))
     }
 
+    /// Sets or clears an autoscaler's `minReplicas`. Fails with a conflict if the autoscaler changed since it was read.
     pub async fn set_bound(
         &self,
         key: &ObjectKey,
@@ -116,7 +123,7 @@ impl Cluster {
         });
         let ask = ApiRequest::merge(op, key.to_string(), to, &body);
         let after = bound_of(&self.inner.fetch(&ask).await?);
-        // a server that has a default writes it where a field was taken away
+        // The server may default a removed field to 1.
         let is_set = after.min == min || (min.is_none() && after.min == Some(1));
         if is_set { Ok(after) } else { Err(undone(&ask)) }
     }
@@ -145,7 +152,7 @@ impl Cluster {
 fn scale_of(object: &Value) -> Option<ScaleObject> {
     let metadata = &object["metadata"];
     Some(ScaleObject {
-        // a replica count of zero is left out of the answer
+        // The server omits a replica count of zero.
         replicas: object["spec"].as_object().map(|spec| spec.get("replicas").and_then(int).unwrap_or(0))?,
         uid: word(&metadata["uid"]),
         version: word(&metadata["resourceVersion"]),

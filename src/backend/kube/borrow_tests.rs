@@ -1,4 +1,4 @@
-//! Changes for a while, against a scripted server.
+//! Tests for temporary changes, against a mock API server.
 
 use super::*;
 use crate::backend::kube::testing::{answer, cluster, failure, permit, pod};

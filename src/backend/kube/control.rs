@@ -1,4 +1,4 @@
-//! What the API tells of the control plane itself: its pods with their arguments, and the configuration that kubeadm keeps.
+//! Reads the control-plane pods with their arguments, and ConfigMaps such as kubeadm's configuration.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -9,7 +9,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::text::clean;
 use std::collections::BTreeMap;
 
-/// Where control planes run as pods: namespace and labels.
+/// The namespaces and label selectors of control-plane pods.
 const PODS: [(&str, &str); 3] = [
     ("kube-system", "component in (etcd,kube-apiserver)"),
     ("kube-system", "k8s-app in (etcd-manager-main,etcd-manager-events,kube-apiserver)"),
@@ -19,7 +19,7 @@ const PODS: [(&str, &str); 3] = [
 impl From<PodObject> for ControlPod {
     fn from(wire: PodObject) -> Self {
         let env = wire.spec.containers.iter().flat_map(|one| &one.env);
-        // etcd's own settings alone: others may hold secrets
+        // Keep only etcd's quota settings, because other variables may contain secrets.
         let env = env.filter(|one| one.name.starts_with("ETCD_QUOTA"));
         let env = env.map(|one| (clean(&one.name), clean(&one.value))).collect();
         let words = wire.spec.containers.into_iter().flat_map(|one| [one.command, one.args].concat());
@@ -36,6 +36,7 @@ impl From<PodObject> for ControlPod {
 }
 
 impl Cluster {
+    /// Lists the etcd and kube-apiserver pods.
     pub async fn control_pods(&self) -> Result<Vec<ControlPod>, Error> {
         let mut pods = Vec::new();
         for (namespace, labels) in PODS {
@@ -47,7 +48,7 @@ impl Cluster {
         Ok(pods)
     }
 
-    /// The data of a ConfigMap, as it is; `None` = there is none.
+    /// Fetches the unsanitized data of a ConfigMap, or `None` if it does not exist.
     pub async fn config_map(
         &self,
         namespace: &str,

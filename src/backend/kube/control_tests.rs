@@ -1,4 +1,4 @@
-//! Where etcd is found, by pods as each distribution writes them.
+//! Tests for etcd discovery, using the pods that each distribution creates.
 
 use super::*;
 use crate::domain::etcd::place::{Discovery, EtcdLocation, discover};
@@ -103,8 +103,9 @@ fn server(urls: &'static str) -> impl Fn(&str, u8) -> Value {
     }
 }
 
-/// A name, what is seen of nodes and pods, and what is found: who, port, nodes, members elsewhere, pods to forward to, health
-/// port, CA.
+/// A test case: its name, nodes, pods and expected summary.
+///
+/// The summary lists the distribution, port, node count, external member count, pod count, health port and CA path.
 type ControlCase = (&'static str, Vec<NodeRow>, Value, &'static str);
 
 fn distributions() -> [ControlCase; 8] {

@@ -1,5 +1,7 @@
-//! The ConfigMap `pitstop` beside the maintenance lease: copies of the journals of runs that hold or held it, each under a name of
-//! its own. Every write holds only for the version that was read.
+//! Stores copies of run journals in the `pitstop` ConfigMap next to the maintenance lease, one key per run that holds
+//! or held the lease.
+//!
+//! Every write is conditional on the resource version that was read.
 
 use super::Cluster;
 use super::lease::NAME;
@@ -15,14 +17,15 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The run waits for it.
+/// The request timeout, kept short because the run waits for these requests.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What lies there, and in which version; no version = there is no such ConfigMap.
+/// The contents of the ConfigMap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Copies {
+    /// The resource version, or `None` if the ConfigMap does not exist.
     pub version: Option<String>,
-    /// By name; what is no base64 is empty.
+    /// The journals by key. An entry that is not valid base64 is empty.
     pub entries: BTreeMap<String, Vec<u8>>,
 }
 
@@ -31,6 +34,7 @@ fn place(namespace: &str) -> String {
 }
 
 impl Cluster {
+    /// Fetches the journal copies. Returns an empty set if the ConfigMap does not exist.
     pub async fn copies(&self) -> Result<Copies, Error> {
         let to = format!("{}/{NAME}", place(self.maintenance_namespace()));
         let ask = ApiRequest::get("read the copies of runs", NAME, to).within(LIMIT);
@@ -41,8 +45,10 @@ impl Cluster {
         Ok(Copies { version: Some(wire.metadata.resource_version.into()), entries })
     }
 
-    /// Writes entries, and removes those without bytes; returns the new version. They belong to the maintenance lock, and need the
-    /// same permit.
+    /// Writes `entries`, removing those that are `None`, and returns the new resource version. Creates the ConfigMap if
+    /// `version` is `None`.
+    ///
+    /// The copies belong to the maintenance lock and require the same permit.
     pub async fn keep_copies(
         &self,
         version: Option<&str>,

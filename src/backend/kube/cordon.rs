@@ -1,4 +1,4 @@
-//! Cordon and uncordon: one patch each, which holds only for the node as it was looked at, and whose answer is checked.
+//! Cordons and uncordons nodes with a single conditional patch, and verifies the response.
 
 use super::Cluster;
 use super::answer::decode;
@@ -17,9 +17,10 @@ use tokio_util::sync::CancellationToken;
 const ATTEMPTS: u32 = 4;
 
 impl Cluster {
-    /// Makes a node unschedulable and notes who did it, in one patch. The node must still be the one in the row (uid), and
-    /// as schedulable as the row says. One that is to be rebooted is kept from autoscalers too, until it is uncordoned. Returns the
-    /// node as it is after it.
+    /// Marks a node unschedulable and records who did so, in one patch. Returns the updated node.
+    ///
+    /// Fails with a conflict if the node's UID or schedulability differs from `node`. For a reboot, the node is also
+    /// protected from autoscalers until it is uncordoned.
     pub async fn cordon(
         &self,
         node: &NodeRow,
@@ -42,7 +43,8 @@ impl Cluster {
         self.patch("cordon", node, (true, &notes, guard), stop).await
     }
 
-    /// Makes a node schedulable and removes our notes from it. The cordon must still be the one in the row.
+    /// Marks a node schedulable and removes pitstop's annotations. Fails with a conflict if it has since been cordoned
+    /// by someone else.
     pub async fn uncordon(
         &self,
         node: &NodeRow,
@@ -60,8 +62,9 @@ impl Cluster {
         self.patch("uncordon", node, (false, &notes, unguarded), stop).await
     }
 
-    /// Reads the node, compares it with the row, patches exactly what was read, checks the answer. Only a patch that
-    /// was refused because something else changed (409) is made again, after reading and comparing again.
+    /// Reads the node, compares it with `node`, patches that exact version and verifies the response.
+    ///
+    /// Only a patch that fails with a conflict (409) is retried, after reading and comparing again.
     async fn patch(
         &self,
         op: &'static str,
@@ -115,10 +118,10 @@ impl Cluster {
     }
 }
 
-/// What a patch says to autoscalers, by what the node says now.
+/// Computes the autoscaler annotations to patch, given the node's current state.
 type AutoscalerGuard = fn(&NodeWire) -> Map<String, Value>;
 
-/// Keeps autoscalers away; what somebody else has set is his.
+/// Returns the annotations that disable autoscaler disruption, leaving alone any that someone else has set.
 fn guarded(node: &NodeWire) -> Map<String, Value> {
     let ours = node.annotation(annotation::KEPT).unwrap_or_default();
     let is_ours = |key: &&str| node.annotation(key).is_none() || ours.split(',').any(|known| known == *key);
@@ -130,6 +133,7 @@ fn guarded(node: &NodeWire) -> Map<String, Value> {
     notes
 }
 
+/// Returns the patch that removes the autoscaler annotations that pitstop added.
 fn unguarded(node: &NodeWire) -> Map<String, Value> {
     let Some(ours) = node.annotation(annotation::KEPT) else { return Map::new() };
     let still = annotation::GUARDS.into_iter().filter(|key| ours.split(',').any(|known| known == *key));
@@ -137,6 +141,7 @@ fn unguarded(node: &NodeWire) -> Map<String, Value> {
     still.chain([annotation::KEPT]).map(|key| (key.to_owned(), Value::Null)).collect()
 }
 
+/// Fails with a conflict if the node was replaced or its cordon changed since `row` was read.
 fn is_unchanged(op: &'static str, row: &NodeRow, found: &NodeRow) -> Result<(), Error> {
     if found.uid != row.uid {
         return Err(conflict(op, row, "another node has that name now"));
@@ -145,7 +150,7 @@ fn is_unchanged(op: &'static str, row: &NodeRow, found: &NodeRow) -> Result<(), 
         |row: &NodeRow| row.cordon.as_ref().map_or("somebody", |note| note.holder.as_str()).to_owned();
     match (row.cordoned, found.cordoned) {
         (false, true) => Err(conflict(op, row, &format!("{} cordoned it meanwhile", holder(found)))),
-        // already as wanted when uncordoning; when cordoning, what the engineer saw is no longer true
+        // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer holds.
         (true, false) if op == "cordon" => Err(conflict(op, row, "it was uncordoned meanwhile")),
         (true, true) if run(row) != run(found) => {
             Err(conflict(op, row, &format!("{} cordoned it again meanwhile", holder(found))))

@@ -1,4 +1,4 @@
-//! Cordon and uncordon: one guarded patch, compared with what the engineer saw, its answer checked.
+//! Tests for cordon and uncordon: preconditions, conflict detection and response checks.
 
 use super::*;
 use crate::backend::kube::testing::{RequestLog, SeenRequest, answer, cluster, failure, permit};
@@ -6,7 +6,7 @@ use crate::domain::plan::Kind;
 use axum::response::Response;
 use std::sync::{Arc, Mutex};
 
-/// A server with one node, which it patches as a merge patch would; `conflicts` patches are refused first.
+/// Creates a mock server with one node that applies merge patches, after rejecting the first `conflicts` of them.
 fn server(node: Value, conflicts: u32) -> (Cluster, RequestLog) {
     let state = Arc::new(Mutex::new((node, conflicts)));
     cluster(move |seen: SeenRequest| {
@@ -153,7 +153,7 @@ async fn an_answer_that_shows_no_change_is_an_error() {
 #[tokio::test]
 async fn autoscalers_leave_a_node_alone_while_it_is_serviced() {
     let annotations = |node: &Value| node["metadata"]["annotations"].clone();
-    // somebody else keeps Karpenter away for a reason of his own
+    // Someone else has already disabled Karpenter disruption for this node.
     let mut there = node();
     there["metadata"]["annotations"] = json!({"karpenter.sh/do-not-disrupt": "true"});
     let state = Arc::new(Mutex::new((there.clone(), 0)));

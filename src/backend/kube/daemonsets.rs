@@ -1,4 +1,4 @@
-//! Whether DaemonSets exist: one list answers for all pods of a node, for a minute.
+//! Checks whether DaemonSets exist, using one cached list for all pods of a node.
 
 use super::request::{ApiRequest, path};
 use super::rows::DaemonSetWire;
@@ -21,11 +21,11 @@ impl ClusterInner {
 }
 
 impl Cluster {
-    /// Whether a DaemonSet of `apps/v1` exists: by a list that is no older than a minute, else by its name.
+    /// Returns whether an `apps/v1` DaemonSet exists, consulting the cached list before fetching it by name.
     pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool, Error> {
         if self.inner.recent.has_daemonset(namespace, name).is_none() {
             match self.inner.list_daemonsets().await {
-                // kubectl's least role may get them and not list them
+                // The minimal role for `kubectl drain` can get DaemonSets but not list them.
                 Ok(()) => {}
                 Err(error) if error.kind == FailureKind::Forbidden => {}
                 Err(error) => return Err(error),

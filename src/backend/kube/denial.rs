@@ -1,29 +1,24 @@
-//! The word of those whom the API server asks before it changes anything: webhooks, policies, its own admission plugins.
+//! Parses denials from admission webhooks, admission policies and built-in admission plugins.
 //!
-//! Their answers have neither a reason nor a cause of their own, and any code: one webhook denies with 429, another with 500. They can
-//! only be told by the text that the API server puts around them (`webhook/errors/statuserror.go`,
+//! These responses have no distinct reason or cause and can use any status code, such as 429 or 500. They can only be
+//! recognized by the text that the API server wraps them in (`webhook/errors/statuserror.go`,
 //! `policy/validating/dispatcher.go`, `api/errors.NewForbidden`).
 
 use crate::domain::text::clean;
 
+/// A request that was rejected during admission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Denial {
-    /// A webhook said no. Some start what was asked for by themselves, and say no until it is done.
-    Webhook {
-        name: String,
-        says: String,
-    },
-    /// A webhook that has to be asked did not answer.
-    Silent {
-        name: String,
-    },
-    Policy {
-        name: String,
-        says: String,
-    },
+    /// A webhook denied the request. Some webhooks start the operation themselves and deny it until they finish.
+    Webhook { name: String, says: String },
+    /// A required webhook could not be called.
+    Silent { name: String },
+    /// An admission policy or a built-in admission plugin denied the request.
+    Policy { name: String, says: String },
 }
 
 impl Denial {
+    /// Parses the message of an API error. Returns `None` if it is not an admission failure.
     pub(super) fn read(message: &str) -> Option<Self> {
         let quoted = |opening: &str, mark: char| {
             let (_, rest) = message.split_once(opening)?;
@@ -35,18 +30,19 @@ impl Denial {
         if let Some((name, rest)) = quoted("admission webhook \"", '"') {
             return Some(Self::Webhook { name, says: said(rest) });
         }
-        // `ValidatingAdmissionPolicy 'NAME' with binding 'BINDING' denied request: WORDS`
+        // `ValidatingAdmissionPolicy 'NAME' with binding 'BINDING' denied request: MESSAGE`
         if let Some((name, rest)) = quoted("AdmissionPolicy '", '\'') {
             return Some(Self::Policy { name: format!("policy {name}"), says: said(rest) });
         }
-        // a missing right reads `… is forbidden: User "NAME" cannot …`; every other word behind it is a plugin's
+        // An RBAC denial reads `... is forbidden: User "NAME" cannot ...`. Any other reason comes from an admission
+        // plugin.
         let (_, why) = message.split_once("\" is forbidden: ")?;
         (!why.starts_with("User \""))
             .then(|| Self::Policy { name: "the API server".to_owned(), says: clean(why) })
     }
 }
 
-/// The words after `denied the request: `, or after a policy's `denied request: `.
+/// Extracts the reason that follows `denied the request: ` or a policy's `denied request: `.
 fn said(rest: &str) -> String {
     let words = rest.split_once(" request").map_or(rest, |(_, words)| words);
     let words = words.strip_prefix(':').unwrap_or(words).trim();

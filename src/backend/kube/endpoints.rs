@@ -1,7 +1,7 @@
-//! The ways to the API: the server of the kubeconfig, and the other API servers that the cluster itself names.
+//! Tracks the routes to the API: the kubeconfig's server and the other API servers that the cluster lists.
 //!
-//! Another endpoint is tried only when no connection to the preferred one comes about. Its certificate must be signed
-//! by the same authority, for the original server's name, or for `kubernetes` when the original is a bare address.
+//! Failover happens when the preferred endpoint cannot be reached. Another endpoint's certificate must be signed by the
+//! same CA and be valid for the original server's name, or for `kubernetes` if the original is an IP address.
 
 use super::answer::timed;
 use super::late::AttemptVia;
@@ -23,14 +23,14 @@ use tokio::time::Instant;
 
 const KNOCK: Duration = Duration::from_secs(1);
 const REMEMBERED: Duration = Duration::from_secs(5);
-/// Credentials that were refused are read again at most this often.
+/// The minimum interval between reloads of rejected credentials.
 const RENEWAL: Duration = Duration::from_secs(5);
 const READY: Duration = Duration::from_secs(4);
 
-/// One way to an API server.
+/// An API server endpoint and its client.
 pub(super) struct Route {
     address: String,
-    /// What a client is made from; `None` = it was given and cannot be made anew.
+    /// The configuration for building clients, or `None` if the client was supplied and cannot be rebuilt.
     config: Option<Config>,
     origin: Option<Arc<connect::CredentialOrigin>>,
     slot: tokio::sync::Mutex<ClientSlot>,
@@ -39,7 +39,7 @@ pub(super) struct Route {
 #[derive(Default)]
 struct ClientSlot {
     login: Option<connect::Login>,
-    /// How often it was made anew because its credentials were refused.
+    /// The number of times the client was rebuilt after its credentials were rejected.
     turn: u64,
     tried: Option<Instant>,
 }
@@ -51,6 +51,7 @@ impl From<connect::Login> for ClientSlot {
 }
 
 impl Route {
+    /// Creates a route whose clients come from `connect` instead of a kubeconfig.
     pub(super) fn given(connect: Arc<dyn Fn() -> Client + Send + Sync>) -> Self {
         let (client, since) = (connect(), Instant::now());
         let again: connect::NewClient = Arc::new(move || Ok(connect()));
@@ -58,30 +59,32 @@ impl Route {
         Self { address: "the API server".into(), config: None, origin: None, slot }
     }
 
+    /// Creates the route to the kubeconfig's server.
     pub(super) fn home(config: Config, login: connect::Login, origin: connect::CredentialOrigin) -> Self {
         let address = authority(&config.cluster_url);
         let slot = ClientSlot::from(login).into();
         Self { address, config: Some(config), origin: Some(Arc::new(origin)), slot }
     }
 
-    /// `host:port`, for words.
+    /// Returns the endpoint as `host:port`.
     pub(super) fn address(&self) -> &str {
         &self.address
     }
 
-    /// The same for every way to the same cluster: its own authority, else its address.
+    /// Returns an identifier shared by all routes to a cluster: the SHA-256 of its CA certificates, or its address if
+    /// it has none.
     fn identity(&self) -> String {
         let roots = self.config.as_ref().and_then(|config| config.root_cert.as_ref());
         let Some(roots) = roots.filter(|roots| !roots.is_empty()) else { return self.address.clone() };
         hex(ring::digest::digest(&ring::digest::SHA256, &roots.concat()).as_ref())
     }
 
-    /// `host:port` of the proxy that leads there.
+    /// Returns the `host:port` of the proxy for this route, if any.
     pub(super) fn proxy(&self) -> Option<String> {
         self.config.as_ref()?.proxy_url.as_ref().map(authority)
     }
 
-    /// The client, made when it is first needed or when a plugin's credentials have run out; and its turn.
+    /// Returns the client and its generation, building it on first use or when its credentials are about to expire.
     pub(super) async fn client(&self) -> Result<(Client, u64), Error> {
         let mut slot = self.slot.lock().await;
         let soon = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(10);
@@ -97,14 +100,16 @@ impl Route {
         Ok((client, slot.turn))
     }
 
+    /// Builds a client with the same credentials and its own connection pool.
     pub(super) async fn again(&self) -> Option<Client> {
         let connect = self.slot.lock().await.login.as_ref()?.again.clone();
         tokio::task::spawn_blocking(move || connect()).await.ok()?.ok()
     }
 
-    /// After the server has refused the credentials of the client of this turn (401): one with credentials that were read
-    /// again (the kubeconfig's user, a token's or certificate's file, the plugin). `None` = that was tried moments ago, or
-    /// the client was given.
+    /// Returns a client with reloaded credentials, after the client of the given generation received a 401.
+    ///
+    /// Reloads the kubeconfig's user, token and certificate files, and plugin. Returns `None` if that was tried within
+    /// `RENEWAL_INTERVAL` or the client cannot be rebuilt.
     pub(super) async fn renewed(&self, refused: u64) -> Result<Option<Client>, Error> {
         let mut slot = self.slot.lock().await;
         if slot.turn != refused {
@@ -128,7 +133,7 @@ impl Route {
     }
 }
 
-/// All ways, the kubeconfig's first.
+/// All routes to a cluster, starting with the kubeconfig's server.
 pub(super) struct Routes {
     state: RwLock<RouteState>,
     calls: watch::Sender<u64>,
@@ -137,8 +142,9 @@ pub(super) struct Routes {
 struct RouteState {
     all: Vec<Arc<Route>>,
     preferred: usize,
-    /// Which ways but the preferred one accepted a connection, and when that was tried.
+    /// The result of the last probe: its time, and the non-preferred routes that accepted a connection.
     reachable: Option<(Instant, Vec<Arc<Route>>)>,
+    /// The warning about the last endpoint that accepted a request but did not respond.
     silence: Option<String>,
 }
 
@@ -148,6 +154,7 @@ impl Routes {
         Self { state: state.into(), calls: watch::Sender::default() }
     }
 
+    /// Creates a set that shares the routes of `other` but tracks its own preference from now on.
     pub(super) fn over(known: &Self) -> Self {
         let state = known.state.read();
         let (all, preferred) = (state.all.clone(), state.preferred);
@@ -155,21 +162,25 @@ impl Routes {
         Self { state: state.into(), calls: watch::Sender::default() }
     }
 
-    /// How often every watch was opened anew so far; changes tell when to do it.
+    /// Subscribes to the restart counter. Watches reconnect whenever it changes.
     pub(super) fn calls(&self) -> watch::Receiver<u64> {
         self.calls.subscribe()
     }
 
+    /// Returns the number of times the watches were restarted.
     pub(super) fn turn(&self) -> u64 {
         *self.calls.borrow()
     }
 
+    /// Signals all watches to reconnect.
     pub(super) fn call(&self) {
         self.calls.send_modify(|count| *count += 1);
     }
 
-    /// `silent` did not answer in time, and another way did: goes on there, with the watches, as those may hang too. `turn` =
-    /// when it was asked: once is enough for all that was under way then.
+    /// Switches to the connection that responded after `stalled` did not, and restarts the watches, which may be
+    /// stalled too.
+    ///
+    /// `restart_count` is the counter's value when the request was sent, so concurrent requests switch only once.
     pub(super) async fn move_to(&self, silent: &Arc<Route>, way: AttemptVia, turn: u64) {
         if self.turn() != turn {
             return;
@@ -192,11 +203,12 @@ impl Routes {
         self.call();
     }
 
+    /// Returns the warning about the last stalled endpoint, if any.
     pub(super) fn silence(&self) -> Option<String> {
         self.state.read().silence.clone()
     }
 
-    /// The preferred one first, then the others.
+    /// Returns all routes, starting with the preferred one.
     pub(super) fn in_order(&self) -> Vec<Arc<Route>> {
         let state = self.state.read();
         let first = state.all.get(state.preferred).cloned();
@@ -204,16 +216,19 @@ impl Routes {
         first.into_iter().chain(others.map(|(_, route)| route.clone())).collect()
     }
 
+    /// Returns the preferred route.
     pub(super) fn current(&self) -> Arc<Route> {
         let state = self.state.read();
         state.all[state.preferred.min(state.all.len() - 1)].clone()
     }
 
+    /// Returns the cluster's identifier, based on the kubeconfig's server.
     pub(super) fn identity(&self) -> String {
         let state = self.state.read();
         state.all.first().map(|home| home.identity()).unwrap_or_default()
     }
 
+    /// Makes `route` the preferred route.
     pub(super) fn prefer(&self, route: &Arc<Route>) {
         let known = self.current();
         if Arc::ptr_eq(&known, route) {
@@ -227,8 +242,9 @@ impl Routes {
         }
     }
 
-    /// The ways but the preferred one that accept a connection now, or did some seconds ago. Asks all of them at once,
-    /// so that a network in which they cannot be reached from here costs a second, not a deadline.
+    /// Returns the non-preferred routes that accept a TCP connection, cached for `REACHABILITY_TTL`.
+    ///
+    /// The routes are probed concurrently, so an unreachable network costs one second instead of a request timeout.
     pub(super) async fn reachable(&self) -> Vec<Arc<Route>> {
         let others = {
             let state = self.state.read();
@@ -256,13 +272,13 @@ impl Routes {
         reachable
     }
 
-    /// Every way but the kubeconfig's.
+    /// Returns all routes except the kubeconfig's server.
     fn others(&self) -> Vec<Arc<Route>> {
         let state = self.state.read();
         state.all.iter().skip(1).cloned().collect()
     }
 
-    /// Takes over the endpoints that the cluster names; ways that are known already keep their clients.
+    /// Replaces the alternate routes with `addresses`. Existing routes keep their clients.
     fn learn(&self, addresses: &[String]) {
         let mut state = self.state.write();
         let home = state.all[0].clone();
@@ -282,8 +298,10 @@ impl Routes {
     }
 }
 
-/// Only a server that is reached directly over HTTPS has siblings: behind a path there is a proxy, and plain HTTP is a
-/// local one. Nor where certificates are not checked: an address that the cluster names would get the credentials unseen.
+/// Returns whether failover to other endpoints is safe.
+///
+/// The server must be reached directly over HTTPS, since a URL path implies a proxy and plain HTTP a local one.
+/// Certificates must be verified, or any address that the cluster lists would receive the credentials.
 fn may_have_others(config: &Config) -> bool {
     config.proxy_url.is_none()
         && !config.accept_invalid_certs
@@ -303,7 +321,7 @@ fn sibling(config: &Config, address: &str, origin: Option<Arc<connect::Credentia
     Some(Route { address: address.to_owned(), config: Some(other), origin, slot })
 }
 
-/// `host:port` of a URL.
+/// Returns the `host:port` of a URL, using the scheme's default port if it has none.
 pub(super) fn authority(url: &http::Uri) -> String {
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
     format!("{}:{port}", url.host().unwrap_or_default())
@@ -319,12 +337,11 @@ impl Slice {
     }
 }
 
-/// An address, and how fast its server said that it is ready.
+/// An API server's address and its `/readyz` latency or error.
 pub type ServerReadiness = (String, Result<Duration, Error>);
 
 impl Cluster {
-    /// Reads which API servers there are (EndpointSlice `default/kubernetes`), so that another one can be used when the
-    /// present one does not answer.
+    /// Lists the API server addresses from the `default/kubernetes` EndpointSlices and registers them for failover.
     pub async fn learn_endpoints(&self) -> Result<Vec<String>, Error> {
         let ask = ApiRequest::get(
             "read endpoints",
@@ -340,9 +357,9 @@ impl Cluster {
         Ok(addresses)
     }
 
-    /// The addresses of the API servers that the cluster names, and `/readyz` of each by its own endpoint, with the time
-    /// it took. Where none of the cluster's own addresses can be reached from here (a load balancer in between), only the
-    /// server of the kubeconfig is asked.
+    /// Returns the API server addresses that the cluster lists, and the `/readyz` result of each.
+    ///
+    /// If none of them is directly reachable, as behind a load balancer, only the current server is probed.
     pub async fn api_servers(&self) -> (Result<Vec<String>, Error>, Result<Vec<ServerReadiness>, Error>) {
         let listed = self.learn_endpoints().await;
         let ready = self.ready_among(&listed).await;
@@ -360,7 +377,7 @@ impl Cluster {
                 .into_iter()
                 .find(|route| !others.iter().any(|o| Arc::ptr_eq(o, route)));
             let mut all = answers;
-            // a server of its own, unless it is the load balancer before the others
+            // Include the kubeconfig's server if it is an API server rather than a load balancer.
             if let Some(home) = home
                 && listed.as_ref().is_ok_and(|addresses| addresses.contains(&home.address))
             {

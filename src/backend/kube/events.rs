@@ -1,4 +1,4 @@
-//! Which Events become lines of the log: recent ones at the start, new ones then, repetitions seldom.
+//! Converts Events into log lines: recent ones at startup, then new ones, with repeats throttled.
 
 use super::rows::EventRow;
 use crate::domain::feed::Delta;
@@ -7,21 +7,23 @@ use crate::domain::time::Stamp;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// How far back the first list is told.
+/// How far back Events from the initial list are logged.
 const PAST: Duration = Duration::from_mins(10);
 const PAST_LINES: usize = 50;
 const REPEAT: Duration = Duration::from_secs(30);
 const SUBJECTS: usize = 2048;
 
+/// Filters and deduplicates a stream of Events.
 #[derive(Debug, Default)]
 pub(super) struct EventReader {
-    /// The newest Event that was seen; a list after a broken watch tells only what is newer.
+    /// The time of the newest Event seen. After a relist, only newer Events are logged.
     newest: Option<Stamp>,
+    /// When each subject was last logged.
     told: HashMap<String, Stamp>,
 }
 
 impl EventReader {
-    /// The lines that a change is worth, oldest first.
+    /// Returns the log lines for a watch update, oldest first.
     pub(super) fn lines(&mut self, delta: Delta<EventRow>, now: Stamp) -> Vec<LogLine> {
         match delta {
             Delta::Upsert(row) => self.one(row, now).into_iter().collect(),

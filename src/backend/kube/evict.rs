@@ -1,4 +1,4 @@
-//! Evictions and deletions: each for this very pod, with everything that the server says about it kept.
+//! Evicts and deletes pods with a UID precondition, preserving the details of the server's response.
 
 use super::request::{ApiRequest, LATE_CHANGE, path};
 use super::{Cluster, Eviction, RefusalClass};
@@ -25,8 +25,8 @@ struct EvictedPod<'a> {
     namespace: &'a str,
 }
 
-/// `DeleteOptions`. The uid is a precondition always; the resource version, which changes with every status, only where
-/// the very state matters.
+/// The `DeleteOptions` of a removal. The UID is always a precondition. The resource version changes with every status
+/// update, so it is only set if the exact state matters.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct DeleteOptions<'a> {
@@ -72,7 +72,7 @@ fn deletion(pod: &PodKey, node: &NodeName) -> Change {
 }
 
 impl Cluster {
-    /// Asks for the eviction of this very pod (uid).
+    /// Requests the eviction of the pod with this UID. A negative or absent `grace_period` uses the pod's own.
     pub async fn evict(
         &self,
         pod: &PodKey,
@@ -88,7 +88,7 @@ impl Cluster {
         self.removed(pod, self.inner.ask(&ask).await.map(drop)).await
     }
 
-    /// Deletes this very pod (uid) past its budget (`--disable-eviction`).
+    /// Deletes the pod with this UID, bypassing its PDB like `--disable-eviction`.
     pub async fn delete_pod(
         &self,
         pod: &PodKey,
@@ -103,8 +103,8 @@ impl Cluster {
         self.removed(pod, self.inner.ask(&ask).await.map(drop)).await
     }
 
-    /// Deletes a pod in exactly the state in which it was read (uid and resourceVersion): one that has become Ready
-    /// meanwhile is not hit.
+    /// Deletes a pod only if its UID and resource version are unchanged, so that a pod that has since become Ready is
+    /// spared.
     pub async fn delete_pod_as_seen(
         &self,
         pod: &PodKey,
@@ -121,7 +121,8 @@ impl Cluster {
         self.removed(pod, self.inner.ask(&ask).await.map(drop)).await
     }
 
-    /// What a request for removal came to: 404 for this pod and 409 need a second look.
+    /// Interprets the result of a removal. After a 404 or 409, fetches the pod to determine whether it is gone or was
+    /// replaced.
     async fn removed(&self, pod: &PodKey, answer: Result<(), Error>) -> Result<Eviction, Error> {
         let error = match answer {
             Ok(()) => return Ok(Eviction::Accepted),
@@ -139,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// The uid of the pod of that name; `None` = there is none.
+    /// Fetches the UID of the pod with this name, or `None` if it does not exist.
     async fn uid_of(&self, pod: &PodKey) -> Result<Option<String>, Error> {
         #[derive(Deserialize)]
         struct Only {

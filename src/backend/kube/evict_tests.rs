@@ -1,4 +1,4 @@
-//! Evictions: the bytes that are sent, that nothing is sent twice, and what each answer means.
+//! Tests for evictions: the request body, retries, and the interpretation of each response.
 
 use super::*;
 use crate::backend::kube::testing::{answer, cluster, failure, permit, pod, status};
@@ -81,7 +81,7 @@ async fn gone_and_replaced_are_told_by_looking() {
     assert_eq!(evict(409, None).await, Ok(Eviction::Gone));
     assert_eq!(evict(409, Some("another")).await.unwrap_err().refusal, Some(RefusalClass::Replaced));
     assert_eq!(evict(409, Some("u")).await.unwrap_err().refusal, Some(RefusalClass::Conflict));
-    // a server without the subresource says 404 for a pod that is there
+    // A server without the eviction subresource returns 404 for an existing pod.
     assert_eq!(evict(404, Some("u")).await.unwrap_err().kind, FailureKind::NotFound);
 }
 
@@ -92,7 +92,7 @@ async fn a_server_that_hangs_is_left_after_its_deadline() {
         api.evict(&pod("web-1", "u"), &"w".into(), None, &permit(Kind::Drain, "w")).await.unwrap_err();
     assert_eq!(error.kind, FailureKind::Timeout);
     assert!(error.to_string().contains("unknown whether"), "{error}");
-    // asked over new connections meanwhile: the uid keeps a repetition from hitting another pod
+    // The request was hedged over new connections. The UID precondition keeps a duplicate from evicting another pod.
     assert_eq!(journal.all().len(), 4);
 }
 

@@ -1,4 +1,4 @@
-//! Failures of requests, told apart by code, reason and the chain of sources, and put in words for people.
+//! Classifies failed API requests by status code, reason and error source, and adds messages and hints.
 
 use super::answer::pause;
 use super::denial::Denial;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use std::error::Error as StdError;
 use std::time::Duration;
 
-/// A `Status` object as the API server sends it with a failure.
+/// The `Status` object in an API error response.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct ApiStatus {
@@ -21,7 +21,7 @@ pub(super) struct ApiStatus {
     pub details: Option<StatusDetails>,
 }
 
-/// `status.details`.
+/// The `details` of a `Status`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct StatusDetails {
@@ -31,7 +31,7 @@ pub(super) struct StatusDetails {
     pub retry_after_seconds: u64,
 }
 
-/// One of `status.details.causes`; its type is serialised as `reason`.
+/// An entry in `details.causes`. The API serializes its type as `reason`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct StatusCause {
@@ -40,7 +40,8 @@ pub(super) struct StatusCause {
 }
 
 impl ApiStatus {
-    /// Reads a failure's body; a body that is no `Status` (a proxy's page, the load shedder's line) becomes the message.
+    /// Parses an error response. A body that is not a `Status`, such as a proxy's error page or a load-shedding
+    /// message, is truncated and used as the message.
     pub(super) fn read(body: &[u8]) -> Self {
         let parsed: Option<Self> = serde_json::from_slice(body).ok();
         parsed.filter(|status| status.code != 0 || !status.message.is_empty()).unwrap_or_else(|| {
@@ -54,25 +55,26 @@ impl ApiStatus {
     }
 }
 
-/// Whether a refusal (403) is the authorizer's: `… User "ann" cannot list resource "nodes" …`. Admission refuses otherwise.
+/// Returns whether a 403 came from the authorizer (`User "ann" cannot list resource "nodes"`) rather than from
+/// admission.
 pub(super) fn is_by_role(body: &[u8]) -> bool {
     let status = ApiStatus::read(body);
     status.message.contains("User \"") && status.message.contains("\" cannot ")
 }
 
-/// Who we are to a server, for words about refused credentials.
+/// The client's identity, used in authentication and authorization errors.
 #[derive(Debug, Clone, Default)]
 pub(super) struct UserName {
-    /// The kubeconfig's user entry; empty = none.
+    /// The name of the kubeconfig user, or empty if there is none.
     pub user: String,
     pub context: String,
-    /// What the credentials are: `token`, `client certificate`, …
+    /// The kind of credentials, such as `token` or `client certificate`.
     pub credentials: &'static str,
-    /// `--as`.
+    /// The user impersonated with `--as`.
     pub acting_as: Option<String>,
 }
 
-/// An answer of 400 and above.
+/// Converts an HTTP error response into an `Error`. For an eviction or deletion, also classifies the refusal.
 pub(super) fn status(
     ask: &ApiRequest,
     code: u16,
@@ -88,7 +90,7 @@ pub(super) fn status(
     }
 }
 
-/// A failure `Status` in words.
+/// Converts a failure `Status` into an `Error` with a hint.
 pub(super) fn said(
     ask: &ApiRequest,
     status: &ApiStatus,
@@ -109,7 +111,7 @@ pub(super) fn said(
         Some(Denial::Silent { .. }) => {
             return Error { kind: FailureKind::Unreachable, ..error }.hint(refusal::SILENT);
         }
-        // who asks a budget tells it by its cause
+        // A 409 or 429 keeps its kind, because eviction callers classify it by its cause.
         Some(_) if !matches!(code, 409 | 429) => {
             return Error { kind: FailureKind::Refused, ..error }.hint(refusal::ASK);
         }
@@ -149,12 +151,13 @@ fn words(code: u16, status: &ApiStatus) -> String {
     if status.message.is_empty() { format!("the server answered {code}") } else { status.message.clone() }
 }
 
-/// What an API server passes on of an etcd that has no leader, no majority or goes down, with neither reason nor cause.
+/// Message fragments that the API server relays from an etcd that has no leader, has lost quorum or is shutting down.
+/// These errors have no reason or cause.
 const OF_ETCD: [&str; 3] = ["etcdserver: ", "code = Unavailable", "transport is closing"];
 
 fn kind(status: &ApiStatus, is_change: bool) -> FailureKind {
     match (status.code, status.reason.as_str()) {
-        // nobody but the server has a part in an answer to a question; a change may be refused so by a webhook
+        // A 500 on a read comes from the server itself, whereas on a write it may be a webhook's denial.
         (500, _) if !is_change || OF_ETCD.iter().any(|words| status.message.contains(words)) => {
             FailureKind::Timeout
         }
@@ -165,14 +168,15 @@ fn kind(status: &ApiStatus, is_change: bool) -> FailureKind {
         (409, _) => FailureKind::Conflict,
         (429, _) => FailureKind::Throttled,
         (408 | 504, _) | (_, "Timeout" | "ServerTimeout") => FailureKind::Timeout,
-        // a proxy before a dead server says 502 or 503
+        // A proxy in front of a dead server returns 502 or 503.
         (502 | 503, _) => FailureKind::Unreachable,
         (400..=499, _) => FailureKind::Refused,
         _ => FailureKind::Unexpected,
     }
 }
 
-/// A failure before any answer. `true` = no connection came about, so that another endpoint may be tried.
+/// Converts an error that occurred before any response. The flag is `true` if no connection was established, so another
+/// endpoint may be tried.
 pub(super) fn transport(ask: &ApiRequest, server: &str, error: &::kube::Error) -> (Error, bool) {
     if let Some(auth) = find::<::kube::client::AuthError>(error) {
         return (credentials(ask.op, auth), false);
@@ -201,7 +205,7 @@ pub(super) fn transport(ask: &ApiRequest, server: &str, error: &::kube::Error) -
     (Error { is_lost: true, ..failure.because(root_cause(error).to_string()) }, false)
 }
 
-/// The same for a server that a proxy leads to: no connection means that the proxy gave none.
+/// Like `from_transport`, but attributes a connection failure to the proxy in front of the server.
 pub(super) fn behind(ask: &ApiRequest, server: &str, proxy: &str, error: &::kube::Error) -> (Error, bool) {
     let (failure, is_unconnected) = transport(ask, server, error);
     if !is_unconnected {
@@ -214,7 +218,7 @@ pub(super) fn behind(ask: &ApiRequest, server: &str, proxy: &str, error: &::kube
     (told.hint(hint), true)
 }
 
-/// Credentials that could not be obtained. Says nothing of a plugin's standard output, which may hold a token.
+/// Converts a failure to obtain credentials. A plugin's stdout is omitted because it may contain a token.
 pub(super) fn credentials(op: &'static str, error: &::kube::client::AuthError) -> Error {
     use ::kube::client::AuthError;
     let failure = |message: String| Error::new(FailureKind::Unauthorized, op, "", message);
@@ -266,7 +270,8 @@ fn untrusted(ask: &ApiRequest, server: &str, error: &rustls::Error) -> Error {
     }
 }
 
-/// Finds an error of a type in a chain of sources; looks into `io::Error`, which hides what it wraps from `source`.
+/// Finds an error of type `T` in the source chain. Also descends into `io::Error`, whose `source` skips the error it
+/// wraps.
 fn find<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
     let mut next = Some(error);
     for _ in 0..16 {
@@ -282,7 +287,7 @@ fn find<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Optio
     None
 }
 
-/// All messages of a chain, outermost first, without repetition.
+/// Joins the messages of the source chain, outermost first, skipping repeats.
 pub(super) fn chain(error: &(dyn StdError + 'static)) -> String {
     let mut words = vec![error.to_string()];
     for source in error_chain(error).skip(1) {

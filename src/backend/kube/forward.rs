@@ -1,4 +1,4 @@
-//! Port-forwards: a stream to a port of a pod, through the API server and the kubelet. No local port.
+//! Opens streams to pod ports through the API server and the kubelet, without binding a local port.
 
 use super::Cluster;
 use super::fault;
@@ -13,14 +13,16 @@ use k8s_openapi::api::core::v1::Pod;
 use std::time::Duration;
 
 const OP: &str = "forward a port of";
-/// An API server opens a port-forward within this time, or hangs; the last attempt has time for a slow line.
+/// The timeouts of successive attempts. A server that misses the first is probably stalled, and the last allows for a
+/// slow link.
 const LATE: [Duration; 3] = [Duration::from_millis(1500), Duration::from_secs(3), Duration::from_secs(20)];
-/// What a role must allow for it; servers from 1.35 ask for `create` on WebSockets too.
+/// The RBAC rule for port forwarding. Since Kubernetes 1.35, WebSocket connections also require `create`.
 const RULE: &str = "apiGroups: [\"\"], resources: [\"pods/portforward\"], verbs: [\"get\", \"create\"]";
 
 impl Cluster {
-    /// A connection to a port of a pod; for a pod of the host's network that is a port of the host's loopback. It goes
-    /// through the API server that is preferred now, and breaks with it.
+    /// Opens a stream to a port of a pod. For a host-network pod, this reaches the host's loopback interface.
+    ///
+    /// The stream runs through the currently preferred API server and breaks if that server goes down.
     pub async fn forward(&self, pod: &PodKey, port: u16) -> Result<Stream, Error> {
         let route = self.inner.routes.current();
         let (mut client, _) = route.client().await?;
@@ -32,7 +34,7 @@ impl Cluster {
                 opened = answer.map_err(|error| self.refused(pod, route.address(), &error));
                 break;
             }
-            // behind a load balancer a new connection leads to another API server than the one that hangs
+            // Behind a load balancer, a new connection may reach a different API server than the stalled one.
             client = route.again().await.ok_or_else(late)?;
         }
         let mut forwarder = opened?;
@@ -67,7 +69,7 @@ impl Cluster {
     }
 }
 
-/// Ends the connection when it is dropped.
+/// Aborts the port-forward when dropped.
 struct Aborted(::kube::api::Portforwarder);
 
 impl Drop for Aborted {

@@ -1,4 +1,4 @@
-//! One pod, looked at closely: its containers, its events, and what they have written.
+//! Fetches the details of one pod: its containers, Events and logs.
 
 use super::Cluster;
 use super::answer::{lost, next_chunk};
@@ -19,10 +19,12 @@ const PAST: &str = "1000";
 const LONGEST_LINE: usize = 4096;
 const EVENTS: usize = 50;
 
+/// Identifies the container log to stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogWish {
     pub pod: PodKey,
     pub container: String,
+    /// Whether to read the previous container instance's log instead of following the current one.
     pub previous: bool,
 }
 
@@ -74,6 +76,7 @@ struct StateReason {
 }
 
 impl ContainerStates {
+    /// Returns a description of the state and the time it was entered, if known.
     fn words(&self) -> (String, Option<Stamp>) {
         let with = |head: String, message: &str| {
             clean(&if message.trim().is_empty() { head } else { format!("{head}: {}", message.trim()) })
@@ -139,6 +142,10 @@ fn told(event: &EventWire) -> PodEvent {
 }
 
 impl Cluster {
+    /// Fetches a pod's containers, unmet conditions and newest Events.
+    ///
+    /// Fails if the pod was replaced by another with the same name. A failure to list Events is reported in the result
+    /// instead.
     pub async fn pod_detail(&self, pod: &PodKey) -> Result<PodDetail, Error> {
         let place = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
         let ask = ApiRequest::get("read pod", pod.to_string(), place);
@@ -162,6 +169,7 @@ impl Cluster {
         Ok(detail)
     }
 
+    /// Sends batches of sanitized log lines to the channel, until the log ends or the receiver is dropped.
     pub async fn pod_log(&self, wish: &LogWish, to: mpsc::Sender<Vec<String>>) -> Result<(), Error> {
         let LogWish { pod, container, previous } = wish;
         let place = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "log"]);
@@ -190,7 +198,7 @@ impl Cluster {
     }
 }
 
-/// Cuts a stream into lines. Of an endless line only the beginning is kept.
+/// Splits a byte stream into lines, truncating each to `MAX_LINE_BYTES`.
 #[derive(Debug, Default)]
 struct LogLines {
     open: Vec<u8>,

@@ -1,7 +1,8 @@
-//! The lock that kured writes on its own DaemonSet: one for one node, or a list of them where several may reboot at a time.
+//! Parses the reboot lock that kured stores in an annotation on its DaemonSet.
 //!
-//! `{"nodeID": "worker-1", "metadata": {…}, "created": "2026-…", "TTL": 0}`, or `{"maxOwners": 2, "locks": […]}`, of which an empty list
-//! stays behind (`pkg/daemonsetlock`).
+//! The lock is either a single object, `{"nodeID": "worker-1", "created": "...", "TTL": 0}`, or `{"maxOwners": 2,
+//! "locks": [...]}` if several nodes may reboot at once. The latter remains with an empty list after release
+//! (`pkg/daemonsetlock`).
 
 use super::rows::{Annotations, Meta, nullable, tidy, time};
 use crate::domain::actor::Actor;
@@ -19,7 +20,7 @@ struct KuredLock {
     node: Option<String>,
     #[serde(deserialize_with = "time")]
     created: Option<Stamp>,
-    /// In nanoseconds; 0 = for ever.
+    /// The lifetime in nanoseconds, or 0 if the lock never expires.
     #[serde(rename = "TTL")]
     ttl: u64,
 }
@@ -35,14 +36,14 @@ enum KuredLocks {
 }
 
 impl KuredLock {
-    /// kured takes a lock that is older than its time for none.
+    /// Returns whether the lock has outlived its TTL, in which case kured ignores it.
     fn is_over(&self, now: Stamp) -> bool {
         let ttl = Duration::from_nanos(self.ttl);
         !ttl.is_zero() && self.created.is_some_and(|created| now.since(created) >= ttl)
     }
 }
 
-/// Who holds the lock of a DaemonSet now; what cannot be read is a lock all the same.
+/// Returns the current holders of a DaemonSet's lock. An annotation that cannot be parsed counts as a held lock.
 pub(super) fn holders(set: &Meta<Annotations>, now: Stamp) -> Vec<Actor> {
     let found = KEYS.iter().find_map(|key| Some((*key, set.annotations.get(*key)?)));
     let Some((key, text)) = found.filter(|(_, text)| !text.is_empty()) else { return Vec::new() };
@@ -52,7 +53,7 @@ pub(super) fn holders(set: &Meta<Annotations>, now: Stamp) -> Vec<Actor> {
         Err(_) => vec![KuredLock::default()],
     };
     locks.retain(|lock| !lock.is_over(now));
-    // the annotation holds all of them: it can be taken away for one alone
+    // One annotation holds all locks, so only suggest removing it if there is exactly one.
     let clear = (locks.len() == 1)
         .then(|| crate::cmd!("kubectl -n {} annotate daemonset {} {}-", set.namespace, set.name, key));
     let held = |lock: KuredLock| Actor {

@@ -1,4 +1,4 @@
-//! The last that is known of an object: its newest Event, the last line of its log. For people; nothing is decided by it.
+//! Fetches an object's newest Event and a pod's last log line. These are for display only and never affect a decision.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -10,12 +10,13 @@ use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 use std::time::Duration;
 
-/// Such questions are not waited for longer.
+/// The request timeout, kept short because the results are only informational.
 const LIMIT: Duration = Duration::from_secs(3);
 const LONGEST: usize = 200;
 
 impl Cluster {
-    /// The newest Event about an object, as a line: `BackOff shop/web-1: restarting failed container (x12)`.
+    /// Fetches the newest Event for an object as one line, such as `BackOff shop/web-1: restarting failed container
+    /// (x12)`. For pods, warnings take precedence.
     pub async fn last_event(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>, Error> {
         let to = match namespace {
             "" => path(&["api", "v1", "events"]),
@@ -26,13 +27,14 @@ impl Cluster {
             .within(LIMIT);
         let found: Items<EventWire> = self.inner.fetch(&ask).await?;
         let lines = found.items.into_iter().filter_map(EventWire::row).map(|row| row.line);
-        // that a pod was given a node is never what keeps it from starting, and a warning tells more than the steps of a start
+        // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal startup
+        // Events.
         let lines = lines.filter(|line| !line.text.starts_with("Scheduled "));
         let weight = |line: &LogLine| (kind == "Pod" && line.level == Level::Warn, line.at);
         Ok(lines.max_by_key(weight).map(|line| shortened(&line.text)))
     }
 
-    /// The last line that a pod wrote: of the container that runs, else of the one before it. Secrets are removed.
+    /// Fetches the last log line of a pod's current container, falling back to its previous one. Secrets are redacted.
     pub async fn last_log(&self, namespace: &str, name: &str) -> Result<Option<String>, Error> {
         let to = path(&["api", "v1", "namespaces", namespace, "pods", name, "log"]);
         let ask = |previous: bool| {

@@ -1,8 +1,8 @@
-//! Asking once more: over a new connection where an answer is late, and after a moment where the API server has just started.
+//! Hedges slow requests over other connections, and retries requests rejected by an API server that is still starting.
 //!
-//! An API server without its etcd member accepts connections and answers nothing, for a minute or longer, and a load balancer
-//! that tests the port only goes on sending requests there. One that has just started refuses everybody (403, and 401 for
-//! some): it has not read the roles yet.
+//! An API server that has lost its etcd member accepts connections but does not respond for a minute or more, and a
+//! load balancer that only checks the port keeps routing to it. A server that has just started returns 403 (or 401) to
+//! everyone until it has loaded the RBAC roles.
 
 use super::answer::{ApiResponse, open_on, read, send};
 use super::endpoints::Route;
@@ -22,13 +22,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const NEXT: Duration = Duration::from_secs(1);
+/// The maximum number of new connections to the same address for one request.
 const NEW: usize = 3;
-/// A server that says that it is not ready reads its roles for no longer than this.
+/// How long to retry a 401 or 403 while the server reports that it is not ready.
 const STARTING: Duration = Duration::from_secs(12);
-/// The same where it does not tell whether it is ready.
+/// How long to retry a 401 or 403 if the server's readiness is unknown.
 const UNSURE: Duration = Duration::from_secs(5);
 
-/// Where an attempt went.
+/// The connection that an attempt used.
 pub(super) enum AttemptVia {
     First,
     Other(Arc<Route>),
@@ -37,11 +38,12 @@ pub(super) enum AttemptVia {
 
 type LateAttempt<'a> = BoxFuture<'a, (AttemptVia, Result<Response<Body>, Error>)>;
 
-/// Which refusals are believed at once.
+/// Tracks which auth errors are final, so that they are returned without waiting for a server to start.
 pub(super) struct Refusals {
-    /// 403: nothing tells a start from a missing right, as `/readyz` is refused too.
+    /// Set once a 403 has outlasted the grace period while `/readyz` was also inaccessible, which makes startup
+    /// indistinguishable from a missing permission.
     of_roles: AtomicBool,
-    /// 401, until the credentials are taken.
+    /// Initially set, and cleared when the credentials are accepted.
     of_login: AtomicBool,
 }
 
@@ -52,11 +54,14 @@ impl Default for Refusals {
 }
 
 impl ClusterInner {
-    /// On the heap, as [`open_on`].
+    /// Sends a request with hedging and startup retries, and returns the response before its body is read.
+    ///
+    /// The future is boxed for the same reason as in `send_on_route`.
     pub(super) fn open<'a>(&'a self, ask: &'a ApiRequest) -> BoxFuture<'a, Result<Response<Body>, Error>> {
         Box::pin(self.first_meant(ask))
     }
 
+    /// Rejects writes in read-only mode, and retries a 401 or 403 while the server may still be starting.
     async fn first_meant(&self, ask: &ApiRequest) -> Result<Response<Body>, Error> {
         if self.read_only && ask.changes() {
             let why = "this pitstop is read-only";
@@ -73,7 +78,7 @@ impl ClusterInner {
             if !matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
                 return Ok(response);
             }
-            // read to its end, so that the question about the server goes over the same connection
+            // Drain the body so that the readiness probe reuses this connection.
             let (parts, body) = response.into_parts();
             let body = read(ask, body).await?;
             let is_by_login = code == StatusCode::UNAUTHORIZED;
@@ -84,6 +89,7 @@ impl ClusterInner {
         }
     }
 
+    /// Returns whether an auth error may be caused by a server that is still starting, based on `/readyz`.
     async fn may_be_early(&self, is_by_login: bool, since: Instant) -> bool {
         let known = if is_by_login { &self.refusals.of_login } else { &self.refusals.of_roles };
         if known.load(Ordering::Relaxed) {
@@ -103,6 +109,7 @@ impl ClusterInner {
         }
     }
 
+    /// Executes a request over a new connection to the current endpoint.
     pub(super) async fn ask_anew(&self, ask: &ApiRequest) -> Result<ApiResponse, Error> {
         let whole = async {
             let response = attempt(ask, self.routes.current(), None).await.1?;
@@ -111,7 +118,8 @@ impl ClusterInner {
         self.in_time(ask, whole).await
     }
 
-    /// The first answer: when it is late, that of another API server, or over a new connection.
+    /// Returns the first usable response. If the original is slow, also tries the other API servers and then new
+    /// connections.
     async fn first_answer(&self, ask: &ApiRequest) -> Result<Response<Body>, Error> {
         let Some(mut pause) = ask.patience else { return self.connect(ask).await };
         let (turn, home) = (self.routes.turn(), self.routes.current());
@@ -152,7 +160,7 @@ impl ClusterInner {
     }
 }
 
-/// The other API servers, then (`None`) new connections to the same address.
+/// The remaining hedge targets: other API servers, then `None` for each new connection to the same address.
 type OtherWays = VecDeque<Option<Arc<Route>>>;
 
 fn attempt(ask: &ApiRequest, home: Arc<Route>, other: Option<Arc<Route>>) -> LateAttempt<'_> {
@@ -171,7 +179,7 @@ fn attempt(ask: &ApiRequest, home: Arc<Route>, other: Option<Arc<Route>>) -> Lat
     })
 }
 
-/// Whether an answer that was not waited for counts: one of a server that is ready.
+/// Returns whether a hedged response can be used, meaning that it comes from a server that is ready.
 fn is_meant(code: StatusCode) -> bool {
     !code.is_server_error() && !matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }

@@ -1,9 +1,9 @@
-//! The maintenance lock: a `coordination.k8s.io` Lease named `pitstop`, every write of which holds only for the version
-//! that was read.
+//! The maintenance lock, implemented as a `coordination.k8s.io` Lease named `pitstop`. Every write is conditional on
+//! the resource version that was read.
 //!
-//! Whether another holder is still alive is not told by clocks, as those of two machines may differ: whoever takes over or
-//! clears a lease that no failed run left marked has watched its `renewTime` stay the same for as long as a renewal
-//! counts, as client-go's leader election does. And it is never taken over silently: only when the claim says so.
+//! Clocks may differ between machines, so a holder's liveness is not inferred from timestamps. As in client-go's leader
+//! election, a caller must observe `renewTime` unchanged for a full lease duration before taking over or clearing the
+//! lease, unless a failed run marked it. Takeover is never implicit: the claim must request it.
 
 use super::answer::decode;
 use super::request::{ApiRequest, LATE, path};
@@ -20,13 +20,16 @@ use crate::domain::time::Stamp;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+/// The name of the maintenance Lease.
 pub(super) const NAME: &str = "pitstop";
 
-/// A renewal that takes longer is given up, and tried anew: the lease must not run out meanwhile.
+/// The timeout for a renewal. A slower one is abandoned, so that it can be retried before the lease expires.
 const RENEWAL: Duration = Duration::from_secs(10);
 
+/// The namespace of the kubelets' heartbeat Leases.
 pub(super) const BEATS: &str = "kube-node-lease";
 
+/// Returns the API path of the Leases in a namespace.
 pub(super) fn leases(namespace: &str) -> String {
     path(&["apis", "coordination.k8s.io", "v1", "namespaces", namespace, "leases"])
 }
@@ -38,8 +41,10 @@ impl From<Error> for LeaseRefused {
 }
 
 impl Cluster {
-    /// Takes the maintenance lease when it is free; one that is not kept alive any more, or that a failed run left behind, only
-    /// when the claim adopts. That it bears the same run says nothing: a colleague may have gone on with that.
+    /// Acquires the maintenance lease if it is free.
+    ///
+    /// A lease that is stale or left by a failed run is only taken over if `claim.adopt` is set. A matching run ID is
+    /// not sufficient, because another user may have resumed that run.
     pub async fn lease_take(&self, claim: &LeaseClaim, permit: &Permit) -> Result<LeaseHeld, LeaseRefused> {
         permit.check(&Change::TakeLock).map_err(Error::from)?;
         let now = clock::now();
@@ -64,7 +69,7 @@ impl Cluster {
         self.write(claim.clone(), &body, ApiRequest::post, (None, now)).await
     }
 
-    /// Writes the lease; a lost race is answered with who won it.
+    /// Creates or replaces the lease. If another writer wins the race, the error identifies the new holder.
     async fn write(
         &self,
         claim: LeaseClaim,
@@ -84,7 +89,7 @@ impl Cluster {
                 let (uid, version) = (wire.metadata.uid.into(), wire.metadata.resource_version.into());
                 Ok(LeaseHeld { claim, adopted, since, wanted_by: None, uid, version })
             }
-            // 409 is "changed meanwhile" as well as "exists already"
+            // A 409 means either a concurrent update or that the lease already exists.
             Err(error) if error.kind == FailureKind::Conflict => {
                 match self.lease_read(&claim.namespace).await? {
                     Some(row) => Err(LeaseRefused::Held(Box::new(row))),
@@ -95,6 +100,7 @@ impl Cluster {
         }
     }
 
+    /// Renews the lease and records the current step on it. Also updates `held` with any handover request.
     pub async fn lease_renew(
         &self,
         held: &mut LeaseHeld,
@@ -113,8 +119,10 @@ impl Cluster {
         self.change(held, "renew the maintenance lease", &body).await
     }
 
-    /// Gives the lease back; with a note of the failure it stays, marked as left behind by a failed run. One that nobody holds, or that
-    /// is not there any more, is given back: the answer to an earlier request may have been lost.
+    /// Releases the lease. With a `failure_note`, it instead stays held and is marked as left by a failed run.
+    ///
+    /// Releasing a lease that is already free or deleted succeeds, because the response to an earlier attempt may have
+    /// been lost.
     pub async fn lease_release(
         &self,
         held: &LeaseHeld,
@@ -145,8 +153,8 @@ impl Cluster {
         }
     }
 
-    /// Clears a lease that another run left behind, while it still is as it was `seen`. The caller has made sure that
-    /// nobody keeps it alive.
+    /// Clears a lease left by another run, provided that it still matches `observed`. The caller must have verified
+    /// that it is no longer being renewed.
     pub async fn lease_clear(
         &self,
         namespace: &str,
@@ -167,7 +175,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks whoever holds the lease for this run to hand that over: its next renewal hears of it.
+    /// Requests that the lease holder hand over `run`. The holder sees the request at its next renewal.
     pub async fn lease_ask(&self, run: &RunId, who: &str, permit: &Permit) -> Result<(), LeaseRefused> {
         permit.check(&Change::TakeLock).map_err(Error::from)?;
         let namespace = self.maintenance_namespace();
@@ -185,15 +193,14 @@ impl Cluster {
             let to = format!("{}/pitstop", leases(namespace));
             let ask = ApiRequest::merge("ask for the run", NAME, to, &body);
             match self.inner.ask(&ask).await {
-                // it was renewed meanwhile
+                // The lease was renewed concurrently, so read it again.
                 Err(error) if error.kind == FailureKind::Conflict => {}
                 asked => return asked.map(drop).map_err(LeaseRefused::Failed),
             }
         }
     }
 
-    /// Patches the lease as it was written last. When something else about it changed meanwhile (409), the change is made
-    /// once more if it is still ours.
+    /// Patches the lease at the version last written. After a conflict, retries once if this process still holds it.
     async fn change(&self, held: &mut LeaseHeld, op: &'static str, body: &Value) -> Result<(), LeaseRefused> {
         let to = format!("{}/pitstop", leases(&held.claim.namespace));
         let mut body = body.clone();
@@ -210,14 +217,14 @@ impl Cluster {
                 }
                 Err(error) => error,
             };
-            // 422: the uid is another one
+            // A UID mismatch is reported as 422.
             if !matches!(error.kind, FailureKind::Conflict | FailureKind::Refused) || is_second {
                 return Err(LeaseRefused::Failed(error));
             }
             let found = self.lease(&held.claim.namespace).await?;
             let row = found.as_ref().and_then(LeaseWire::lock);
             match (found, row) {
-                // another process may hold it for the same run
+                // Another process may hold the lease for the same run.
                 (_, Some(row))
                     if row.run.as_ref() != Some(&held.claim.run) || row.since != Some(held.since) =>
                 {
@@ -237,7 +244,7 @@ impl Cluster {
         }
     }
 
-    /// Who holds the maintenance lease; `None` = nobody.
+    /// Fetches the current holder of the maintenance lease, or `None` if it is free.
     pub async fn lease_read(&self, namespace: &str) -> Result<Option<LeaseRow>, Error> {
         Ok(self.lease(namespace).await?.and_then(|wire| wire.lock()))
     }
@@ -249,7 +256,7 @@ impl Cluster {
     }
 }
 
-/// Left behind, or watched and not renewed since.
+/// Returns whether the lease was left by a failed run, or has not been renewed since the claim observed it.
 fn may_be_adopted(row: &LeaseRow, claim: &LeaseClaim) -> bool {
     row.failure_note.is_some() || claim.watched.as_ref().is_some_and(|seen| row.is_still(seen))
 }

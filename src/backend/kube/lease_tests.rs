@@ -1,4 +1,4 @@
-//! The maintenance lease: taken, renewed, lost, left behind, adopted.
+//! Tests for acquiring, renewing, losing, releasing and adopting the maintenance lease.
 
 use super::*;
 use crate::backend::kube::testing::{SeenRequest, answer, cluster, failure, permit};

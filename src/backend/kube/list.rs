@@ -1,4 +1,5 @@
-//! Lists, page after page: each is asked for as soon as the one before it has named it, and read while others come.
+//! Pipelined pagination of list requests. Each page is requested as soon as its continue token arrives, and is parsed
+//! while later pages download.
 
 use super::ClusterInner;
 use super::answer::unreadable;
@@ -12,20 +13,24 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
+/// The number of objects per page.
 pub(super) const PAGE: usize = 500;
-/// So many pages are on their way, or read, at the same time.
+/// The maximum number of pages queued ahead of the consumer.
 const AHEAD: usize = 4;
 
+/// The rows of a list and the resource version to start watching from.
 pub(super) type ListStart<W> = (Vec<<W as Wire>::Row>, String);
 type ComingPage<W> = AbortOnDropHandle<Result<PageRead<<W as Wire>::Row>, Error>>;
 
-/// Hears which page follows, as soon as the beginning of an answer names it. That none does is known only once the page is read: a
-/// refusal that is asked again names none either.
+/// Delivers a page's continue token as soon as it appears in the partial response.
+///
+/// The absence of a token is only reported once the page is parsed, because an error response that will be retried has
+/// none either.
 #[derive(Debug, Clone)]
 pub(super) struct NextPage(Arc<Mutex<Option<oneshot::Sender<String>>>>);
 
 impl NextPage {
-    /// `front` = what has come so far.
+    /// Sends the continue token if `prefix`, the bytes received so far, contains one.
     pub fn hear(&self, front: &[u8]) {
         let is_waiting = self.0.lock().is_some();
         let named = || PageMeta::of(front).filter(|meta| !meta.r#continue.is_empty());
@@ -36,33 +41,34 @@ impl NextPage {
 
     fn tell(&self, token: String) {
         if let Some(to) = self.0.lock().take() {
-            // who asked may be gone
+            // The receiver may have been dropped.
             let _ = to.send(token);
         }
     }
 }
 
 impl ClusterInner {
+    /// Lists all objects in `scope`, and returns their rows with the list's resource version.
     pub(super) async fn list<W: Wire>(self: &Arc<Self>, scope: &ListScope) -> Result<ListStart<W>, Error> {
         let (mut rows, version): ListStart<W> = self.list_into::<W, _>(scope).await?;
         rows.shrink_to_fit();
         Ok((rows, version))
     }
 
-    /// The rows of each page are taken in while the next ones come.
+    /// Lists all objects in `scope` into a collection, adding each page while later ones download.
     pub(super) async fn list_into<W: Wire, Rows: Default + Extend<W::Row>>(
         self: &Arc<Self>,
         scope: &ListScope,
     ) -> Result<(Rows, String), Error> {
         let whole = scope.selected(ApiRequest::list(scope.list, scope.path.clone()));
         match self.pages::<W, Rows>(whole.clone().query("limit", &PAGE.to_string())).await {
-            // the pages took longer than the server remembers: once more, in one piece
+            // The continue token expired, so list again without pagination.
             Err(error) if error.kind == FailureKind::Gone => self.pages::<W, Rows>(whole).await,
             other => other,
         }
     }
 
-    /// Most lists have one page, and nothing is spawned for it.
+    /// Fetches all pages. No task is spawned for the common case of a single page.
     async fn pages<W: Wire, Rows: Default + Extend<W::Row>>(
         self: &Arc<Self>,
         first: ApiRequest,
@@ -74,7 +80,7 @@ impl ClusterInner {
         let _asking = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(asking)));
         loop {
             rows.extend(page);
-            // only a page that names no other ends the list
+            // The list only ends at a page without a continue token.
             if meta.r#continue.is_empty() {
                 return Ok((rows, meta.resource_version));
             }
@@ -111,6 +117,7 @@ impl ClusterInner {
     }
 }
 
+/// Returns the error for a page whose task failed or never delivered it.
 pub(super) fn unread(op: &'static str, error: impl ToString) -> Error {
     Error::new(FailureKind::Local, op, "", "the answer was not read").because(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! A pod's manifest, as it can be created again.
+//! Exports a pod as a manifest from which it can be recreated.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -7,15 +7,16 @@ use crate::domain::ids::PodKey;
 use crate::domain::secret::{REMOVED, is_secret_name, scrub};
 use serde_json::{Value, json};
 
-/// What brings a pod back.
+/// A manifest that recreates a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     pub text: String,
-    /// What was taken out of it, as it may be secret: a person has to put it in again.
+    /// The names of values that were redacted as possible secrets. The user must restore them manually.
     pub missing: Vec<String>,
 }
 
 impl Cluster {
+    /// Fetches a pod's manifest, without server-populated fields and with likely secrets redacted.
     pub async fn manifest(&self, key: &PodKey) -> Result<Manifest, Error> {
         let place = path(&["api", "v1", "namespaces", &key.namespace, "pods", &key.name]);
         let pod: Value = self.inner.fetch(&ApiRequest::get("read pod", key.to_string(), place)).await?;
@@ -26,7 +27,7 @@ impl Cluster {
 
 fn plain(mut pod: Value) -> (Value, Vec<String>) {
     let meta = &mut pod["metadata"];
-    // kubectl apply keeps the whole manifest there, with its secrets
+    // `kubectl apply` stores the whole manifest here, including its secrets.
     if let Some(annotations) = meta["annotations"].as_object_mut() {
         annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     }
@@ -36,7 +37,7 @@ fn plain(mut pod: Value) -> (Value, Vec<String>) {
     let mut spec = pod["spec"].take();
     if let Some(spec) = spec.as_object_mut() {
         spec.remove("nodeName");
-        // the server mounts a token of its own again
+        // The server injects a new service account token volume.
         let is_token = |name: &Value| name.as_str().is_some_and(|name| name.starts_with("kube-api-access-"));
         retain(spec.get_mut("volumes"), |volume| !is_token(&volume["name"]));
         for group in ["containers", "initContainers"] {
@@ -52,7 +53,10 @@ fn plain(mut pod: Value) -> (Value, Vec<String>) {
     (pod, missing)
 }
 
-/// Takes out what looks secret: values beside a name that says so (variables, headers), words after such a flag, and parts of texts.
+/// Redacts likely secrets in place and appends their names to `redacted`.
+///
+/// This covers the values of sensitively named variables and headers, arguments that follow a sensitive flag, and
+/// secrets embedded in strings.
 fn hide(value: &mut Value, at: &str, missing: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
@@ -85,7 +89,7 @@ fn hide(value: &mut Value, at: &str, missing: &mut Vec<String>) {
     }
 }
 
-/// A reference to a variable says nothing.
+/// Redacts a string value, unless it is only a `$(VAR)` reference.
 fn take(value: &mut Value, what: String, missing: &mut Vec<String>) {
     if value.as_str().is_some_and(|text| !text.starts_with("$(")) {
         *value = json!(REMOVED);

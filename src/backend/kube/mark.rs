@@ -1,4 +1,5 @@
-//! The mark of nodes that are to come in a roll: one soft taint, added to and taken from whatever other taints a node has.
+//! Adds and removes node taints, preserving all others: the soft taint on nodes that a roll has yet to process, and the
+//! out-of-service taint.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -9,7 +10,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::report::FailureKind;
 use serde_json::{Value, json};
 
-/// It keeps no pod off a node; the scheduler only prefers others.
+/// This effect only makes the scheduler prefer other nodes. It never blocks a pod.
 const EFFECT: &str = "PreferNoSchedule";
 const ATTEMPTS: u32 = 4;
 
@@ -18,7 +19,7 @@ fn is_same(taint: &Value, other: &Value) -> bool {
 }
 
 impl Cluster {
-    /// Marks a node, or takes the mark away; `false` = it was so already.
+    /// Adds or removes the taint that marks a node as pending in a roll. Returns `false` if nothing changed.
     pub async fn mark(&self, node: &NodeName, is_on: bool, permit: &Permit) -> Result<bool, Error> {
         let change = if is_on { Change::Mark } else { Change::Unmark };
         permit.check(&change(node.clone()))?;
@@ -26,7 +27,8 @@ impl Cluster {
         self.taint(op, node, &json!({"key": MARK, "effect": EFFECT}), is_on).await
     }
 
-    /// Declares a dead node out of service: its pods are given up.
+    /// Taints a dead node as out of service, so that its pods are force-deleted. Returns `false` if it was already
+    /// tainted.
     pub async fn out_of_service(&self, node: &NodeName, permit: &Permit) -> Result<bool, Error> {
         permit.check(&Change::OutOfService(node.clone()))?;
         let taint = json!({"key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"});
@@ -53,7 +55,7 @@ impl Cluster {
             } else {
                 taints.retain(|known| !is_same(known, taint));
             }
-            // the list is replaced as a whole: it must be the one that was read
+            // A merge patch replaces the whole list, so it must be conditional on the version that was read.
             let body = json!({
                 "metadata": {
                     "uid": found["metadata"]["uid"],

@@ -1,13 +1,20 @@
-//! The Kubernetes API as pitstop uses it: rows out, a few guarded changes in.
+//! The Kubernetes API client. Reads return rows, and the few writes require a permit.
 //!
-//! [`Cluster`] is a cheap handle on one cluster. Reading needs nothing but the handle; every change takes a
-//! [`Permit`](crate::domain::guard::Permit) and checks it. No request that changes something is repeated behind the
-//! caller's back, except a patch that the server refused because something else about the object had changed (409) and
-//! that is still right after looking again.
+//! `Cluster` is a cheap handle to one cluster. Every method that modifies it takes a `Permit` and checks it. A write is
+//! only resent if that is harmless: it has a UID or resource version precondition, or it failed with a conflict (409)
+//! and is still valid after reading the object again.
 //!
-//! The files: `connect` (kubeconfig), `endpoints` (which API server), `request` and `fault` (one request, its failure in
-//! words), `rows` (objects to rows), `watch` and `observe` (changes), `cordon`, `evict` and `refusal`, `owners` and `borrow` (a
-//! block, looked into and got out of), `lease`, `access`.
+//! The main modules are:
+//!
+//! - `connect`: loading the kubeconfig
+//! - `endpoints`: choosing an API server
+//! - `request` and `api_error`: requests and their errors
+//! - `rows`: converting objects to rows
+//! - `watch` and `observe`: following changes
+//! - `cordon`, `evict` and `refusal`: draining
+//! - `owners` and `temporary`: diagnosing and remedying blocked evictions
+//! - `lease`: the maintenance lock
+//! - `access`: permission checks
 
 mod access;
 mod admission;
@@ -90,42 +97,45 @@ use std::time::Duration;
 use tokio::time::Instant;
 use watch::ListScope;
 
-/// The row of a Node as the API serves it; `None` = it cannot be read.
+/// Converts a Node object to a row. Returns `None` if it is malformed.
 pub fn node_row(object: &serde_json::Value) -> Option<NodeRow> {
     NodeWire::deserialize(object).ok()?.row()
 }
 
+/// Converts a Pod object to a row. Returns `None` if it is malformed.
 pub fn pod_row(object: &serde_json::Value) -> Option<PodRow> {
     PodWire::deserialize(object).ok()?.row()
 }
 
-/// How the cluster is found and who we are there, as kubectl's flags of the same names.
+/// Options that select the cluster and user. Most mirror kubectl's flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KubeOptions {
-    /// `--kubeconfig`: one file; else `$KUBECONFIG`, `~/.kube/config`, the pod's service account.
+    /// The file from `--kubeconfig`. Defaults to `$KUBECONFIG`, then `~/.kube/config`, then the pod's service account.
     pub kubeconfig: Option<PathBuf>,
-    /// `--context`.
+    /// The context to use instead of the current one (`--context`).
     pub context: Option<String>,
-    /// `--cluster`.
+    /// The cluster to use instead of the context's (`--cluster`).
     pub cluster: Option<String>,
-    /// `--user`.
+    /// The user to use instead of the context's (`--user`).
     pub user: Option<String>,
     pub entries: Entries,
-    /// `--as`.
+    /// The user to impersonate (`--as`).
     pub as_user: Option<String>,
-    /// `--as-group`.
+    /// The groups to impersonate (`--as-group`).
     pub as_groups: Vec<String>,
-    /// `--request-timeout`; `None` = a deadline chosen per call, zero = no deadline.
+    /// The value of `--request-timeout`. If `None`, each request uses its own default. Zero disables the timeout.
     pub request_timeout: Option<Duration>,
-    /// The namespace of the maintenance lease; `None` = `kube-system`.
+    /// The namespace of the maintenance lease. Defaults to `kube-system`.
     pub maintenance_namespace: Option<String>,
     pub read_only: bool,
 }
 
-/// A stream of changes of a table. It reconnects and lists again by itself and never ends; an `Err` is a word about
-/// a failed attempt, after which the stream goes on (the next good news is a `Delta::Reset`).
+/// An endless stream of changes to a resource, which reconnects and relists automatically.
+///
+/// An `Err` reports a failed attempt and does not end the stream. The next successful item is a `Delta::Reset`.
 pub type Feed<R> = BoxStream<'static, Result<Delta<R>, Error>>;
 
+/// A client for one cluster. Clones share their connections and caches.
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<ClusterInner>,
@@ -143,58 +153,61 @@ struct ClusterInner {
     refusals: late::Refusals,
 }
 
-/// How an accepted eviction or deletion ended.
+/// The outcome of a successful eviction or deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Eviction {
-    /// The server accepted it; the pod goes within its grace.
+    /// The server accepted the request, and the pod terminates within its grace period.
     Accepted,
+    /// The pod no longer exists.
     Gone,
 }
 
-/// What the maintenance lease is asked for.
+/// A request to acquire the maintenance lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseClaim {
     pub namespace: String,
-    /// `user@host`.
+    /// The holder identity, as `user@host`.
     pub holder: String,
     pub run: RunId,
     pub step: String,
     pub node: Option<NodeName>,
     pub lasts: Duration,
-    /// Take over a lease that is not kept alive any more, or that a failed run left behind.
+    /// Whether to take over a lease that is stale or was left by a failed run.
     pub adopt: bool,
-    /// A lease that was watched for as long as a renewal counts, and that nobody renewed: taken over only while it still
-    /// is as it was seen.
+    /// A lease that was observed without renewal for a full lease duration. It is only taken over if it is still
+    /// unchanged.
     pub watched: Option<Box<LeaseRow>>,
 }
 
-/// The maintenance lease, held by us.
+/// The maintenance lease while this process holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseHeld {
     pub claim: LeaseClaim,
+    /// The previous holder, if the lease was taken over.
     pub adopted: Option<LeaseRow>,
-    /// When this process took it: tells it from others that go on with the same run.
+    /// When this process acquired the lease. This distinguishes it from other processes that resume the same run.
     pub since: Stamp,
-    /// Somebody asked for the run to be handed over.
+    /// The user who requested a handover of the run, if any.
     pub wanted_by: Option<String>,
     uid: String,
     version: String,
 }
 
-/// Why the lease was not given.
+/// The error from an operation on the maintenance lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseRefused {
-    /// Somebody else holds it (or left it behind).
+    /// Someone else holds the lease or left it behind.
     Held(Box<LeaseRow>),
     Failed(Error),
 }
 
 impl Cluster {
-    /// A handle over a given client (the simulated cluster's router).
+    /// Creates a handle from an existing client, such as one for the simulated cluster.
     pub fn from_client(client: ::kube::Client, context: &str) -> Self {
         Self::from_connections(move || client.clone(), context)
     }
 
+    /// Creates a handle that calls `connect` whenever it needs a new connection.
     pub fn from_connections(
         connect: impl Fn() -> ::kube::Client + Send + Sync + 'static,
         context: &str,
@@ -219,7 +232,7 @@ impl Cluster {
         }
     }
 
-    /// The same cluster for somebody who only looks: every request that changes something is refused here.
+    /// Returns a handle to the same cluster that rejects all writes.
     #[must_use]
     pub fn read_only(&self) -> Self {
         let inner = ClusterInner {
@@ -234,6 +247,7 @@ impl Cluster {
         Self { inner: Arc::new(inner), ..self.clone() }
     }
 
+    /// Returns the name of the kubeconfig context.
     pub fn context(&self) -> &str {
         &self.inner.context
     }
@@ -243,23 +257,23 @@ impl Cluster {
         Arc::clone(&self.target)
     }
 
-    /// The address in use, as `host:port`.
+    /// Returns the API server currently in use, as `host:port`.
     pub fn server(&self) -> String {
         self.inner.routes.current().address().to_owned()
     }
 
-    /// What was noticed of an API server that accepts requests and answers none.
+    /// Returns a warning if an API server was seen accepting requests without responding.
     pub fn silence(&self) -> Option<String> {
         self.inner.routes.silence()
     }
 
-    /// What tells this cluster from others that have a context of the same name: its authority, else its address.
+    /// Returns an identifier that distinguishes clusters with the same context name: a digest of the CA, or else the
+    /// server address.
     pub fn identity(&self) -> String {
         self.inner.routes.identity()
     }
 
-    /// The same cluster with its maintenance lease in another namespace; the configuration may know it only after the
-    /// context is known.
+    /// Sets the namespace of the maintenance lease, which may only be known once the context is resolved.
     #[must_use]
     pub fn with_maintenance_namespace(mut self, namespace: &str) -> Self {
         self.maintenance_namespace = namespace.into();
@@ -270,7 +284,7 @@ impl Cluster {
         &self.maintenance_namespace
     }
 
-    /// The server's version: `v1.34.2`.
+    /// Fetches the server version, such as `v1.34.2`.
     pub async fn version(&self) -> Result<String, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -282,7 +296,7 @@ impl Cluster {
         Ok(crate::domain::text::clean(&version.git_version))
     }
 
-    /// All nodes as their objects say; the last signs of life are those of their status, which may be minutes old.
+    /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
     pub async fn node_objects(&self) -> Result<Vec<NodeRow>, Error> {
         let begun = Instant::now();
         let rows = self.named(self.inner.list::<NodeWire>(&scope_of_nodes()).await?.0).await;
@@ -290,20 +304,21 @@ impl Cluster {
         Ok(rows)
     }
 
+    /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane pods.
     async fn named(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
         if !rows.iter().any(NodeRow::is_control_plane) {
             let to = path(&["api", "v1", "namespaces", "kube-system", "pods"]);
             let scope = ListScope::long("list pods", "watch pods", to).labels("tier=control-plane");
             let (addresses, pods) =
                 futures::join!(self.learn_endpoints(), self.inner.list::<PodWire>(&scope));
-            // who may read neither is told so by the gates
+            // Missing permissions are reported by the checks, so ignore errors here.
             let pods = pods.map(|(pods, _)| pods).unwrap_or_default();
             name_control_planes(&mut rows, &addresses.unwrap_or_default(), &pods);
         }
         rows
     }
 
-    /// The same for a prediction: a list that was made at most 2 s ago serves once more.
+    /// Like `list_node_objects`, but reuses a list that is at most two seconds old. Intended for predictions.
     pub async fn node_objects_lately(&self) -> Result<Vec<NodeRow>, Error> {
         match self.inner.recent.nodes() {
             Some(rows) => Ok(rows),
@@ -311,15 +326,16 @@ impl Cluster {
         }
     }
 
-    /// All nodes, each with its last sign of life from its status or its lease, whichever is later.
+    /// Lists all nodes, each with the later of its status and Lease heartbeats.
     ///
-    /// Kubelets renew their lease every 10 s and write an unchanged status every 5 min only. Leases that cannot be read
-    /// leave the status' word.
+    /// Kubelets renew their Lease every 10 seconds, but rewrite an unchanged status only every 5 minutes. If the Leases
+    /// cannot be read, the status heartbeat is used.
     pub async fn nodes(&self) -> Result<Vec<NodeRow>, Error> {
         Ok(self.nodes_and_beats().await?.0)
     }
 
-    /// The same, and whether the kubelets' leases could be read: without them the signs of life are too old.
+    /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the heartbeats are
+    /// stale.
     pub async fn nodes_and_beats(&self) -> Result<(Vec<NodeRow>, Result<(), Error>), Error> {
         let (of_nodes, of_beats) = (scope_of_nodes(), scope_of_beats());
         let (nodes, beats) =
@@ -336,7 +352,7 @@ impl Cluster {
         Ok((rows, answer))
     }
 
-    /// One node as its object says; its last sign of life is that of its status, which may be minutes old.
+    /// Fetches a node without reading its Lease. The heartbeat comes from the node status and may be minutes old.
     pub async fn node_object(&self, name: &NodeName) -> Result<NodeRow, Error> {
         let ask = ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
         let wire: NodeWire = self.inner.fetch(&ask).await?;
@@ -345,7 +361,7 @@ impl Cluster {
         })
     }
 
-    /// One node, with its last sign of life as for [`nodes`](Self::nodes).
+    /// Fetches a node, with the later of its status and Lease heartbeats.
     pub async fn node(&self, name: &NodeName) -> Result<NodeRow, Error> {
         let lease = format!("{}/{name}", lease::leases(lease::BEATS));
         let beat = ApiRequest::get("read the node's lease", name.as_str(), lease);
@@ -355,15 +371,18 @@ impl Cluster {
         Ok(row)
     }
 
+    /// Lists the pods in a namespace.
     pub async fn pods_in(&self, namespace: &str) -> Result<Vec<PodRow>, Error> {
         let to = path(&["api", "v1", "namespaces", namespace, "pods"]);
         Ok(self.inner.list::<PodWire>(&ListScope::long("list pods", "watch pods", to)).await?.0)
     }
 
+    /// Lists the pods bound to a node.
     pub async fn pods_on(&self, node: &NodeName) -> Result<Vec<PodRow>, Error> {
         Ok(self.inner.list::<PodWire>(&scope_of_pods().fields(format!("spec.nodeName={node}"))).await?.0)
     }
 
+    /// Lists the PDBs in all namespaces.
     pub async fn budgets(&self) -> Result<Vec<BudgetRow>, Error> {
         let begun = Instant::now();
         let (rows, version) = self.inner.list::<BudgetWire>(&scope_of_budgets()).await?;
@@ -371,20 +390,22 @@ impl Cluster {
         Ok(rows)
     }
 
+    /// Lists the volume attachment limits of each node, from CSINode objects.
     pub async fn slots(&self) -> Result<Vec<SlotRow>, Error> {
         Ok(self.inner.list::<rows::SlotWire>(&scope_of_slots()).await?.0)
     }
 
+    /// Lists the Jobs in all namespaces.
     pub async fn jobs(&self) -> Result<Vec<JobRow>, Error> {
         Ok(self.inner.list::<rows::JobWire>(&scope_of_jobs()).await?.0)
     }
 
-    /// The volumes that decide where pods may run (local ones, those of a zone, those that a driver attaches).
+    /// Lists the PersistentVolumes that constrain scheduling: local, zonal and attachable ones.
     pub async fn volumes(&self) -> Result<Vec<VolumeRow>, Error> {
         Ok(self.inner.list::<rows::VolumeWire>(&scope_of_volumes()).await?.0)
     }
 
-    /// Volumes attached to a node: the volume, or the VolumeAttachment's name where it names none.
+    /// Lists the volumes attached to a node. An attachment without a volume name is listed under its own name.
     pub async fn attachments_on(&self, node: &NodeName) -> Result<Vec<String>, Error> {
         let scope = ListScope::long(
             "list volume attachments",
@@ -395,32 +416,32 @@ impl Cluster {
         Ok(all.into_iter().filter(|one| one.node == *node).map(|one| one.volume).collect())
     }
 
-    /// The pods bound to a node, as they change; a dead connection shows within 25 s.
+    /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.
     pub fn watch_node_pods(&self, node: &NodeName) -> Feed<PodRow> {
         let scope = scope_of_pods().brisk().fields(format!("spec.nodeName={node}"));
         watch::feed::<PodWire>(&self.inner, scope, None)
     }
 
-    /// All pods of all namespaces, as they change; a dead connection shows within 25 s. When they were read moments ago,
-    /// it goes on from there.
+    /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected within 25
+    /// seconds.
     pub fn watch_pods(&self) -> Feed<PodRow> {
         watch::feed::<PodWire>(&self.inner, scope_of_pods().brisk(), self.inner.recent.take_pods())
     }
 
-    /// The budgets, as they change; a dead connection shows within 25 s. When they were read moments ago, it goes on from
-    /// there.
+    /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected within 25
+    /// seconds.
     pub fn watch_budgets(&self) -> Feed<BudgetRow> {
         let start = self.inner.recent.take_budgets();
         watch::feed::<BudgetWire>(&self.inner, scope_of_budgets().brisk(), start)
     }
 
-    /// The budgets from a list that is made now, and as they change: for whoever judges by what has just been done.
+    /// Watches all PDBs starting from a new list, for callers that must see the effect of a recent change.
     pub fn watch_budgets_anew(&self) -> Feed<BudgetRow> {
         watch::feed::<BudgetWire>(&self.inner, scope_of_budgets().brisk(), None)
     }
 
-    /// One node, as it changes; a dead connection shows within 25 s. When it was cordoned moments ago, it goes on from
-    /// there.
+    /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is detected within
+    /// 25 seconds.
     pub fn watch_node(&self, node: &NodeName) -> Feed<NodeRow> {
         let scope = scope_of_nodes().brisk().fields(format!("metadata.name={node}"));
         watch::feed::<NodeWire>(&self.inner, scope, self.inner.recent.take_node(node))

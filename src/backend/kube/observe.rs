@@ -1,7 +1,7 @@
-//! Everything that the console shows of a cluster, as one bounded stream of observations.
+//! Merges everything that the console shows about a cluster into one bounded stream of observations.
 //!
-//! One task reads all watches and passes on what changed. When its reader is slow the watches stop reading too; pods come
-//! in batches. When the API answers again after it did not, every watch is opened anew at once.
+//! A single task reads all watches and forwards their changes, batching those of pods. A slow receiver applies
+//! backpressure to the watches. When the API recovers from an outage, all watches reconnect immediately.
 
 use super::events::EventReader;
 use super::rows::{
@@ -32,9 +32,10 @@ const PART: usize = 1_000;
 const BEATS: Duration = Duration::from_secs(10);
 const ENDPOINTS: Duration = Duration::from_mins(1);
 
-/// Watches nodes, pods, budgets, heartbeats, the maintenance lease and Events for ever and reports what changes.
-/// Ends when `cancel` is cancelled or the receiver is dropped. `generation` only marks what it traces: the caller puts it
-/// beside what it receives.
+/// Spawns a task that watches nodes, pods, PDBs, heartbeats, the maintenance lease and Events, and sends their changes.
+///
+/// The task ends when `cancel` is cancelled or the receiver is dropped. `generation` is only used for tracing, so the
+/// caller must tag the observations itself.
 pub fn observe(
     cluster: &Cluster,
     generation: Generation,
@@ -60,7 +61,7 @@ fn fields(of: &str) -> ListScope {
     ListScope::long("list events", "watch events", all).fields(format!("involvedObject.kind={of}"))
 }
 
-/// Ends only by being dropped.
+/// Runs the observer until the future is dropped.
 async fn run(cluster: &Cluster, out: ObservationSender) {
     let inner = &cluster.inner;
     let mut nodes = watch::feed::<NodeWire>(inner, super::scope_of_nodes(), None);
@@ -126,20 +127,23 @@ struct ObservationSender {
 
 impl ObservationSender {
     async fn send(&self, observation: Observation) {
-        // a reader that is gone ends the task through `closed`
+        // If the receiver was dropped, `closed` ends the task.
         let _ = self.to.send(observation).await;
     }
 }
 
-/// What has to be remembered between observations.
+/// The observer's state between observations.
 struct ObserverState {
     out: ObservationSender,
-    /// Last sign of life by node, and which of them have not been passed on.
+    /// The latest heartbeat of each node.
     beats: BTreeMap<NodeName, Stamp>,
+    /// The heartbeats that have not been sent yet.
     fresh: BTreeMap<NodeName, Stamp>,
+    /// Each node's boot ID, and when it was seen to change.
     boots: BTreeMap<NodeName, (String, Option<Stamp>)>,
     of_nodes: EventReader,
     of_pods: EventReader,
+    /// The current error message of each failing watch, and whether it was logged.
     complaints: BTreeMap<&'static str, (String, bool)>,
     last: Option<Stamp>,
     has_failed: bool,
@@ -187,11 +191,11 @@ impl ObserverState {
     }
 
     async fn learn_servers(&mut self, cluster: &Cluster) {
-        // whoever may not read it simply has no other endpoints
+        // Without permission to list endpoints, there is simply no failover.
         if let Ok(addresses) = cluster.learn_endpoints().await {
             self.out.send(Observation::ApiServers(addresses)).await;
         }
-        // an upgrade changes it while other API servers answer
+        // An upgrade changes the version without an outage, because other API servers keep responding.
         if !self.has_failed {
             self.learn_version(cluster).await;
         }
@@ -205,8 +209,10 @@ impl ObserverState {
         }
     }
 
-    /// A change, or `None` after a complaint; the first success after a complaint is told. That the API server does not answer is one
-    /// event, and told as such: not once for each of its tables.
+    /// Returns the change in `item`, or reports its error and returns `None`.
+    ///
+    /// Each distinct error is reported once, as is the recovery. Transient errors are not logged, so that an API outage
+    /// appears once rather than once per watch.
     async fn sort<R>(
         &mut self,
         source: &'static str,
@@ -263,12 +269,12 @@ impl ObserverState {
         self.out.send(Observation::Nodes(delta)).await;
     }
 
-    /// Adds what the Node object does not say itself.
+    /// Adds the Lease heartbeat and observed boot time, which the Node object lacks.
     fn complete(&mut self, mut row: NodeRow) -> NodeRow {
         row.heartbeat = row.heartbeat.max(self.beats.get(&row.name).copied());
         let boot = self.boots.entry(row.name.clone()).or_insert_with(|| (row.boot_id.clone(), None));
         if boot.0 != row.boot_id && !row.boot_id.is_empty() {
-            // the first boot id of a new node is none that we saw come
+            // The first boot ID of a new node is not an observed reboot.
             let seen = (!boot.0.is_empty()).then(clock::now);
             *boot = (row.boot_id.clone(), seen);
         }
@@ -285,7 +291,7 @@ impl ObserverState {
                     continue;
                 };
                 batch.clear();
-                // a reader that draws meanwhile takes a long list part by part
+                // Send a long list in chunks, so that the receiver can keep drawing.
                 while rows.len() > PART {
                     let rest = rows.split_off(PART);
                     self.out.send(Observation::PodsArriving(std::mem::replace(&mut rows, rest))).await;

@@ -1,4 +1,4 @@
-//! The observer against a scripted server: what comes out, in which form, and how failures show.
+//! Tests for the observer's output and error reporting, against a mock API server.
 
 use super::*;
 use crate::backend::kube::testing::{SeenRequest, answer, cluster, failure};

@@ -1,8 +1,8 @@
-//! Who else maintains nodes, by the objects of the tools that do: kured, the system-upgrade-controller, Cluster API,
-//! node-maintenance operators. (Marks on the nodes themselves: `rows/marks.rs`.)
+//! Detects other tools that are maintaining nodes, from their API objects: kured, the system-upgrade-controller,
+//! Cluster API and node maintenance operators. Markers on the nodes themselves are handled in `rows`.
 //!
-//! An API group that is not served says that its tool is not there; what is served and cannot be read is an error, as
-//! silence is no proof of absence.
+//! If an API group is not served, its tool is not installed. If it is served but cannot be read, that is an error,
+//! because the tool may be active.
 
 use super::request::{ApiRequest, path};
 use super::rows::{Annotations, LeaseWire, nullable, tidy, time};
@@ -17,10 +17,10 @@ use futures::FutureExt as _;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Where node-maintenance operators (medik8s) keep their leases.
+/// The namespace of the Leases held by medik8s node maintenance operators.
 const MEDIK8S: &str = "medik8s-leases";
 
-/// An answer about one tool: who is at work, or why it cannot be told.
+/// The active operations of one tool, or the error that prevented detecting them.
 pub type ToolsAtWork = Result<Vec<Actor>, Error>;
 
 #[derive(Deserialize)]
@@ -42,7 +42,7 @@ struct GroupVersion {
     version: String,
 }
 
-/// An object of one of the tools; a field that it does not have stays empty.
+/// The union of the fields read from any tool's objects. Absent fields are left empty.
 type ToolObject = KubeObject<ThingSpec, ThingStatus, Annotations>;
 
 #[derive(Default, Deserialize)]
@@ -55,7 +55,7 @@ struct ThingSpec {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ThingStatus {
-    /// Of a Plan: the nodes that it works on.
+    /// The nodes that a Plan is being applied to.
     #[serde(deserialize_with = "nullable")]
     applying: Vec<String>,
     #[serde(deserialize_with = "nullable")]
@@ -74,7 +74,7 @@ struct NodeRef {
 }
 
 impl Cluster {
-    /// Looks for every tool at once. `now` is the API server's time.
+    /// Queries all supported tools except kured concurrently. `now` is the API server's time.
     pub async fn others(&self, now: Stamp) -> Vec<ToolsAtWork> {
         let groups = match self.groups().await {
             Ok(groups) => groups,
@@ -91,8 +91,9 @@ impl Cluster {
         vec![plans, jobs, machines, maintenances, leases]
     }
 
-    /// Who works on nodes one after the other, kured's lock among them; and the first reason why that cannot be told in full.
-    /// What may not be read says nothing about a roll, so it is no reason to stop looking.
+    /// Returns all tools that are working on nodes, including holders of kured's lock, and the first error encountered.
+    ///
+    /// An error for one tool does not prevent detecting the others.
     pub async fn rollers(&self) -> (Vec<Actor>, Option<Error>) {
         let now = match self.server_time().await {
             Ok(now) => now,
@@ -114,6 +115,7 @@ impl Cluster {
         (actors, trouble)
     }
 
+    /// Returns the preferred version of each served API group.
     async fn groups(&self) -> Result<BTreeMap<String, String>, Error> {
         let found: Groups = self.inner.fetch(&ApiRequest::get("list API groups", "", "/apis".into())).await?;
         Ok(found.groups.into_iter().map(|group| (group.name, group.preferred_version.version)).collect())
@@ -156,8 +158,10 @@ impl Cluster {
             .collect())
     }
 
-    /// Machines of Cluster API that are being deleted: their nodes are drained and removed. A management cluster holds those of
-    /// other clusters too, whose nodes may even have the same names: a node of this one names its machine.
+    /// Returns the Cluster API Machines that are being deleted, whose nodes are drained and removed.
+    ///
+    /// A management cluster also holds the Machines of other clusters, whose node names may collide with this one's.
+    /// Only Machines that a local node's annotations refer to are included.
     async fn machines(&self, version: Option<String>) -> ToolsAtWork {
         let Some(version) = version else { return Ok(Vec::new()) };
         let to = path(&["apis", "cluster.x-k8s.io", &version, "machines"]);
@@ -201,7 +205,7 @@ impl Cluster {
             .collect())
     }
 
-    /// Leases named `node-NAME` that are held and not over.
+    /// Returns the unexpired medik8s Leases, which are named `node-NAME`.
     async fn maintenance_leases(&self, now: Stamp) -> ToolsAtWork {
         let ask = ApiRequest::get("list node-maintenance leases", "", lease::leases(MEDIK8S));
         let found: Items<LeaseWire> = self.inner.fetch(&ask).await?;

@@ -1,4 +1,4 @@
-//! The tools' objects, as their controllers write them.
+//! Tests for detecting other tools, using objects as their controllers write them.
 
 use super::*;
 use crate::domain::report::FailureKind;
@@ -34,7 +34,7 @@ fn object(uri: &http::Uri) -> Option<Value> {
             {"metadata": {"name": "m-1", "namespace": "capi", "deletionTimestamp": now},
              "status": {"nodeRef": {"name": "worker-2"}}},
             {"metadata": {"name": "m-2", "namespace": "capi"}, "status": {}},
-            // of another cluster, whose node has the same name
+            // This Machine belongs to another cluster whose node has the same name.
             {"metadata": {"name": "m-1", "namespace": "edge", "deletionTimestamp": now},
              "status": {"nodeRef": {"name": "worker-2"}}},
             {"metadata": {"name": "m-9", "namespace": "capi", "deletionTimestamp": now},

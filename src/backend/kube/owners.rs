@@ -1,5 +1,5 @@
-//! Who owns the pods of a budget, how that may be scaled, and who writes it: read one object at a time, only when a
-//! block is looked into.
+//! Determines which workloads own a PDB's pods, how they scale and which tools manage them. Objects are fetched
+//! individually, and only to diagnose a blocked eviction.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -17,17 +17,17 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A budget with what a change of it needs.
+/// A PDB with the details needed to patch it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BudgetDetail {
     pub row: BudgetRow,
     pub spec: BudgetSpec,
     pub keepers: Keepers,
-    /// `metadata.resourceVersion`.
+    /// The PDB's `metadata.resourceVersion`.
     pub version: String,
 }
 
-/// The collection of a built-in kind: its path's first segments and its plural.
+/// Returns the API path prefix and plural name of a supported built-in kind.
 pub(super) fn collection(api_version: &str, kind: &str) -> Option<(&'static [&'static str], &'static str)> {
     Some(match (api_version, kind) {
         ("apps/v1", "Deployment") => (&["apis", "apps", "v1"], "deployments"),
@@ -43,6 +43,7 @@ pub(super) fn collection(api_version: &str, kind: &str) -> Option<(&'static [&'s
     })
 }
 
+/// Returns the API path of an object or its subresource, or `None` if its kind is not supported.
 pub(super) fn object_path(key: &ObjectKey, subresource: &[&str]) -> Option<String> {
     let (root, plural) = collection(&key.api_version, &key.kind)?;
     let mut segments = root.to_vec();
@@ -51,11 +52,13 @@ pub(super) fn object_path(key: &ObjectKey, subresource: &[&str]) -> Option<Strin
     Some(path(&segments))
 }
 
+/// Returns the API path of a PDB.
 pub(super) fn budget_path(key: &BudgetKey) -> String {
     path(&["apis", "policy", "v1", "namespaces", &key.namespace, "poddisruptionbudgets", &key.name])
 }
 
 impl Cluster {
+    /// Fetches a PDB with its field managers and resource version.
     pub async fn budget(&self, key: &BudgetKey) -> Result<BudgetDetail, Error> {
         let ask = ApiRequest::get("read budget", key.to_string(), budget_path(key));
         let object: Value = self.inner.fetch(&ask).await?;
@@ -64,7 +67,7 @@ impl Cluster {
         })
     }
 
-    /// One pod with its `resourceVersion`; `None` = there is none of that name.
+    /// Fetches a pod and its `resourceVersion`, or `None` if it does not exist.
     pub async fn pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>, Error> {
         let to = path(&["api", "v1", "namespaces", namespace, "pods", name]);
         let ask = ApiRequest::get("read pod", format!("{namespace}/{name}"), to);
@@ -73,17 +76,18 @@ impl Cluster {
         Ok(wire.row().map(|row| (row, version)))
     }
 
+    /// Like `fetch_pod`, but returns `None` unless the UID also matches.
     pub async fn pod_as_is(&self, key: &PodKey) -> Result<Option<(PodRow, String)>, Error> {
         let found = self.pod(&key.namespace, &key.name).await?;
         Ok(found.filter(|(row, _)| row.key.uid == key.uid))
     }
 
-    /// What is at the top of a pod's owners: the Deployment behind its ReplicaSet, or the owner itself. Of a kind that is
-    /// not built in only the name is known.
+    /// Follows a pod's owner references to its top-level workload, such as the Deployment behind a ReplicaSet. For a
+    /// custom kind, only the reference is returned.
     pub async fn workload(&self, namespace: &str, owner: &Owner) -> Result<Workload, Error> {
         let mut uids = Vec::new();
         let mut owner = owner.clone();
-        // a ReplicaSet has a Deployment over it, and nothing built in has more
+        // The longest built-in chain is a ReplicaSet owned by a Deployment.
         for _ in 0..3 {
             uids.push(owner.uid.clone());
             let key = key_of(namespace, &owner);
@@ -111,12 +115,12 @@ impl Cluster {
         let to =
             path(&["apis", "autoscaling", "v2", "namespaces", &of.namespace, "horizontalpodautoscalers"]);
         let list = self.inner.fetch::<Value>(&ApiRequest::list("list autoscalers", to)).await;
-        // a server without that group has no autoscalers
+        // The API group is not served, so there are no autoscalers.
         let Some(list) = ignore_not_found(list)? else { return Ok(None) };
         Ok(list["items"].as_array().into_iter().flatten().find_map(|object| autoscaler(object, of)))
     }
 
-    /// How long ago the leader of the kube-controller-manager renewed its lease: it computes the budgets' status.
+    /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader Lease.
     pub async fn controller_age(&self) -> Result<Duration, Error> {
         let to = format!("{}/kube-controller-manager", super::lease::leases("kube-system"));
         let ask = ApiRequest::get("read lease", "kube-system/kube-controller-manager", to);
@@ -131,6 +135,7 @@ impl Cluster {
         })
     }
 
+    /// Returns whether the namespace is being deleted.
     pub async fn namespace_ends(&self, namespace: &str) -> Result<bool, Error> {
         let ask = ApiRequest::get("read namespace", namespace, path(&["api", "v1", "namespaces", namespace]));
         let object: Value = self.inner.fetch(&ask).await?;
@@ -146,6 +151,7 @@ pub(super) fn int(value: &Value) -> Option<i32> {
     i32::try_from(value.as_i64()?).ok()
 }
 
+/// Parses a PDB object. Returns `None` if it is malformed.
 pub(super) fn detail(object: &Value) -> Option<BudgetDetail> {
     let row = serde_json::from_value::<BudgetWire>(object.clone()).ok()?.row()?;
     let unhealthy = match object["spec"]["unhealthyPodEvictionPolicy"].as_str() {
@@ -171,7 +177,7 @@ fn key_of(namespace: &str, owner: &Owner) -> ObjectKey {
     }
 }
 
-/// An owner of a kind that is not read: an operator's.
+/// Creates a placeholder workload for a custom kind, which is managed by an operator and not fetched.
 fn foreign(key: ObjectKey, owner: &Owner, uids: Vec<Text>) -> Workload {
     Workload {
         key,
@@ -261,9 +267,10 @@ fn rollout(object: &Value) -> Rollout {
     }
 }
 
+/// Parses an autoscaler if its scale target is the given workload.
 fn autoscaler(object: &Value, of: &ObjectKey) -> Option<Autoscaler> {
     let target = &object["spec"]["scaleTargetRef"];
-    // the group decides, not the version in which somebody wrote it
+    // Compare API groups only, since the reference may use any version.
     let group = |api_version: &str| api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
     let is_of = target["kind"] == of.kind.as_str()
         && target["name"] == of.name.as_str()
@@ -282,6 +289,8 @@ fn autoscaler(object: &Value, of: &ObjectKey) -> Option<Autoscaler> {
     })
 }
 
+/// The fields that remedies may change: display name, key under `f:spec` in `managedFields`, and the path below that
+/// key.
 const FIELDS: &[(&str, &str, &[&str])] = &[
     ("spec.replicas", "f:replicas", &[]),
     ("spec.template", "f:template", &["f:metadata", "f:annotations", "f:kubectl.kubernetes.io/restartedAt"]),
@@ -291,7 +300,8 @@ const FIELDS: &[(&str, &str, &[&str])] = &[
     ("spec.minReplicas", "f:minReplicas", &[]),
 ];
 
-/// Labels and annotations by which tools track what they write; the value names the source.
+/// The labels and annotations by which deployment tools track their objects. The value names the application or
+/// release.
 const TRACKERS: &[(&str, &str, Tool)] = &[
     ("annotations", "argocd.argoproj.io/tracking-id", Tool::ArgoCd),
     ("labels", "argocd.argoproj.io/instance", Tool::ArgoCd),
@@ -300,6 +310,7 @@ const TRACKERS: &[(&str, &str, Tool)] = &[
     ("annotations", "meta.helm.sh/release-name", Tool::Helm),
 ];
 
+/// Extracts an object's controller, field managers and deployment tools.
 pub(super) fn keepers(object: &Value) -> Keepers {
     let metadata = &object["metadata"];
     let owners = metadata["ownerReferences"].as_array();
@@ -308,7 +319,7 @@ pub(super) fn keepers(object: &Value) -> Keepers {
     for entry in metadata["managedFields"].as_array().into_iter().flatten() {
         for (name, field, below) in FIELDS {
             let spec = &entry["fieldsV1"]["f:spec"][*field];
-            // an empty object is a field, null is none
+            // An owned field is an empty object. Null means that it is not owned.
             let owned = below.iter().fold(spec, |value, next| &value[*next]);
             if !owned.is_null() {
                 managers.entry((*name).to_owned()).or_default().push(text(&entry["manager"]));

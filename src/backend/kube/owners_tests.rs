@@ -1,4 +1,4 @@
-//! Owners, autoscalers and field managers, as the API sends them.
+//! Tests for parsing owners, autoscalers and field managers.
 
 use super::*;
 use crate::domain::budget::Demand;

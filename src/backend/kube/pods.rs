@@ -1,4 +1,4 @@
-//! Lists of all pods, and of some namespaces in their place where that is less to read.
+//! Lists pods across the cluster, or only in the relevant namespaces if that takes fewer requests.
 
 use super::list::{PAGE, unread};
 use super::rows::SharedPodWire;
@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 const TOGETHER: usize = 4;
 
 impl Cluster {
+    /// Lists all pods, using the result of `prefetch_pods` if one is pending.
     pub async fn pods(&self) -> Result<Pods, Error> {
         match self.inner.recent.take_early() {
             Some(early) => early.await.map_err(|error| unread("list pods", error))?,
@@ -21,7 +22,8 @@ impl Cluster {
         }
     }
 
-    /// Begins the list that the next call of [`pods`](Self::pods) gives: on a large cluster nothing else takes as long.
+    /// Starts listing all pods in the background for the next `list_pods` call. This is the slowest request on a large
+    /// cluster.
     pub fn ask_for_pods_early(&self) {
         self.inner.recent.keep_early(AbortOnDropHandle::new(tokio::spawn(self.clone().list_pods())));
     }
@@ -33,13 +35,15 @@ impl Cluster {
         Ok(pods)
     }
 
-    /// How many pods there were when all were last read; `None` = they never were.
+    /// Returns the number of pods in the last full list, or `None` if there has been none.
     pub fn known_pods(&self) -> Option<usize> {
         self.inner.recent.count()
     }
 
-    /// Every pod of the namespaces in which one `counts`, as the last list of all pods has it, and of `always`. All pods, where their
-    /// list has no more pages, or where it is not known which namespaces these are.
+    /// Lists the pods in `extra_namespaces` and in every namespace where the last full list had a pod matching
+    /// `is_relevant`.
+    ///
+    /// Lists all pods instead if those namespaces are unknown, or if that takes no more requests.
     pub async fn pods_beside(
         &self,
         counts: impl Fn(&PodRow) -> bool,
@@ -77,7 +81,7 @@ mod tests {
             .collect()
     }
 
-    /// How many pods are read first and then, and which namespaces were asked for.
+    /// Lists twice, and returns both pod counts and the number of per-namespace requests.
     async fn read(in_shop: usize) -> ([usize; 2], usize) {
         let (cluster, journal) = cluster(move |seen: SeenRequest| async move {
             let all = [("kube-system", 3), ("net", 2), ("shop", in_shop)];

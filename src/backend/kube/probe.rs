@@ -1,5 +1,7 @@
-//! How alive the API is: a small question every few seconds, each over a new connection: behind a load balancer each API server
-//! gets its turn, and one that answers nothing is noticed before the watches that hang there.
+//! Probes the API's readiness every few seconds.
+//!
+//! Each probe uses a new connection, so that behind a load balancer every API server is eventually probed, and a
+//! stalled one is detected before the watches on it time out.
 
 use super::ClusterInner;
 use super::request::ApiRequest;
@@ -13,7 +15,7 @@ const CALM: Duration = Duration::from_secs(5);
 const ALARMED: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(8);
 
-/// Starts asking. Each answer is sent; the asking ends when nobody listens any more.
+/// Spawns a task that sends the result of each probe until the receiver is dropped.
 pub(super) fn start(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Error>> {
     let (to, from) = mpsc::channel(1);
     let inner = inner.clone();
@@ -37,7 +39,7 @@ pub(super) fn start(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Erro
     from
 }
 
-/// Asks `/readyz`; where that is forbidden or unknown, `/version`, which every user may read.
+/// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can read.
 async fn ask(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error> {
     let mut ask = ApiRequest::get("reach the API", "", (*path).to_owned()).within(LIMIT);
     ask.is_last = true;
@@ -48,7 +50,7 @@ async fn ask(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error>
             *path = "/version";
             inner.ask(&ApiRequest::get("reach the API", "", (*path).to_owned()).within(LIMIT)).await.map(drop)
         }
-        // told with the words for refused credentials
+        // Repeat as a regular request to get the usual error for rejected credentials.
         401 => inner.ask(&ask).await.map(drop),
         _ => {
             let failed = failed_checks(&String::from_utf8_lossy(&body));
@@ -62,7 +64,7 @@ async fn ask(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error>
     }
 }
 
-/// Names of the checks that failed: lines `[-]NAME failed: …` of `/readyz`.
+/// Returns the names of the failed checks, from the `[-]NAME failed: ...` lines of a `/readyz` response.
 fn failed_checks(text: &str) -> String {
     let names =
         text.lines().filter_map(|line| line.strip_prefix("[-]")).filter_map(|line| line.split(' ').next());

@@ -1,7 +1,10 @@
-//! The last lists of pods and budgets, and the last cordoned node: a watch that begins moments later goes on from them
-//! instead of listing again. The server sends whatever changed since, so nothing is missed by whoever goes on
-//! listening; who judges by the first list alone needs one from after the change that it judges by, and a list of pods ends with
-//! the next cordon. Predictions, which are of one moment anyway, share a list of nodes and of admission webhooks.
+//! A short-lived cache of list results.
+//!
+//! A watch that starts soon after pods or PDBs were listed, or a node was cordoned, resumes from that result instead of
+//! listing again. The server replays all changes since, so the watcher misses nothing. A caller that acts on the
+//! initial list alone needs one taken after the change it depends on, so every cordon invalidates the cached pods.
+//!
+//! Predictions are snapshots anyway, and share the cached nodes and admission webhooks.
 
 use crate::backend::error::Error;
 use crate::domain::budget::BudgetRow;
@@ -18,7 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A list counts as recent for so long; the server remembers changes for minutes.
+/// How long a cached list is reused. The server retains changes for several minutes.
 const FRESH: Duration = Duration::from_secs(20);
 const AT_ONCE: Duration = Duration::from_millis(500);
 const LATELY: Duration = Duration::from_secs(2);
@@ -46,7 +49,7 @@ impl<R> RecentRows<R> {
 struct RecentLists {
     pods: Option<RecentRows<Shared<PodRow>>>,
     early: Option<EarlyPods>,
-    /// When a node was last cordoned or uncordoned: pods may have been placed until then.
+    /// When a node was last cordoned or uncordoned. Earlier pod lists may be incomplete.
     placed: Option<Instant>,
     count: Option<usize>,
     namespaces: Option<(Instant, BTreeSet<String>)>,
@@ -58,10 +61,12 @@ struct RecentLists {
     daemonsets: Option<(Instant, BTreeSet<(String, String)>)>,
 }
 
+/// The cached list results of one cluster.
 #[derive(Debug, Default)]
 pub(super) struct Recent(Mutex<RecentLists>);
 
 impl Recent {
+    /// Records the pod count, and caches the list unless it is too large or was requested before the last cordon.
     pub(super) fn keep_pods(&self, at: Instant, rows: &Table<PodRow>, version: String) {
         let mut lists = self.0.lock();
         lists.count = Some(rows.len());
@@ -73,50 +78,57 @@ impl Recent {
         });
     }
 
+    /// Stores a pod list that is still in flight.
     pub(super) fn keep_early(&self, pods: EarlyPods) {
         self.0.lock().early = Some(pods);
     }
 
+    /// Takes the prefetched pod list, if there is one.
     pub(super) fn take_early(&self) -> Option<EarlyPods> {
         self.0.lock().early.take()
     }
 
+    /// Caches a PDB list unless it is too large.
     pub(super) fn keep_budgets(&self, at: Instant, rows: &[BudgetRow], version: String) {
         self.0.lock().budgets = (rows.len() <= MOST).then(|| RecentRows { at, rows: rows.to_vec(), version });
     }
 
+    /// Returns the size of the last full pod list.
     pub(super) fn count(&self) -> Option<usize> {
         self.0.lock().count
     }
 
+    /// Caches the namespaces that contain relevant pods.
     pub(super) fn keep_namespaces(&self, namespaces: BTreeSet<String>) {
         self.0.lock().namespaces = Some((Instant::now(), namespaces));
     }
 
-    /// The same, unless that is long ago.
+    /// Returns the cached namespaces, unless they are older than `NAMESPACES_TTL`.
     pub(super) fn namespaces(&self) -> Option<BTreeSet<String>> {
         let lists = self.0.lock();
         lists.namespaces.as_ref().filter(|(at, _)| at.elapsed() < SELDOM).map(|(_, known)| known.clone())
     }
 
+    /// Takes the cached pods and their resource version, unless they have expired.
     pub(super) fn take_pods(&self) -> Option<(Vec<PodRow>, String)> {
         let (rows, version) = self.0.lock().pods.take()?.fresh()?;
         Some((rows.iter().map(|row| PodRow::clone(row)).collect(), version))
     }
 
-    /// A node is about to be cordoned or uncordoned, or was just now: a list of pods from before misses those that were placed
-    /// meanwhile.
+    /// Invalidates the cached pods. Call this before and after a cordon or uncordon, because an earlier list misses
+    /// pods scheduled since.
     pub(super) fn outdate_pods(&self) {
         let mut lists = self.0.lock();
         (lists.pods, lists.early) = (None, None);
         lists.placed = Some(Instant::now());
     }
 
+    /// Caches a node that was just patched.
     pub(super) fn keep_node(&self, row: &NodeRow, version: String) {
         self.0.lock().node = Some(RecentRows { at: Instant::now(), rows: vec![row.clone()], version });
     }
 
-    /// The node, when it was patched just now: nobody is told of a node that somebody changed again meanwhile.
+    /// Takes the cached node if it was patched within `PATCHED_NODE_TTL`. An older one may have changed again.
     pub(super) fn take_node(&self, name: &NodeName) -> Option<(Vec<NodeRow>, String)> {
         let mut lists = self.0.lock();
         let is_it = lists.node.as_ref().is_some_and(|kept| kept.rows.iter().all(|row| row.name == *name));
@@ -124,19 +136,22 @@ impl Recent {
         (kept.at.elapsed() <= AT_ONCE).then_some((kept.rows, kept.version))
     }
 
+    /// Caches a node list unless it is too large.
     pub(super) fn keep_nodes(&self, at: Instant, rows: &[NodeRow]) {
         self.0.lock().nodes = (rows.len() <= MOST).then(|| (at, rows.to_vec()));
     }
 
-    /// All nodes, when they were asked for at most [`LATELY`] ago.
+    /// Takes the cached node list if it was requested within `NODE_LIST_TTL`.
     pub(super) fn nodes(&self) -> Option<Vec<NodeRow>> {
         self.0.lock().nodes.take().filter(|(at, _)| at.elapsed() <= LATELY).map(|(_, rows)| rows)
     }
 
+    /// Caches the admission webhook selectors.
     pub(super) fn keep_admission(&self, at: Instant, admission: &Admission) {
         self.0.lock().admission = Some((at, admission.clone()));
     }
 
+    /// Returns the cached admission webhook selectors, unless they have expired.
     pub(super) fn admission(&self) -> Option<Admission> {
         let lists = self.0.lock();
         lists.admission.as_ref().filter(|(at, _)| at.elapsed() < FRESH).map(|(_, known)| known.clone())
@@ -153,6 +168,7 @@ impl Recent {
         (at.elapsed() < DAEMONSETS).then(|| names.contains(&(namespace.to_owned(), name.to_owned())))
     }
 
+    /// Takes the cached PDBs and their resource version, unless they have expired.
     pub(super) fn take_budgets(&self) -> Option<(Vec<BudgetRow>, String)> {
         self.0.lock().budgets.take()?.fresh()
     }

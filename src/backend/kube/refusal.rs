@@ -1,7 +1,7 @@
-//! Why the API server refused an eviction: told from code, reason and causes.
+//! Classifies why the API server refused an eviction, based on the status code, reason and causes.
 //!
-//! The 500 about more than one budget (`eviction.go`) carries neither reason nor cause and can only be told by its text; so can the
-//! word of a webhook or a policy (see [`Denial`]).
+//! The 500 for a pod with several PDBs (`eviction.go`) has no reason or cause and must be recognized by its message. So
+//! must denials by webhooks and policies (see `Denial`).
 
 use super::denial::Denial;
 use super::fault::{ApiStatus, StatusCause};
@@ -10,60 +10,62 @@ use crate::domain::ids::{BudgetKey, PodKey};
 use crate::domain::report::FailureKind;
 use crate::domain::text::clean;
 
-/// The classes of refusal that call for different answers.
+/// The reason that an eviction was refused. Each calls for different handling.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RefusalClass {
-    /// The budget allows no disruption now (429 with a `DisruptionBudget` cause). Waiting for the budget may help.
+    /// The PDB currently allows no disruptions (429 with a `DisruptionBudget` cause). Waiting may help.
     BudgetFull {
         budget: Option<BudgetKey>,
         needs: Option<i32>,
         has: Option<i32>,
     },
-    /// The budget's status is older than its spec (429, `Retry-After: 10`): the disruption controller lags.
+    /// The PDB's status is older than its spec because the disruption controller is lagging (429 with `Retry-After:
+    /// 10`).
     BudgetStale {
         budget: Option<BudgetKey>,
     },
-    /// The budget's status cannot be computed (condition `SyncFailed`), or holds figures that never allow.
+    /// The PDB's status cannot be computed (`SyncFailed`), or has values that never allow a disruption.
     BudgetBroken {
         budget: Option<BudgetKey>,
         why: String,
     },
-    /// More than one budget covers the pod (500): never allowed while both are there.
+    /// More than one PDB selects the pod (500). It cannot be evicted until only one does.
     TwoBudgets,
-    /// The server sheds load (429 without a budget's cause).
+    /// The server is shedding load (429 without a `DisruptionBudget` cause).
     Throttled,
-    /// The namespace is being deleted (403 with cause `NamespaceTerminating`): the pod goes by itself.
+    /// The namespace is being deleted (403 with a `NamespaceTerminating` cause), which will also delete the pod.
     NamespaceTerminating,
-    /// An admission webhook said no. That of an operator may have started the move by this very request.
+    /// An admission webhook denied the request. An operator's webhook may have started moving the pod in response.
     Webhook {
         name: String,
         says: String,
     },
-    /// An admission webhook that has to be asked does not answer; its name.
+    /// The named admission webhook could not be called.
     WebhookSilent(String),
-    /// A policy forbids this very eviction, or a rule of the API server that is no right: no role changes that.
+    /// An admission policy or built-in admission plugin denied the eviction. More RBAC permissions will not help.
     Policy {
-        /// Who: `policy NAME`, or the API server.
+        /// The source of the denial: `policy NAME` or `the API server`.
         name: String,
         says: String,
     },
-    /// The pod of that name is another one by now (409 on the uid precondition).
+    /// Another pod now has this name (409 on the UID precondition).
     Replaced,
-    /// Somebody else changed the pod or the budget at the same moment (409): try again.
-    /// Also what a 409 is called before it is known whether the pod was replaced.
+    /// The pod or PDB was modified concurrently (409), and the request can be retried. A 409 also has this class until
+    /// the pod is known to have been replaced.
     Conflict,
-    /// Not allowed by the server's authorisation (403); the missing rule in words.
+    /// RBAC forbids the request (403). Contains a description of the missing rule.
     Forbidden(String),
     Other,
 }
 
+/// The hint for a request denied during admission.
 pub(super) const ASK: &str = "ask whoever keeps that rule: a wider role does not help";
-/// What helps against a webhook that does not answer.
+/// The hint for a webhook that cannot be called.
 pub(super) const SILENT: &str =
     "look at the pods behind that webhook: while they are away the API server refuses this";
 
-/// Adds to an error of an eviction or a deletion why it was refused, and corrects kind and hint accordingly. `right` = what it
-/// takes, in words.
+/// Attaches the refusal class to an eviction or deletion error, and adjusts its kind and hint. `permission` describes
+/// the RBAC permission that the request needs.
 pub(super) fn refused(pod: &PodKey, right: &str, status: &ApiStatus, mut error: Error) -> Error {
     let refusal = classify(pod, right, status, &error);
     let (kind, hint) = match &refusal {
@@ -124,7 +126,7 @@ fn classify(pod: &PodKey, right: &str, status: &ApiStatus, error: &Error) -> Ref
     }
 }
 
-/// A refusal with a `DisruptionBudget` cause. Only a status that lags is answered with a time to come back.
+/// Classifies a refusal with a `DisruptionBudget` cause. The server only sends `Retry-After` for a stale status.
 fn of_budget(pod: &PodKey, cause: &StatusCause, has_retry_after: bool) -> RefusalClass {
     let words: Vec<&str> = cause.message.split_ascii_whitespace().collect();
     let budget = words.strip_prefix(&["The", "disruption", "budget"]).and_then(|rest| rest.first());

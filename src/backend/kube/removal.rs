@@ -1,4 +1,4 @@
-//! Deletes the Node object of a machine that is lost.
+//! Deletes the Node object of a machine that has failed permanently.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -9,7 +9,8 @@ use crate::domain::ids::NodeName;
 use serde_json::json;
 
 impl Cluster {
-    /// Deletes this very Node object (uid). Its pods are cleared by the garbage collector then. One request, no repetition.
+    /// Deletes the Node with this UID. The pod garbage collector then removes its pods. An error response is not
+    /// retried.
     pub async fn delete_node(&self, node: &NodeName, uid: &str, permit: &Permit) -> Result<(), Error> {
         permit.check(&Change::DeleteNode(node.clone()))?;
         let body = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});

@@ -1,4 +1,4 @@
-//! One request to the API server: what is asked, by when, and in which words it is reported.
+//! Describes an API request: its method, path, body, timeout and the labels used in its errors.
 
 use super::list::NextPage;
 use super::rows::MANAGER;
@@ -12,32 +12,35 @@ use std::time::Duration;
 
 const READ: Duration = Duration::from_secs(15);
 const LIST: Duration = Duration::from_secs(30);
-/// Deadline of a change: the server gives itself 34 s for a create (`handlers/rest.go`).
+/// The timeout for writes. The server allows itself 34 seconds for a create (`handlers/rest.go`).
 const CHANGE: Duration = Duration::from_secs(40);
+/// How long a read may be pending before it is hedged.
 pub(super) const LATE: Duration = Duration::from_secs(3);
-/// The same for a change: admission webhooks may take their time.
+/// How long a write may be pending before it is hedged. This is longer because admission webhooks can be slow.
 pub(super) const LATE_CHANGE: Duration = Duration::from_secs(8);
 
-/// What is asked, and in which words it is reported.
+/// A request to the API server, with the context needed to report its failure.
 #[derive(Debug, Clone)]
 pub(super) struct ApiRequest {
-    /// A verb phrase: `list nodes`.
+    /// The operation as a verb phrase, such as `list nodes`.
     pub op: &'static str,
-    /// The object's name; may be empty.
+    /// The name of the object, or empty if there is none.
     pub target: String,
-    /// The pod and its namespace, when this asks for an eviction or a deletion: its refusals are classified.
+    /// The pod being evicted or deleted. If set, error responses get a refusal class.
     pub eviction: Option<PodKey>,
     method: Method,
     path: String,
     body: Option<(&'static str, Vec<u8>)>,
     limit: Duration,
     limit_is_fixed: bool,
-    /// After how long without an answer it is sent once more; `None` = never. Every change but a creation holds only for the
-    /// object as it was read (uid, resourceVersion): a second one does no harm.
+    /// How long to wait for a response before sending a duplicate, or `None` to never hedge.
+    ///
+    /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion` precondition.
     pub patience: Option<Duration>,
-    /// An application answers, through the server's proxy: that it is late tells nothing of the server.
+    /// Whether an application responds through the API server's proxy, in which case a slow response does not mean that
+    /// the server is stalled.
     pub is_for_others: bool,
-    /// Its connection is not used again.
+    /// Whether to close the connection after this request.
     pub is_last: bool,
     pub(super) next: Option<NextPage>,
 }
@@ -71,14 +74,17 @@ impl ApiRequest {
         }
     }
 
+    /// Creates a GET request with the read timeout.
     pub(super) fn get(op: &'static str, target: impl Into<String>, path: String) -> Self {
         Self::new(op, target, Method::GET, path, READ)
     }
 
+    /// Creates a GET request with the longer list timeout.
     pub(super) fn list(op: &'static str, path: String) -> Self {
         Self::new(op, "", Method::GET, path, LIST)
     }
 
+    /// Creates a POST request, which is not hedged by default.
     pub(super) fn post(
         op: &'static str,
         target: impl Into<String>,
@@ -88,6 +94,7 @@ impl ApiRequest {
         Self::new(op, target, Method::POST, path, CHANGE).json("application/json", body)
     }
 
+    /// Creates a PUT request.
     pub(super) fn put(
         op: &'static str,
         target: impl Into<String>,
@@ -109,6 +116,7 @@ impl ApiRequest {
             .query("fieldManager", MANAGER)
     }
 
+    /// Creates a DELETE request with `DeleteOptions` as its body.
     pub(super) fn delete(
         op: &'static str,
         target: impl Into<String>,
@@ -119,11 +127,12 @@ impl ApiRequest {
     }
 
     fn json(mut self, kind: &'static str, body: &impl serde::Serialize) -> Self {
-        // plain maps and strings only: cannot fail
+        // Serializing plain maps and strings cannot fail.
         self.body = Some((kind, serde_json::to_vec(body).unwrap_or_default()));
         self
     }
 
+    /// Appends a query parameter, percent-encoding its value.
     pub(super) fn query(mut self, key: &str, value: &str) -> Self {
         self.path.push(if self.path.contains('?') { '&' } else { '?' });
         self.path.push_str(key);
@@ -132,32 +141,36 @@ impl ApiRequest {
         self
     }
 
-    /// Sets a deadline that `--request-timeout` does not change.
+    /// Sets a timeout that `--request-timeout` does not override.
     pub(super) fn within(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self.limit_is_fixed = true;
         self
     }
 
-    /// Asks once more after so long without an answer; never, where none is given.
+    /// Sets how long to wait before hedging. `None` disables hedging.
     pub(super) fn patient(mut self, patience: Option<Duration>) -> Self {
         self.patience = patience;
         self
     }
 
+    /// Creates a POST request for an authentication or authorization review, which has no side effects and is hedged
+    /// like a read.
     pub(super) fn review(op: &'static str, path: String, body: &impl serde::Serialize) -> Self {
         Self::post(op, "", path, body).patient(Some(LATE))
     }
 
+    /// Returns whether the request modifies the cluster. Reviews do not.
     pub(super) fn changes(&self) -> bool {
         self.method != Method::GET && !self.path.starts_with("/apis/auth")
     }
 
+    /// Describes the RBAC permission that an eviction or pod deletion needs.
     pub(super) fn right(&self) -> &'static str {
         if self.method == Method::DELETE { "delete pods" } else { "create pods/eviction" }
     }
 
-    /// The rule of a role that allows it, as it stands in a manifest; `None` = no object is asked for.
+    /// Returns the RBAC rule that allows the request, in manifest syntax, or `None` for a non-resource URL.
     pub(super) fn rule(&self) -> Option<String> {
         let (path, query) = self.path.split_once('?').unwrap_or((&self.path, ""));
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
@@ -189,16 +202,18 @@ impl ApiRequest {
         Some(format!("apiGroups: [\"{group}\"], resources: [\"{resource}\"], verbs: [\"{verb}\"]"))
     }
 
-    /// Another page is asked for as soon as this answer names it.
+    /// Reports the continue token to `sender` as soon as it appears in the response.
     pub fn before(self, next: NextPage) -> Self {
         Self { next: Some(next), ..self }
     }
 
-    /// `--request-timeout` when given, else the call's own deadline; zero = none.
+    /// Returns `configured` (from `--request-timeout`) if it applies, or else the request's own timeout. Zero means no
+    /// timeout.
     pub fn deadline(&self, given: Option<Duration>) -> Duration {
         given.filter(|_| !self.limit_is_fixed).unwrap_or(self.limit)
     }
 
+    /// Builds the HTTP request.
     pub fn request(&self) -> Result<Request<Body>, Error> {
         let mut builder = Request::builder().method(self.method.clone()).uri(&self.path);
         builder = builder.header(http::header::ACCEPT, "application/json");
@@ -219,11 +234,12 @@ impl ApiRequest {
     }
 }
 
-/// A path out of segments, each percent-encoded.
+/// Joins segments into an absolute path, percent-encoding each one.
 pub(super) fn path(segments: &[&str]) -> String {
     segments.iter().map(|segment| format!("/{}", encoded(segment))).collect()
 }
 
+/// Percent-encodes all but the unreserved characters of `text`.
 pub(super) fn encoded(text: &str) -> String {
     /// Everything except the unreserved characters of RFC 3986.
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

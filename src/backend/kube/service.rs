@@ -1,4 +1,4 @@
-//! A Service behind the API server's proxy: how it answers, from wherever the API can be reached.
+//! Sends HTTP requests to Services through the API server's proxy, which works wherever the API is reachable.
 
 use super::Cluster;
 use super::answer::next_chunk;
@@ -7,7 +7,8 @@ use crate::backend::error::Error;
 use std::time::Duration;
 
 impl Cluster {
-    /// GET of a path of a Service (`name:port`, or `https:name:port`): the status and the beginning of the body.
+    /// Sends a GET for `path` to a Service, given as `name:port` or `https:name:port`. Returns the status code and up
+    /// to `max_bytes` of the body.
     pub async fn ask_service(
         &self,
         namespace: &str,
@@ -16,7 +17,7 @@ impl Cluster {
         limit: Duration,
         most: usize,
     ) -> Result<(u16, String), Error> {
-        // the proxy's own separators must not be encoded
+        // The separators in the Service name and path must not be percent-encoded.
         let to = format!("/api/v1/namespaces/{namespace}/services/{object}/proxy{path}");
         let ask = ApiRequest::get("ask the service", format!("{namespace}/{object}"), to).within(limit);
         let mut ask = ask.patient(Some(limit / 2));

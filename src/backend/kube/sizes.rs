@@ -1,4 +1,4 @@
-//! How many pods Deployments and StatefulSets want, and why they cannot create them.
+//! Reads the desired replica counts of Deployments and StatefulSets, and why they fail to create pods.
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
@@ -17,6 +17,8 @@ struct SizeSpec {
 }
 
 impl Cluster {
+    /// Lists the desired replicas and any `ReplicaFailure` of each Deployment and StatefulSet, in one namespace or in
+    /// all.
     pub async fn app_sizes(&self, namespace: Option<&str>) -> Result<Vec<AppSize>, Error> {
         let (deployments, sets) =
             futures::join!(self.sizes("Deployment", namespace), self.sizes("StatefulSet", namespace));

@@ -1,5 +1,4 @@
-//! What the gates ask about the whole cluster: its clock, its leaders, its name service, its DaemonSets, and nodes that
-//! came and went.
+//! Cluster-wide queries for the checks: the server's clock, leader elections, DNS, DaemonSets and flapping nodes.
 
 use super::answer::decode;
 use super::request::{ApiRequest, path};
@@ -20,9 +19,9 @@ const DNS: &str = "kube-dns";
 const DNS_LABELS: [&str; 2] = ["k8s-app=kube-dns", "dns.operator.openshift.io/owning-dns=default"];
 
 impl Cluster {
-    /// The time by the API server's clock, from the `Date` of an answer (whole seconds); by ours when it gives none.
+    /// Returns the API server's time from the `Date` header, in whole seconds. Falls back to the local clock.
     ///
-    /// Stamps that a server or a kubelet wrote are held against this, not against the clock of this machine.
+    /// Compare timestamps written by servers and kubelets against this rather than the local clock.
     pub async fn server_time(&self) -> Result<Stamp, Error> {
         let ask =
             ApiRequest::get("read the server's time", "", "/version".into()).within(Duration::from_secs(10));
@@ -30,13 +29,14 @@ impl Cluster {
         Ok(answer.date.unwrap_or_else(clock::now))
     }
 
-    /// Who leads the controller manager and the scheduler; a component without a Lease is left out.
+    /// Fetches the leaders of the controller manager and the scheduler. A component without a Lease is omitted.
     pub async fn leaders(&self) -> Result<Vec<Leader>, Error> {
         let (one, two) = futures::join!(self.leader(ELECTED[0]), self.leader(ELECTED[1]));
         Ok([one?, two?].into_iter().flatten().collect())
     }
 
-    /// By the Lease where most have it, else by the newest one of that name in any namespace (OpenShift's scheduler has its own).
+    /// Fetches a component's leader from its Lease in `kube-system`, or else from the newest Lease of that name in any
+    /// namespace. OpenShift's scheduler uses its own namespace.
     async fn leader(&self, component: &'static str) -> Result<Option<Leader>, Error> {
         let ask = |to| ApiRequest::get("read the leader's lease", component, to);
         let usual = self.inner.fetch::<LeaseWire>(&ask(format!("{}/{component}", lease::leases(HOME)))).await;
@@ -50,7 +50,7 @@ impl Cluster {
         Ok(named.map(|wire| wire.leader(component)).max_by_key(|leader| leader.renewed))
     }
 
-    /// How many addresses answer for the cluster's name service, and how many there are; `None` = no Service is known as such.
+    /// Returns the ready and total endpoint counts of the cluster DNS, or `None` if no DNS Service is found.
     pub async fn dns_endpoints(&self) -> Result<Option<(usize, usize)>, Error> {
         if let Some(found) = self.addresses_of(HOME, DNS).await? {
             return Ok(Some(found));
@@ -66,7 +66,7 @@ impl Cluster {
         Ok(None)
     }
 
-    /// The ready addresses of a Service, and all; `None` = nothing tells of any.
+    /// Returns the ready and total endpoint counts of a Service, or `None` if it has no EndpointSlices.
     async fn addresses_of(&self, namespace: &str, name: &str) -> Result<Option<(usize, usize)>, Error> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
         let ask = ApiRequest::get("read the name service's endpoints", name, slices)
@@ -77,6 +77,7 @@ impl Cluster {
         Ok((!found.items.is_empty()).then_some((ready, all.len())))
     }
 
+    /// Returns the node of each ready endpoint in a namespace, by Service name.
     pub async fn ready_endpoints(&self, namespace: &str) -> Result<BTreeMap<String, Vec<NodeName>>, Error> {
         let slices = path(&["apis", "discovery.k8s.io", "v1", "namespaces", namespace, "endpointslices"]);
         let found: Items<Slice> = self.inner.fetch(&ApiRequest::list("list endpoints", slices)).await?;
@@ -91,6 +92,7 @@ impl Cluster {
         Ok(ready)
     }
 
+    /// Lists all DaemonSets, and the holders of any kured locks on them.
     pub async fn daemons(&self) -> Result<(Vec<DaemonRow>, Vec<Actor>), Error> {
         let ask = ApiRequest::get("list daemonsets", "", path(&["apis", "apps", "v1", "daemonsets"]));
         let answer = self.inner.ask(&ask).await?;
@@ -100,7 +102,7 @@ impl Cluster {
         Ok((found.items.into_iter().map(DaemonWire::row).collect(), locks))
     }
 
-    /// How often each node stopped being Ready, by the Events that are kept of it, and how often since `since`.
+    /// Counts how often each node became NotReady according to the retained Events, in total and after `since`.
     pub async fn times_not_ready(&self, since: Stamp) -> Result<BTreeMap<NodeName, NotReadyCount>, Error> {
         let ask = ApiRequest::get("list events of nodes", "", "/api/v1/events".into())
             .query("fieldSelector", "involvedObject.kind=Node,reason=NodeNotReady");
@@ -109,14 +111,16 @@ impl Cluster {
     }
 }
 
-/// One end of Ready is told by the node controller, which misses a kubelet's reports, or by the kubelet itself, and that of a
-/// reboot by both: whoever counts more is right.
+/// Counts the NotReady transitions of each node.
+///
+/// A transition may be reported by the node controller, the kubelet or, for a reboot, both. The highest count from any
+/// one source is used.
 fn stops(events: &[EventWire], since: Stamp) -> BTreeMap<NodeName, NotReadyCount> {
     let mut told: BTreeMap<(NodeName, &str), NotReadyCount> = BTreeMap::new();
     for event in events.iter().filter(|event| event.reason == "NodeNotReady") {
         let Some(last) = event.at() else { continue };
         let count = event.count();
-        // of a repeated event only the first and the last time are known
+        // A repeated Event only records its first and last occurrence.
         let has_begun_before = event.first_timestamp.is_some_and(|first| first < since);
         let recent = if last < since { 0 } else { count.saturating_sub(u32::from(has_begun_before)).max(1) };
         let by = (tidy(event.involved_object.name.clone()), event.source.component.as_str());
@@ -135,12 +139,14 @@ fn stops(events: &[EventWire], since: Stamp) -> BTreeMap<NodeName, NotReadyCount
     all
 }
 
-/// How often a node stopped being Ready.
+/// How often a node became NotReady.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotReadyCount {
-    /// By all Events that are kept (the API server keeps them for an hour, usually).
+    /// The count over all retained Events, which usually cover one hour.
     pub total: u32,
+    /// The count since the requested time.
     pub recent: u32,
+    /// The time of the latest transition.
     pub last: Stamp,
 }
 
@@ -178,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_reboot_that_two_tell_of_is_one_end_of_ready() {
-        // two reboots, as a real cluster tells them: the first was before the time in question
+        // Two reboots as a real cluster reports them. The first precedes `since`.
         let events = [
             event("node-controller", 2, "47:02", "52:11"),
             event("kubelet", 1, "47:25", "47:25"),

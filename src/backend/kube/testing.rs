@@ -1,4 +1,4 @@
-//! A scripted API server in memory, for tests of what the client does with each answer.
+//! An in-memory mock API server for client tests.
 
 use super::Cluster;
 use crate::domain::config::Policy;
@@ -10,16 +10,17 @@ use axum::response::Response;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
-/// A request as the server saw it.
+/// A request received by the mock server.
 #[derive(Debug, Clone)]
 pub(super) struct SeenRequest {
     pub method: String,
     pub uri: String,
-    /// `Content-Type`.
+    /// The `Content-Type` header.
     pub kind: String,
     pub body: Value,
 }
 
+/// The requests received by the mock server, in order.
 #[derive(Clone, Default)]
 pub(super) struct RequestLog(Arc<Mutex<Vec<SeenRequest>>>);
 
@@ -28,12 +29,13 @@ impl RequestLog {
         self.0.lock().unwrap().clone()
     }
 
+    /// Counts the requests with this method whose URI contains `substring`.
     pub(super) fn count(&self, method: &str, part: &str) -> usize {
         self.all().iter().filter(|seen| seen.method == method && seen.uri.contains(part)).count()
     }
 }
 
-/// A cluster whose API server answers as `answer` says; and what it was asked.
+/// Returns a cluster whose API server responds using `handler`, and the log of its requests.
 pub(super) fn cluster<F, Fut>(answer: F) -> (Cluster, RequestLog)
 where
     F: Fn(SeenRequest) -> Fut + Clone + Send + Sync + 'static,
@@ -63,29 +65,34 @@ where
     (Cluster::from_client(::kube::Client::new(router, "default"), "test"), journal)
 }
 
+/// Returns a response with a JSON body.
 pub(super) fn answer(code: u16, body: &Value) -> Response {
     Response::builder().status(code).body(Body::from(body.to_string())).unwrap()
 }
 
-/// A failure `Status`.
+/// Returns an error response with a `Status` body.
 pub(super) fn failure(code: u16, reason: &str, message: &str) -> Response {
     answer(code, &status(code, reason, message))
 }
 
+/// Returns a failure `Status` object.
 pub(super) fn status(code: u16, reason: &str, message: &str) -> Value {
     json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "reason": reason, "message": message})
 }
 
+/// Grants a permit for a run of `kind` on `node`.
 pub(super) fn permit(kind: Kind, node: &str) -> Permit {
     let request = Request::new(kind, vec![node.into()]);
     let world = GuardInput::default();
     grant(&Policy::default(), &request, world, Confirmation::Flag { context: None }).unwrap()
 }
 
+/// Returns the key of a pod in the `shop` namespace.
 pub(super) fn pod(name: &str, uid: &str) -> PodKey {
     PodKey { namespace: "shop".into(), name: name.into(), uid: uid.into() }
 }
 
+/// Grants a permit to apply `remedy` to a PDB.
 pub(super) fn resolve_permit(
     budget: crate::domain::ids::BudgetKey,
     remedy: crate::domain::remedy::Remedy,

@@ -1,4 +1,4 @@
-//! Which component runs which version, as an upgrade needs to know it.
+//! Collects the component versions and API usage that an upgrade depends on.
 
 use super::Cluster;
 use super::answer::ApiResponse;
@@ -24,7 +24,8 @@ impl WebhookWire {
     }
 }
 
-/// The tag of an image, whatever the registry: `v1.36.3` of `registry.k8s.io/kube-apiserver:v1.36.3@sha256:…`.
+/// Returns the image tag of the first container, such as `v1.36.3` for
+/// `registry.k8s.io/kube-apiserver:v1.36.3@sha256:...`.
 fn tag(containers: &[ContainerWire]) -> String {
     let image = containers.first().map(|container| container.image.as_str()).unwrap_or_default();
     let image = image.split('@').next().unwrap_or_default();
@@ -33,6 +34,8 @@ fn tag(containers: &[ContainerWire]) -> String {
 }
 
 impl Cluster {
+    /// Fetches the component versions, kubeadm's configured version, version-specific webhooks and deprecated API
+    /// usage.
     pub async fn versions(&self, nodes: &[NodeRow]) -> Result<Versions, Error> {
         let (components, dns, configured, webhooks, deprecated) = futures::join!(
             self.components(nodes),
@@ -53,10 +56,11 @@ impl Cluster {
         })
     }
 
+    /// Lists the versions of the control-plane components, the kubelets and kube-proxy.
     pub async fn components(&self, nodes: &[NodeRow]) -> Result<Vec<Component>, Error> {
         let (planes, proxy) = futures::join!(self.control_planes(), self.addon("daemonsets", "kube-proxy"));
         let mut components = planes?;
-        // a control plane that others manage tells its version only by itself
+        // A managed control plane has no visible pods, so use `/version`.
         if !components.iter().any(|one| one.name == "kube-apiserver") {
             let version = self.version().await?;
             let name = "kube-apiserver".to_owned();
@@ -72,6 +76,7 @@ impl Cluster {
         Ok(components)
     }
 
+    /// Lists the control-plane pods with their versions and readiness.
     pub async fn control_planes(&self) -> Result<Vec<Component>, Error> {
         let pods = path(&["api", "v1", "namespaces", HOME, "pods"]);
         let ask = ApiRequest::list("list the control plane's pods", pods)
@@ -101,7 +106,7 @@ impl Cluster {
         ignore_not_found(found.map(of))
     }
 
-    /// What kubeadm keeps for the cluster; `None` = it does not manage it.
+    /// Fetches kubeadm's `ClusterConfiguration`, or `None` if kubeadm does not manage the cluster.
     pub async fn kubeadm(&self) -> Result<Option<Configuration>, Error> {
         let to = path(&["api", "v1", "namespaces", HOME, "configmaps", "kubeadm-config"]);
         let found =
@@ -124,8 +129,11 @@ impl Cluster {
         Ok(names)
     }
 
-    /// The deprecated API versions that were asked for, and how many API servers could not be asked: each of them knows only
-    /// what it was asked itself, since its start. Behind a load balancer, each new connection leads to the next one.
+    /// Returns the deprecated APIs that clients have requested, and the number of API servers that could not be
+    /// queried.
+    ///
+    /// Each server only counts its own requests since it started. Behind a load balancer, new connections are used to
+    /// reach the other servers.
     async fn deprecated(&self) -> Result<(Vec<AskedApi>, usize), Error> {
         let ask = ApiRequest::get("read the API server's metrics", "", "/metrics".to_owned()).within(METRICS);
         let count = self.learn_endpoints().await.map_or(1, |listed| listed.len().max(1));
@@ -170,7 +178,8 @@ mod tests {
     use crate::backend::kube::testing::answer;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// Three API servers, of which the last was asked for something; a load balancer gives each connection to one of `behind`.
+    /// Queries three API servers, of which only the last saw a deprecated request. The load balancer rotates over the
+    /// first `reachable` of them.
     async fn asked_behind(behind: usize) -> (Vec<AskedApi>, usize) {
         let next = AtomicUsize::new(0);
         let connect = move || {

@@ -1,8 +1,8 @@
-//! Lists and watches, folded into rows: list once, follow from there, resume where the server closed a watch in good
-//! order, list again when it has forgotten that place (410) or the connection broke.
+//! List-and-watch loops that produce row changes.
 //!
-//! A watch that says nothing for longer than its server would stay silent (bookmarks come about once a minute) is taken
-//! for dead and resumed. Where watching is forbidden, listing every few seconds takes its place.
+//! A watcher lists once and then watches from that resource version. It resumes after a clean close, and relists if the
+//! version has expired (410) or the connection broke. A watch that is idle for longer than the bookmark interval of
+//! about a minute is considered dead and is resumed. If watching is forbidden, the watcher polls instead.
 
 use super::ClusterInner;
 use super::Feed;
@@ -22,57 +22,66 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
+/// The timeout for the response headers of a watch.
 const HEAD: Duration = Duration::from_secs(15);
-/// How often is listed where watching is forbidden; the same where somebody waits for changes.
+/// The polling interval if watching is forbidden.
 const POLL: Duration = Duration::from_secs(5);
 const BRISK_POLL: Duration = Duration::from_secs(2);
+/// How long to poll before trying to watch again.
 const POLLED: Duration = Duration::from_mins(1);
-/// No single object is larger (etcd's own limit is far below).
+/// The maximum size of a watch event, far above etcd's limit for an object.
 const LONGEST: usize = 64 << 20;
 const QUEUE: usize = 256;
 const BACKOFF: Backoff =
     Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15), min_factor: 0.75 };
 
+/// The objects to list and watch, and the timing of the watch.
 #[derive(Debug, Clone)]
 pub(super) struct ListScope {
-    /// What it is in words: `list nodes`, `watch nodes`.
+    /// The operation name for list errors, such as `list nodes`.
     pub list: &'static str,
-    /// See `list`.
+    /// The operation name for watch errors, such as `watch nodes`.
     pub watch: &'static str,
     pub path: String,
-    /// `fieldSelector`; empty = none.
+    /// The field selector, or empty for none.
     pub fields: String,
-    /// `labelSelector`; empty = none.
+    /// The label selector, or empty for none.
     pub labels: &'static str,
+    /// How long the server keeps each watch open (`timeoutSeconds`).
     pub span: Duration,
+    /// How long a watch may be idle before it is reopened.
     pub silence: Duration,
     pub poll: Duration,
 }
 
 impl ListScope {
-    /// A scope that lives as long as the program: a watch of some minutes, dead when it misses a bookmark.
+    /// Creates a scope for a long-running watch, which is renewed every few minutes and considered dead if it misses a
+    /// bookmark.
     pub(super) fn long(list: &'static str, watch: &'static str, path: String) -> Self {
         let (span, silence) = (Duration::from_secs(270), Duration::from_secs(75));
         Self { list, watch, path, fields: String::new(), labels: "", span, silence, poll: POLL }
     }
 
-    /// A scope in which somebody waits for changes: short watches, so that a dead connection shows within seconds.
+    /// Shortens the timeouts for callers that wait on changes, so that a dead connection is detected within seconds.
     pub(super) fn brisk(mut self) -> Self {
         (self.span, self.silence) = (Duration::from_secs(20), Duration::from_secs(25));
         self.poll = BRISK_POLL;
         self
     }
 
+    /// Sets the field selector.
     pub(super) fn fields(mut self, fields: String) -> Self {
         self.fields = fields;
         self
     }
 
+    /// Sets the label selector.
     pub(super) fn labels(mut self, labels: &'static str) -> Self {
         self.labels = labels;
         self
     }
 
+    /// Adds the scope's selectors to a request.
     pub(super) fn selected(&self, ask: ApiRequest) -> ApiRequest {
         let ask = if self.fields.is_empty() { ask } else { ask.query("fieldSelector", &self.fields) };
         if self.labels.is_empty() { ask } else { ask.query("labelSelector", self.labels) }
@@ -90,6 +99,7 @@ struct WatchFrame<T> {
     object: T,
 }
 
+/// Spawns a watcher for `scope`, starting from the given list if there is one. It stops when the stream is dropped.
 pub(super) fn feed<W: Wire>(
     inner: &Arc<ClusterInner>,
     scope: ListScope,
@@ -107,11 +117,11 @@ pub(super) fn feed<W: Wire>(
     Box::pin(ReceiverStream::new(from))
 }
 
-/// Why a watch came to its end without an error.
+/// How to continue after a watch ends without an error.
 enum End {
-    /// The server closed it, or it was silent for too long: resume from the last version.
+    /// The watch was closed or idle for too long. Resume from the last resource version.
     Resume,
-    /// The server does not remember the version: list again.
+    /// The resource version has expired. List again.
     Relist,
 }
 
@@ -121,12 +131,12 @@ struct Follower<W: Wire> {
     to: mpsc::Sender<Result<Delta<W::Row>, Error>>,
     calls: watch::Receiver<u64>,
     retries: u32,
-    /// The last watch could not go on, and nothing was seen since.
+    /// Whether the last watch ended in a relist and no progress has been made since.
     is_relisted: bool,
 }
 
 impl<W: Wire> Follower<W> {
-    /// Ends only by being dropped.
+    /// Lists and watches until the future is dropped.
     async fn run(mut self, start: Option<ListStart<W>>) {
         if let Some((rows, version)) = start {
             self.say(Ok(Delta::Reset(rows))).await;
@@ -143,12 +153,13 @@ impl<W: Wire> Follower<W> {
         }
     }
 
+    /// Watches from `version`, resuming as needed, until a relist is required.
     async fn follow(&mut self, mut version: String) {
         loop {
             let begun = Instant::now();
             match self.watch(&mut version).await {
                 Ok(End::Relist) => {
-                    // a server that calls its own fresh list too old is not asked again at once for ever
+                    // Back off if the server keeps rejecting the version of its own fresh list.
                     if std::mem::replace(&mut self.is_relisted, true) {
                         self.pause().await;
                     }
@@ -162,8 +173,8 @@ impl<W: Wire> Follower<W> {
                     self.poll().await;
                     return;
                 }
-                // the server that answers next may know another past (another API server behind, or restored data): a
-                // place in the old one proves nothing
+                // Relist after an error. The next server may have a different history (it lags, or its data was
+                // restored), so the old resource version cannot be trusted.
                 Err(error) => {
                     self.failed(error).await;
                     return;
@@ -291,7 +302,7 @@ impl<W: Wire> Follower<W> {
     }
 
     async fn say(&self, word: Result<Delta<W::Row>, Error>) {
-        // a reader that is gone ends this task through `closed`
+        // If the receiver was dropped, `closed` ends this task.
         let _ = self.to.send(word).await;
     }
 }
@@ -302,11 +313,11 @@ async fn called(calls: &mut watch::Receiver<u64>) {
     }
 }
 
-/// Pieces of a body, cut into lines.
+/// Splits the chunks of a response body into lines.
 #[derive(Default)]
 struct BodyLines {
     bytes: Vec<u8>,
-    /// Bytes before this index hold no line break.
+    /// The bytes before this index contain no newline.
     seen: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Lists and watches against a scripted server: pages, bookmarks, 410, lost and silent connections, 403.
+//! Tests for list and watch against a mock API server: pagination, bookmarks, 410 and 403 responses, and lost or idle
+//! connections.
 
 use super::*;
 use crate::backend::kube::rows::NodeWire;
@@ -18,7 +19,7 @@ fn node(name: &str, version: u32) -> Value {
 fn page(names: &[&str], version: &str, token: &str) -> Response {
     let items: Value = names.iter().map(|name| node(name, 1)).collect();
     let metadata = json!({"resourceVersion": version, "continue": token});
-    // in the order of an API server
+    // Use the API server's key order.
     Response::new(Body::from(format!(r#"{{"kind":"NodeList","metadata":{metadata},"items":{items}}}"#)))
 }
 
@@ -45,7 +46,7 @@ fn names(delta: &Delta<NodeRow>) -> String {
     }
 }
 
-/// The next words of a feed; errors by kind.
+/// Formats the next `count` items of a stream. Errors are shown by kind.
 async fn told(feed: &mut Feed<NodeRow>, count: usize) -> Vec<String> {
     feed.take(count)
         .map(|word| word.map_or_else(|error| format!("!{:?}", error.kind), |delta| names(&delta)))
@@ -64,7 +65,7 @@ fn is_watch(seen: &SeenRequest) -> bool {
 #[tokio::test]
 async fn a_page_may_name_the_next_one_behind_its_objects() {
     let (api, _) = cluster(|seen: SeenRequest| async move {
-        // the keys of this value are sorted
+        // The keys of this value are sorted, which puts `metadata` after `items`.
         let late = |name: &str, token: &str| {
             answer(
                 200,
@@ -82,7 +83,8 @@ async fn a_page_may_name_the_next_one_behind_its_objects() {
     assert_eq!((names(&Delta::Reset(rows)), version.as_str()), ("=a,b,c,d".to_owned(), "7"));
 }
 
-/// An API server that has just started refuses valid users for a moment; its answer has a `metadata` too, and it is empty.
+/// An API server that is starting briefly rejects valid users. Its response also has a `metadata` field, which is
+/// empty.
 #[tokio::test(start_paused = true)]
 async fn a_page_that_is_refused_at_first_does_not_end_the_list() {
     let refused = Arc::new(AtomicUsize::new(0));
@@ -156,7 +158,7 @@ async fn after_a_failure_the_list_is_read_anew() {
         async move {
             match (is_watch(&seen), watches.load(Ordering::SeqCst)) {
                 (false, 0) => page(&["a"], "90", ""),
-                // the same server with restored data: its versions are behind what was seen
+                // The server's data was restored, so its resource versions went backwards.
                 (false, _) => page(&["b"], "10", ""),
                 (true, 0) => {
                     watches.fetch_add(1, Ordering::SeqCst);
@@ -257,7 +259,7 @@ async fn failures_are_told_and_the_pauses_grow() {
     let words = told(&mut follow(&api), 7).await;
     assert_eq!(words[..6], vec!["!Unreachable"; 6][..]);
     assert_eq!(words[6], "=");
-    // 0.5 + 1 + 2 + 4 + 8 + 15 s, each with a quarter of jitter
+    // The delays are 0.5 + 1 + 2 + 4 + 8 + 15 seconds, each with 25% jitter.
     assert!((22..39).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
 }
 

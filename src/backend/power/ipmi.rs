@@ -1,4 +1,5 @@
-//! IPMI through `ipmitool`. The password goes through its environment (`-E`), never onto its command line.
+//! Power control over IPMI using `ipmitool`. The password is passed in the environment (`-E`), never on the command
+//! line.
 
 use super::{Bmc, Protocol, Switch, wrong_password};
 use crate::backend::error::Error;
@@ -10,13 +11,15 @@ use crate::domain::text::clean;
 use std::process::Output;
 use std::time::Duration;
 
-/// `ipmitool` tries four times, some seconds each.
+/// The timeout for one `ipmitool` call, which makes four attempts of several seconds each.
 const LIMIT: Duration = Duration::from_secs(40);
-/// How `ipmitool` tells that the account, or the controller, has no such privilege level.
+/// The `ipmitool` error for a privilege level that the user or the BMC does not have.
 const NO_SUCH_ROLE: &str = "unauthorized role";
-/// The same of a change that the controller does not have. (Without "failed:" it says such things of questions of its own.)
+/// The `ipmitool` errors for an unsupported power action. They count only after "failed:", because `ipmitool` also
+/// prints them for its own internal queries.
 const NO_SUCH_CHANGE: [&str; 3] = ["Invalid data field", "Invalid command", "Command not supported"];
 
+/// Fetches the chassis power state.
 pub(super) async fn status(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
     let said = ask(bmc, node, "read the power of", &["chassis", "power", "status"]).await?;
     let said = said.to_lowercase();
@@ -29,7 +32,8 @@ pub(super) async fn status(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Err
     }
 }
 
-/// A cycle is optional for a controller (IPMI 2.0, 28.3).
+/// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle (IPMI 2.0,
+/// section 28.3).
 pub(super) async fn change(bmc: &Bmc, node: &NodeName, to: Switch) -> Result<bool, Error> {
     let verb = match to {
         Switch::On => "on",
@@ -45,11 +49,15 @@ pub(super) async fn change(bmc: &Bmc, node: &NodeName, to: Switch) -> Result<boo
     }
 }
 
+/// Sets the device for the next boot.
 pub(super) async fn boot_from(bmc: &Bmc, node: &NodeName, next: NextBoot) -> Result<(), Error> {
     ask(bmc, node, "set the next boot of", &["chassis", "bootdev", next.word()]).await.map(drop)
 }
 
-/// Asks as an operator, which is enough for power; as an administrator where the controller has no operators.
+/// Runs `ipmitool` and returns its stdout.
+///
+/// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR if that
+/// level is unavailable.
 async fn ask(bmc: &Bmc, node: &NodeName, op: &'static str, words: &[&str]) -> Result<String, Error> {
     let mut output = run(bmc, node, op, "OPERATOR", words).await?;
     if !output.status.success() && said(&output).contains(NO_SUCH_ROLE) {
@@ -76,7 +84,7 @@ async fn run(
     let fail = |kind, why: String| Error::new(kind, op, bmc.label(node), why);
     let password = bmc.password(node).await?;
     let mut command = process::command(program);
-    // -v: without it ipmitool says the same of a wrong password as of nobody there (-vvv would print keys)
+    // Without -v, a wrong password and an unreachable BMC produce the same error. -vvv would print keys.
     command.args(["-I", interface, "-H", &bmc.host, "-U", &bmc.user, "-E", "-v", "-N", "1", "-R", "3"]);
     command.args(["-L", level]);
     if let Some(port) = bmc.port {
@@ -103,7 +111,7 @@ fn last_line(output: &Output) -> String {
         .map_or_else(String::new, |line| format!(": {}", clean(line)))
 }
 
-/// What `ipmitool` said, as one sentence. It never prints a password; were it to, the text would be taken out.
+/// Converts the output of a failed `ipmitool` call into a one-line error. `ipmitool` does not print the password.
 fn failure(bmc: &Bmc, node: &NodeName, op: &'static str, output: &Output) -> Error {
     let text = said(output);
     let has = |words: &[&str]| words.iter().any(|word| text.contains(word));

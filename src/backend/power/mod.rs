@@ -1,8 +1,8 @@
-//! Power of a machine, past its operating system: through its board's management controller (BMC), by IPMI or Redfish. What was
-//! asked and answered is in the log.
+//! Out-of-band power control through a machine's baseboard management controller (BMC), over IPMI or Redfish. Requests
+//! and responses are logged.
 //!
-//! Passwords are read from a file or a command each time, and overwritten after; they are never an argument of a program, and
-//! never part of an error or a log line.
+//! Passwords are read from a file or a command on each use and zeroized afterwards. They never appear in command
+//! arguments, errors or logs.
 
 mod ipmi;
 mod redfish;
@@ -25,40 +25,43 @@ const SECRET: Duration = Duration::from_secs(20);
 const GOES: Duration = Duration::from_mins(1);
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// The source of a BMC password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PasswordFrom {
     /// The first line of a file.
     File(PathBuf),
-    /// The first line that a program prints.
+    /// The first line of a command's output.
     Command(Vec<String>),
 }
 
-/// How a machine's BMC is spoken to.
+/// The protocol and connection settings for a BMC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Protocol {
-    /// IPMI over LAN, through the program `ipmitool`.
+    /// IPMI over LAN, using `ipmitool`.
     Ipmi {
-        /// `ipmitool`, by name or path.
+        /// The name or path of the `ipmitool` executable.
         program: PathBuf,
         /// `lanplus` (2.0) or `lan` (1.5).
         interface: String,
     },
     Redfish {
-        /// Authority that signed the BMC's certificate (PEM).
+        /// The PEM file of the CA that signed the BMC's certificate.
         ca: Option<PathBuf>,
-        /// SHA-256 of the BMC's certificate, in hex; instead of an authority.
+        /// The hex-encoded SHA-256 fingerprint of the BMC's certificate, used instead of a CA.
         fingerprint: Option<String>,
-        /// The system, by its path (`/redfish/v1/Systems/1`); `None` = the only one.
+        /// The path of the system resource, such as `/redfish/v1/Systems/1`. If `None`, the BMC must manage exactly one
+        /// system.
         system: Option<String>,
-        /// Log in with a session instead of sending the password with each request.
+        /// Whether to use session authentication instead of sending the password with each request.
         session: bool,
     },
 }
 
+/// The address and credentials of a node's BMC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bmc {
     pub host: String,
-    /// Port; `None` = 623 for IPMI, 443 for Redfish.
+    /// The port. Defaults to 623 for IPMI and 443 for Redfish.
     pub port: Option<u16>,
     pub user: String,
     pub password: PasswordFrom,
@@ -66,11 +69,12 @@ pub struct Bmc {
 }
 
 impl Bmc {
-    /// `the BMC of cp-1 (10.0.0.5)`.
+    /// Returns a label for error messages, such as `the BMC of cp-1 (10.0.0.5)`.
     fn label(&self, node: &NodeName) -> String {
         format!("the BMC of {node} ({})", self.host)
     }
 
+    /// Fetches the machine's power state.
     pub async fn status(&self, node: &NodeName) -> Result<PowerState, Error> {
         match &self.protocol {
             Protocol::Ipmi { .. } => ipmi::status(self, node).await,
@@ -78,8 +82,9 @@ impl Bmc {
         }
     }
 
-    /// Takes the machine's power away and gives it back; one that is off is switched on. `go` is awaited immediately before the
-    /// request is sent.
+    /// Power-cycles the machine, or powers it on if it is off, and returns the previous power state.
+    ///
+    /// `before_send` is awaited immediately before the first change is requested.
     pub async fn cycle(
         &self,
         node: &NodeName,
@@ -99,7 +104,9 @@ impl Bmc {
         Ok(before)
     }
 
-    /// Takes the machine's power away, and waits until it is off. `go` is awaited immediately before the request is sent.
+    /// Powers the machine off, waits until it is off, and returns the previous power state.
+    ///
+    /// `before_send` is awaited immediately before the first change is requested.
     pub async fn off(
         &self,
         node: &NodeName,
@@ -117,7 +124,8 @@ impl Bmc {
         Ok(before)
     }
 
-    /// Says what it boots from next. Before the power is cut: many controllers forget it when no change of power follows.
+    /// Sets the device for the next boot, if one is given. Call this right before changing power, because many BMCs
+    /// discard the setting if no power change follows.
     async fn boot_from(&self, node: &NodeName, next: Option<NextBoot>) -> Result<(), Error> {
         let Some(next) = next else { return Ok(()) };
         match &self.protocol {
@@ -126,7 +134,7 @@ impl Bmc {
         }
     }
 
-    /// Asks for a change of power; false = the controller has no such change, and nothing happened.
+    /// Requests a power action. Returns `false`, with no effect, if the BMC does not support it.
     async fn change(&self, node: &NodeName, to: Switch) -> Result<bool, Error> {
         match &self.protocol {
             Protocol::Ipmi { .. } => ipmi::change(self, node, to).await,
@@ -134,6 +142,7 @@ impl Bmc {
         }
     }
 
+    /// Requests a power action and fails if the BMC does not support it.
     async fn switch(&self, node: &NodeName, to: Switch) -> Result<(), Error> {
         if self.change(node, to).await? {
             return Ok(());
@@ -158,14 +167,14 @@ impl Bmc {
         Ok(())
     }
 
-    /// A cycle made of its halves. Once the power is off, the second half is asked for until it is granted.
+    /// Emulates a power cycle by powering off and then on. Powering on is retried for up to `POWER_CHANGE_TIMEOUT`.
     async fn off_and_on(&self, node: &NodeName) -> Result<(), Error> {
         self.switch_off(node).await?;
         let until = Instant::now() + GOES;
         loop {
             match self.switch(node, Switch::On).await {
                 Ok(()) => return Ok(()),
-                // some refuse for the first seconds after a power-off
+                // Some BMCs reject requests for a few seconds after powering off.
                 Err(_) if Instant::now() < until => sleep(AGAIN).await,
                 Err(error) => {
                     let words = "the machine is off, and could not be switched on again".to_owned();

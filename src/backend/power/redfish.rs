@@ -1,4 +1,5 @@
-//! Redfish (DSP0266): JSON over HTTPS. Only what power needs: the system's `PowerState` and its `ComputerSystem.Reset`.
+//! A minimal Redfish (DSP0266) client for power control: reads a system's `PowerState`, overrides its boot source and
+//! invokes `ComputerSystem.Reset`.
 
 use super::{Bmc, Protocol, Switch, tls, wrong_password};
 use crate::backend::error::Error;
@@ -24,6 +25,7 @@ const MOST_REDIRECTS: usize = 3;
 const SYSTEMS: &str = "/redfish/v1/Systems";
 const SESSIONS: &str = "/redfish/v1/SessionService/Sessions";
 
+/// Fetches the system's power state.
 pub(super) async fn status(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Error> {
     let mut talk = RedfishClient::begin(bmc, node).await?;
     let answer = talk.system().await;
@@ -31,7 +33,7 @@ pub(super) async fn status(bmc: &Bmc, node: &NodeName) -> Result<PowerState, Err
     Ok(power(&answer?.1))
 }
 
-/// Asks for a change of power; false = the system has no such change.
+/// Requests a power action. Returns `false` if the system does not support it.
 pub(super) async fn change(bmc: &Bmc, node: &NodeName, to: Switch) -> Result<bool, Error> {
     let mut talk = RedfishClient::begin(bmc, node).await?;
     let answer = talk.reset(to).await;
@@ -39,6 +41,7 @@ pub(super) async fn change(bmc: &Bmc, node: &NodeName, to: Switch) -> Result<boo
     answer
 }
 
+/// Overrides the boot source for the next boot only.
 pub(super) async fn boot_from(bmc: &Bmc, node: &NodeName, next: NextBoot) -> Result<(), Error> {
     let target = match next {
         NextBoot::Pxe => "Pxe",
@@ -56,8 +59,10 @@ pub(super) async fn boot_from(bmc: &Bmc, node: &NodeName, next: NextBoot) -> Res
     answer.map(drop)
 }
 
-/// The first kind of reset that does it, among those that the system allows; `None` allowed = it does not say. A restart keeps the
-/// power on, and is taken only where the power cannot be cut.
+/// Selects the first `ResetType` that performs `action` and is listed in `allowed`. If `allowed` is `None`, every type
+/// is assumed to be supported.
+///
+/// `ForceRestart` does not cut the power, so it is selected only if the power cannot be cut.
 fn kind(to: Switch, allowed: Option<&[String]>) -> Option<&'static str> {
     let may = |kind: &str| allowed.is_none_or(|allowed| allowed.iter().any(|one| one == kind));
     let first = |kinds: &[&'static str]| kinds.iter().copied().find(|kind| may(kind));
@@ -81,8 +86,9 @@ fn power(system: &Value) -> PowerState {
 struct RedfishClient<'a> {
     bmc: &'a Bmc,
     node: &'a NodeName,
-    /// Header of every request: its name and value.
+    /// The name and value of the authentication header sent with every request.
     credentials: (&'static str, Zeroizing<String>),
+    /// The path of the session resource, if session authentication is in use.
     session: Option<String>,
 }
 
@@ -102,6 +108,7 @@ impl RedfishResponse {
     }
 }
 
+/// Extracts the path from a `Location` value, discarding any host. Returns `None` for paths outside `/redfish/`.
 fn path_of(place: &str) -> Option<&str> {
     let path = match place.split_once("://") {
         Some((_, rest)) => &rest[rest.find('/')?..],
@@ -135,7 +142,7 @@ impl<'a> RedfishClient<'a> {
         Ok(talk)
     }
 
-    /// A session: its token stands for the password from then on.
+    /// Creates a session and uses its token instead of the password from then on.
     async fn log_in(&mut self, password: &str) -> Result<(), Error> {
         self.credentials = ("x-pitstop-none", Zeroizing::new(String::new()));
         let login = json!({"UserName": self.bmc.user, "Password": password});
@@ -152,13 +159,14 @@ impl<'a> RedfishClient<'a> {
         Ok(())
     }
 
-    /// Ends the session; one that stays open ends by itself after some minutes.
+    /// Deletes the session, if any. Errors are ignored because sessions expire after a few minutes.
     async fn end(mut self) {
         if let Some(session) = self.session.take() {
             let _ = self.send("log out of", Method::DELETE, &session, None).await;
         }
     }
 
+    /// Fetches the configured system, or the only one, and returns its path and body.
     async fn system(&mut self) -> Result<(String, Value), Error> {
         const OP: &str = "read the power of";
         let Protocol::Redfish { system, .. } = &self.bmc.protocol else {
@@ -181,7 +189,7 @@ impl<'a> RedfishClient<'a> {
                 }
             }
         };
-        // a path from the other side must not lead to another host
+        // The path may come from the BMC and must not point to another host.
         if !path.starts_with("/redfish/") {
             return Err(self.fail(FailureKind::Unexpected, OP, "the system's path is not valid"));
         }
@@ -199,13 +207,13 @@ impl<'a> RedfishClient<'a> {
         let target = target.map_or_else(|| format!("{path}/Actions/ComputerSystem.Reset"), str::to_owned);
         match self.send(OP, Method::POST, &target, Some(&json!({"ResetType": kind}))).await {
             Ok(_) => Ok(true),
-            // it did not say before what it allows
+            // The BMC did not list its reset types, so treat a 400 as unsupported.
             Err(error) if error.code == Some(400) && allowed.is_none() => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// The kinds of reset that are allowed: in the action itself, or in the description that it names.
+    /// Returns the allowed reset types, from the action itself or from the `ActionInfo` resource that it references.
     async fn allowed(&self, action: &Value) -> Option<Vec<String>> {
         let texts = |values: &Value| -> Option<Vec<String>> {
             Some(values.as_array()?.iter().filter_map(Value::as_str).map(str::to_owned).collect())
@@ -225,7 +233,7 @@ impl<'a> RedfishClient<'a> {
         Error::new(kind, op, self.bmc.label(self.node), why)
     }
 
-    /// Sends a request, and again to where the answer leads: many controllers want a slash at the end of a path. Never to another
+    /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never leave the
     /// host.
     async fn send(
         &self,
@@ -331,7 +339,7 @@ mod tests {
             kind(to, Some(&allowed))
         };
         assert_eq!(of(Switch::Cycle, &["On", "ForceOff", "ForceRestart", "PowerCycle"]), Some("PowerCycle"));
-        // made of off and on
+        // The cycle is emulated by powering off and on.
         assert_eq!(of(Switch::Cycle, &["On", "ForceOff", "ForceRestart"]), None);
         assert_eq!(of(Switch::Cycle, &["On", "ForceRestart"]), Some("ForceRestart"));
         assert_eq!(of(Switch::On, &["PushPowerButton", "ForceOff"]), Some("PushPowerButton"));

@@ -1,5 +1,7 @@
-//! TLS to a BMC. Their certificates are seldom signed by an authority that a system knows: the configuration names the
-//! authority, or the certificate itself by its fingerprint. Neither = no connection.
+//! TLS configuration for BMCs.
+//!
+//! BMC certificates are rarely signed by a CA that the system trusts, so the configuration must provide either a CA or
+//! a certificate fingerprint.
 
 use crate::backend::error::Error;
 use crate::backend::http::tls::{config_builder, load_roots};
@@ -12,6 +14,8 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
 
+/// Builds a client configuration that trusts the pinned `fingerprint` or, if there is none, `ca`. Fails if neither is
+/// set.
 pub(super) fn config(
     ca: Option<&Path>,
     fingerprint: Option<&str>,
@@ -40,12 +44,12 @@ fn normal(fingerprint: &str) -> String {
     fingerprint.trim().trim_start_matches("sha256:").replace(':', "").to_ascii_lowercase()
 }
 
-/// SHA-256 of a certificate, in hex.
+/// Returns the hex-encoded SHA-256 digest of a certificate.
 pub(super) fn fingerprint(certificate: &[u8]) -> String {
     crate::backend::store::part::hex(&Sha256::digest(certificate))
 }
 
-/// Trusts exactly one certificate. That the other side holds its key is still proven by the handshake.
+/// A verifier that trusts exactly one certificate. The handshake still proves that the server holds its private key.
 #[derive(Debug)]
 struct Pinned {
     wanted: String,

@@ -1,17 +1,18 @@
-//! One name, looked up: by the system, or by a server that is asked over UDP (RFC 1035, section 4).
+//! DNS probes that use the system resolver or query a server directly over UDP (RFC 1035, section 4).
 
 use super::{Failure, words};
 use std::net::SocketAddr;
 use tokio::net::{UdpSocket, lookup_host};
 
-/// Types of records that make an address: A, AAAA.
+/// The address record types, A and AAAA.
 const KINDS: [u16; 2] = [1, 28];
 const INTERNET: u16 = 1;
 const RECURSE: u16 = 0x0100;
 const HEAD: usize = 12;
 const LONGEST: usize = 4096;
 
-/// Looks a name up; the caller has a deadline.
+/// Checks that `name` resolves to an address, using `server` or else the system resolver. The caller must apply a
+/// timeout.
 pub(super) async fn look_up(server: Option<&str>, name: &str) -> Result<(), Failure> {
     let Some(server) = server else {
         let found = lookup_host((name, 0)).await.map_err(|error| words(&error))?.next();
@@ -28,6 +29,7 @@ pub(super) async fn look_up(server: Option<&str>, name: &str) -> Result<(), Fail
     Err("the name has no address".to_owned())
 }
 
+/// Sends one query and returns whether the response contains any answer records.
 async fn ask(server: SocketAddr, name: &str, kind: u16) -> Result<bool, Failure> {
     let any: SocketAddr = if server.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0_u16; 8], 0).into() };
     let socket = UdpSocket::bind(any).await.map_err(|error| words(&error))?;
@@ -49,7 +51,7 @@ fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
         message.extend(word.to_be_bytes());
     }
     for label in name.split('.').filter(|label| !label.is_empty()) {
-        // labels of more than 63 bytes were refused before
+        // Labels longer than 63 bytes were rejected earlier.
         message.push(u8::try_from(label.len()).unwrap_or(0));
         message.extend(label.as_bytes());
     }
@@ -60,7 +62,8 @@ fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
     message
 }
 
-/// What an answer says; `None` = it is not the answer to this question.
+/// Returns whether a response contains answer records, or an error for a non-zero response code. Returns `None` if
+/// `message` is not a response to query `id`.
 fn judge(id: u16, message: &[u8]) -> Option<Result<bool, Failure>> {
     let word = |at: usize| Some(u16::from_be_bytes([*message.get(at)?, *message.get(at + 1)?]));
     let flags = word(2)?;
@@ -69,7 +72,7 @@ fn judge(id: u16, message: &[u8]) -> Option<Result<bool, Failure>> {
         return None;
     }
     Some(match flags & 0x000f {
-        // one that was cut short has answers all the same
+        // A truncated response still reports its answers.
         0 => Ok(word(6)? > 0),
         2 => Err("the server failed (SERVFAIL)".to_owned()),
         3 => Err("there is no such name (NXDOMAIN)".to_owned()),

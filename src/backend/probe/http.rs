@@ -1,4 +1,4 @@
-//! One page over HTTP/1.1, each time on a connection of its own.
+//! HTTP/1.1 probes that open a new connection for each request.
 
 use super::{Failure, MOST_BODY, words};
 use crate::backend::dial::{Dialer, Stream};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
-/// What is asked for, and how it is reached. Shown to nobody: the address may hold a token.
+/// The request and connection settings of an HTTP probe. Never displayed, because the URL may contain a token.
 pub(super) struct HttpTarget {
     dialer: Dialer,
     /// `host:port`.
@@ -24,11 +24,13 @@ pub(super) struct HttpTarget {
     /// The value of the `Host` header.
     host: String,
     path: String,
+    /// The value of the `Authorization` header, if the URL contains credentials.
     login: Option<Zeroizing<String>>,
     tls: Option<(TlsConnector, ServerName<'static>)>,
 }
 
 impl HttpTarget {
+    /// Parses `url`. For HTTPS, trusts the CAs in `ca`, or the system roots if it is `None`.
     pub(super) fn new(url: &str, ca: Option<&Path>, dialer: &Dialer) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").ok_or("it is no address")?;
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
@@ -63,7 +65,7 @@ impl HttpTarget {
         })
     }
 
-    /// Asks for it and reads it; 200 to 399 is good.
+    /// Sends a GET request and reads the response. Status codes from 200 to 399 count as success.
     pub(super) async fn get(&self) -> Result<(), Failure> {
         let stream = self.dialer.dial(&self.address).await.map_err(|error| words(&error))?;
         let stream: Stream = match &self.tls {

@@ -1,9 +1,9 @@
-//! Asks what probes ask: one question, one answer, within a deadline.
+//! Executes availability probes, one request per sample, with a timeout.
 //!
-//! Every question has a connection of its own, as a new client would have: a connection that is kept would stick to one
-//! backend behind a Service and hide the others. Nothing is asked twice; a failure is an answer. Requests go straight to
-//! the host; the machine's proxy settings are not looked at. Names are resolved by the system, except for
-//! `dns://SERVER/NAME`, which asks that server over UDP in the few bytes that this takes.
+//! Each request opens a new connection, as a new client would: a reused connection would stick to one backend of a
+//! Service and hide the others. Failed requests are recorded and never retried. Requests ignore the machine's proxy
+//! settings. Names are resolved by the system, except that `dns://SERVER/NAME` queries the given server directly over
+//! UDP.
 
 mod dns;
 mod http;
@@ -23,15 +23,15 @@ use tokio::time::Instant;
 
 const MOST_BODY: usize = 64 << 10;
 
-/// Why a question was not answered well, in a few words that are the same for the same cause.
+/// A short description of a failed probe. The same cause always produces the same text.
 type Failure = String;
 
-/// `None` = it did not get as far as the application.
+/// The result of one probe request. `Err(None)` means that the request never reached the application.
 type ProbeAnswer = Result<(), Option<Failure>>;
 
 type ProbeQuestion = dyn Fn() -> BoxFuture<'static, ProbeAnswer> + Send + Sync;
 
-/// Asks one probe's question.
+/// Sends the requests for one probe.
 #[derive(Clone)]
 pub struct Asker {
     limit: Duration,
@@ -45,7 +45,7 @@ impl fmt::Debug for Asker {
 }
 
 impl Asker {
-    /// For a probe. Nothing is contacted yet.
+    /// Creates a prober for `spec` without opening a connection.
     pub fn new(spec: &ProbeSpec, cluster: &Cluster, dialer: &Dialer) -> Result<Self, Report> {
         let limit = spec.pace.timeout;
         let wrong = |why: String| {
@@ -84,6 +84,7 @@ impl Asker {
         Ok(Self { limit, ask })
     }
 
+    /// Creates a prober that calls `send` for each sample.
     pub fn given(
         limit: Duration,
         ask: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
@@ -95,6 +96,7 @@ impl Asker {
         Self { limit, ask: Arc::new(ask) }
     }
 
+    /// Sends one request and returns its outcome and latency.
     pub async fn ask(&self) -> Sample {
         let begun = Instant::now();
         let answer = tokio::time::timeout(self.limit, (self.ask)()).await;
@@ -112,6 +114,7 @@ fn late(limit: Duration) -> Failure {
     format!("no answer within {}", brief(limit))
 }
 
+/// Probes a Service through the API server's proxy.
 async fn through(
     cluster: &Cluster,
     namespace: &str,
@@ -131,7 +134,7 @@ async fn through(
     }
 }
 
-/// An error of a connection in words that do not change from one to the next.
+/// Describes a connection error using text that is stable across attempts.
 fn words(error: &io::Error) -> Failure {
     use io::ErrorKind as E;
     let inner = error.get_ref().map(ToString::to_string);

@@ -1,4 +1,4 @@
-//! Questions to real servers on the loopback interface.
+//! Tests probes against real servers on the loopback interface.
 
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +18,8 @@ fn asker_within(url: &str, timeout: Duration) -> Asker {
     Asker::new(&spec, &cluster(), &Dialer::tcp()).expect("an asker")
 }
 
-/// Answers every request with one text, and tells what was asked; an empty one never answers.
+/// Starts a server that replies to every request with `response`, or hangs if it is empty. Returns its address and a
+/// receiver for the requests.
 async fn server(answer: &'static str) -> (String, tokio::sync::mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();

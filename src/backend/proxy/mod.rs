@@ -1,4 +1,5 @@
-//! Which proxy leads to a server, by the environment and the rules of Go's `httpproxy`, which kubectl follows; and the way through it.
+//! Selects a proxy from the environment, following the rules of Go's `httpproxy` package as kubectl does, and connects
+//! through it.
 
 mod way;
 
@@ -8,6 +9,7 @@ use super::dial::split_port;
 use ipnet::IpNet;
 use std::net::IpAddr;
 
+/// The proxy settings from the environment. Unset variables are empty.
 #[derive(Default)]
 pub(super) struct ProxyVariables {
     /// `HTTPS_PROXY`.
@@ -19,7 +21,7 @@ pub(super) struct ProxyVariables {
 }
 
 impl ProxyVariables {
-    /// Reads them; upper case wins.
+    /// Reads the proxy variables. Uppercase names take precedence over lowercase ones.
     pub(super) fn read() -> Self {
         let get = |name: &str| {
             let upper = std::env::var(name).unwrap_or_default();
@@ -28,7 +30,7 @@ impl ProxyVariables {
         Self { for_https: get("HTTPS_PROXY"), for_http: get("HTTP_PROXY"), except: get("NO_PROXY") }
     }
 
-    /// The proxy for a server, as typed; `None` = go there directly.
+    /// Returns the proxy for `server` as written in the environment, or `None` to connect directly.
     pub(super) fn proxy_for(&self, server: &http::Uri) -> Option<String> {
         let (proxy, port) = match server.scheme_str() {
             Some("http") => (&self.for_http, 80),
@@ -69,7 +71,8 @@ impl ProxyVariables {
     }
 }
 
-/// `example.org` matches itself and below, `.example.org` and `*.example.org` only below.
+/// Matches `host` against a `NO_PROXY` entry. `example.org` matches that domain and its subdomains, while
+/// `.example.org` and `*.example.org` match only subdomains.
 fn matches_domain(host: &str, name: &str) -> bool {
     let below = name.strip_prefix('*').unwrap_or(name);
     if below.starts_with('.') {
@@ -78,7 +81,7 @@ fn matches_domain(host: &str, name: &str) -> bool {
     host == below || host.strip_suffix(below).is_some_and(|rest| rest.ends_with('.'))
 }
 
-/// Completes what may be typed as `host:port`; `socks5h` is what the client does under the name `socks5`.
+/// Adds `http://` to a bare `host:port`, and rewrites `socks5h` to `socks5`, which the client treats the same way.
 pub(super) fn complete(proxy: &str) -> String {
     match proxy.split_once("://") {
         None => format!("http://{proxy}"),

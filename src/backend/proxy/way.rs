@@ -1,7 +1,7 @@
-//! Connections of our own HTTP clients: straight to the server, or through the proxy that the environment names for it.
+//! A connector for pitstop's HTTP clients that connects directly or through the proxy set in the environment.
 //!
-//! A server with TLS is reached by CONNECT, so the proxy sees its name only; one without gets its requests from the proxy. What a
-//! proxy's address holds of credentials is never part of an error.
+//! HTTPS is tunneled with CONNECT, so the proxy sees only the server's name. Plain HTTP requests are forwarded by the
+//! proxy. Credentials in the proxy URL never appear in errors.
 
 use super::{ProxyVariables, complete};
 use crate::backend::error::root_cause;
@@ -24,13 +24,14 @@ use tower::Service;
 const CONNECT: Duration = Duration::from_secs(5);
 const THROUGH: Duration = Duration::from_secs(10);
 
+/// A TCP connector that honors `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 #[derive(Clone)]
 pub(in crate::backend) struct ProxyConnector {
     tcp: HttpConnector,
     environment: Arc<ProxyVariables>,
 }
 
-/// A connection, and whether a proxy at its other end wants whole addresses in requests.
+/// A TCP connection that records whether its peer is a proxy that expects absolute URIs in requests.
 pub(in crate::backend) struct ProxiedStream {
     stream: TokioIo<TcpStream>,
     is_proxied: bool,
@@ -56,6 +57,7 @@ impl ProxyConnector {
         })
     }
 
+    /// Adds a `Proxy-Authorization` header if `server` uses plain HTTP and its proxy has credentials.
     pub(in crate::backend) fn authorize(&self, server: &Uri, headers: &mut HeaderMap) {
         if server.scheme_str() == Some("http")
             && let Ok(Some(proxy)) = self.proxy(server)
@@ -97,7 +99,7 @@ async fn straight(mut tcp: HttpConnector, to: Uri) -> io::Result<ProxiedStream> 
     Ok(ProxiedStream { stream, is_proxied: false })
 }
 
-/// The innermost cause keeps its kind: who asks tells a refused connection from others by it.
+/// Returns the root cause of `error`, preserving its I/O error kind so that callers can detect a refused connection.
 fn root(error: &(dyn std::error::Error + 'static)) -> io::Error {
     let cause = root_cause(error);
     match cause.downcast_ref::<io::Error>() {

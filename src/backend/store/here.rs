@@ -1,8 +1,8 @@
-//! Whether a directory lies on the very machine that is to be rebooted: a backup there is none.
+//! Detects whether a backup directory is on the machine that is about to be rebooted, where a backup would be useless.
 
 use std::path::Path;
 
-/// File systems whose data is on another machine, by the magic number that `statfs(2)` gives.
+/// Network file systems, by their `statfs(2)` magic number.
 #[cfg(target_os = "linux")]
 const REMOTE: [(i64, &str); 7] = [
     (0x6969, "NFS"),
@@ -14,14 +14,15 @@ const REMOTE: [(i64, &str); 7] = [
     (0x4750_4653, "GPFS"),
 ];
 
-/// The boot id of the machine that this program runs on; `None` where there is none to read.
+/// Returns the boot ID of the local machine, or `None` if it cannot be read.
 pub fn boot_id() -> Option<String> {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(text.trim().to_owned()).filter(|id| !id.is_empty())
 }
 
-/// Whether a directory (which may not exist yet) is on the machine with this boot id, and not on a file system that
-/// lives elsewhere. The boot id is the kernel's, so a container on the node is found out too.
+/// Returns whether `dir`, which need not exist yet, is on a local file system of the machine with the given boot ID.
+///
+/// The boot ID belongs to the kernel, so this also works inside a container on the node.
 pub fn is_on_machine(dir: &Path, machine: &str) -> bool {
     !machine.is_empty() && boot_id().as_deref() == Some(machine) && !is_remote(dir)
 }

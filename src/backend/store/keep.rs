@@ -1,4 +1,4 @@
-//! Retention: which stored files are beyond the number to keep, and their removal. The last good one always stays.
+//! Finds and removes stored files that exceed the retention count. The last valid snapshot is always kept.
 
 use super::part::{read_sidecar, sidecar};
 use super::{ArchiveMeta, Listed, list, verify};
@@ -9,12 +9,14 @@ use crate::domain::report::FailureKind;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The snapshots of a cluster beyond the newest `keep`, oldest last; none with `keep` 0.
+/// Returns a cluster's snapshots beyond the newest `keep`, newest first. A `keep` of 0 retains all of them.
 ///
-/// `good` is the one that was verified just now. When it is not among those that stay, the ones that stay are read until
-/// one is found whole; when none is, nothing is surplus. What cannot be relied on (no sidecar, another size) is neither
-/// counted nor removed: that is for a person to look at. Nor is what was taken without a quorum: it may hold less than an
-/// older one, and must not push that out.
+/// `verified` is a snapshot that was just verified. If it is not among the retained snapshots, those are verified until
+/// a valid one is found; if none is valid, nothing is returned.
+///
+/// Files with a missing sidecar or a mismatched size need manual inspection and are neither counted nor returned. The
+/// same applies to snapshots taken without quorum, which may hold less data than an older snapshot and must not
+/// displace it.
 pub fn surplus(
     dir: &Path,
     cluster_id: &str,
@@ -39,7 +41,7 @@ pub fn surplus(
     Ok(go.iter().filter(|path| !is_good(path)).cloned().collect())
 }
 
-/// The archives of a node beyond the newest `keep`; none with `keep` 0.
+/// Returns a node's archives beyond the newest `keep`. A `keep` of 0 retains all of them.
 pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathBuf>, Error> {
     if keep == 0 {
         return Ok(Vec::new());
@@ -58,7 +60,7 @@ pub fn surplus_archives(dir: &Path, node: &str, keep: usize) -> Result<Vec<PathB
     Ok(ours.into_iter().skip(keep).map(|(_, path)| path).collect())
 }
 
-/// Removes a stored file and its sidecar; the file first, so that no file is left without one.
+/// Removes a stored file and then its sidecar, so that a file is never left without one.
 pub fn remove(path: &Path, permit: &Permit) -> Result<(), Error> {
     permit.check(&Change::File(format!("remove {}", path.display())))?;
     for path in [path.to_owned(), sidecar(path)] {

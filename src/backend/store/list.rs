@@ -1,4 +1,4 @@
-//! What is in a directory of snapshots.
+//! Lists the snapshots in a directory.
 
 use super::part::read_sidecar;
 use super::{SnapshotFile, SnapshotMeta, verify};
@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 /// A snapshot file in the directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listed {
-    /// With a sidecar and of the size that it says; not read.
+    /// A snapshot whose size matches its sidecar. Its contents have not been verified.
     Snapshot(Box<SnapshotFile>),
-    /// Something that cannot be relied on, and why.
+    /// A file that cannot be trusted, with the reason.
     Odd(PathBuf, String),
 }
 
@@ -26,8 +26,8 @@ impl Listed {
     }
 }
 
-/// The snapshots of a directory, newest first, the odd ones last. Files that are still being written, or were left
-/// so (`.part`), are never listed. A missing directory is an empty one.
+/// Lists the snapshots in `dir`, newest first, followed by invalid files. Partial (`.part`) files are skipped, and a
+/// missing directory is treated as empty.
 pub fn list(dir: &Path) -> Result<Vec<Listed>, Error> {
     let fail = |error: io::Error| {
         Error::new(FailureKind::Local, "list", dir.display().to_string(), error.to_string())
@@ -56,8 +56,9 @@ pub fn list(dir: &Path) -> Result<Vec<Listed>, Error> {
     Ok(listed)
 }
 
-/// The newest snapshot of a cluster (of any, without an id) that is whole when read from the disk now.
-/// Reads files as a whole: not on a thread that must answer.
+/// Returns the newest snapshot that passes verification, limited to `cluster_id` if given.
+///
+/// This blocks while it reads entire files, so do not call it on a thread that must stay responsive.
 pub fn newest_verified(dir: &Path, cluster_id: Option<&str>) -> Result<Option<SnapshotFile>, Error> {
     let files = list(dir)?.into_iter().filter_map(|item| match item {
         Listed::Snapshot(file) if cluster_id.is_none_or(|id| id == file.meta.cluster_id) => Some(file.path),

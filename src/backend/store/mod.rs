@@ -1,7 +1,7 @@
-//! Verified files on disk: etcd snapshots and archives, each with a sidecar that says what it is.
+//! Verified on-disk storage for etcd snapshots and archives.
 //!
-//! A file gets its name only after it was written, flushed and read back; before that it is called `NAME.part` and is
-//! removed when anything goes wrong. Beside `NAME` stands `NAME.json`, the sidecar.
+//! A file is written as `NAME.part` and renamed to `NAME` only after it has been flushed and read back. It is removed
+//! if anything fails. Its metadata is stored in a sidecar file, `NAME.json`.
 
 pub mod here;
 pub mod keep;
@@ -26,37 +26,38 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// What a snapshot is: the content of its sidecar.
+/// The metadata in a snapshot's sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     pub cluster_id: String,
-    /// The store's revision when the snapshot was begun; the snapshot holds at least this.
+    /// The etcd revision when the snapshot started. The snapshot contains at least this revision.
     pub revision: i64,
     pub version: String,
-    /// SHA-256 of the whole file, in hex.
+    /// The hex-encoded SHA-256 digest of the entire file.
     pub sha256: String,
     pub member: String,
-    /// Size of the file in bytes (the database and 32 bytes of its own digest).
+    /// The file size in bytes, including the 32-byte digest that follows the database.
     pub size: u64,
     pub taken: Stamp,
-    /// Whether the cluster had a quorum then. Without one the member may have missed the last writes.
+    /// Whether the cluster had quorum when the snapshot was taken. Without quorum, the member may have missed the
+    /// latest writes.
     #[serde(default = "yes")]
     pub has_quorum: bool,
-    /// The members at that time: what a restore needs when nobody can be asked any more.
+    /// The members when the snapshot was taken. A restore needs them if no member is reachable.
     #[serde(default)]
     pub members: Vec<MemberMeta>,
     #[serde(default)]
     pub place: Option<EtcdLocation>,
-    /// What is inside, when the file is sealed: then digest and size above are of the sealed file.
+    /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
 }
 
-/// A member as a sidecar keeps it.
+/// An etcd member as recorded in a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberMeta {
     pub id: String,
-    /// Its name; empty = it was never started.
+    /// The member's name, or empty if it was never started.
     pub name: String,
     pub node: Option<NodeName>,
     pub peer_urls: Vec<String>,
@@ -67,46 +68,49 @@ fn yes() -> bool {
     true
 }
 
+/// A snapshot on disk and its metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFile {
     pub path: PathBuf,
     pub meta: SnapshotMeta,
 }
 
-/// What an archive of a host's files is: the content of its sidecar.
+/// The metadata in the sidecar of an archive of host files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveMeta {
     pub node: String,
     pub boot_id: String,
-    /// What was asked for, relative to `/`.
+    /// The requested paths, relative to `/`.
     pub paths: Vec<String>,
     pub entries: u64,
-    /// SHA-256 (hex) of each regular file in it, by its name there.
+    /// The hex-encoded SHA-256 digest of each regular file, keyed by its path in the archive.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, String>,
-    /// SHA-256 of the file, in hex.
+    /// The hex-encoded SHA-256 digest of the archive.
     pub sha256: String,
     /// Size of the file in bytes.
     pub size: u64,
     pub taken: Stamp,
-    /// What is inside, when the file is sealed: then digest and size above are of the sealed file.
+    /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
 }
 
+/// An archive on disk and its metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveFile {
     pub path: PathBuf,
     pub meta: ArchiveMeta,
 }
 
-/// A stamp for file names: `20260921T141320Z`.
+/// Formats a timestamp for use in a file name, such as `20260921T141320Z`.
 pub(crate) fn stamp_for_name(stamp: Stamp) -> String {
     jiff::Timestamp::from_millisecond(stamp.0)
         .map_or_else(|_| stamp.0.to_string(), |time| time.strftime("%Y%m%dT%H%M%SZ").to_string())
 }
 
-/// A name from outside as part of a file name: letters, digits, `-` and `.`; everything else becomes `_`.
+/// Makes untrusted text safe for use in a file name by replacing everything except ASCII letters, digits, `-` and `.`
+/// with `_`.
 pub(crate) fn safe_for_name(text: &str) -> String {
     let safe = |c: char| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' };
     let name: String = text.chars().take(100).map(safe).collect();

@@ -1,4 +1,4 @@
-//! An object of the API as a file in the archive of a host, or by itself: `kube-system/kubeadm-config` and its like.
+//! Stores a ConfigMap such as `kube-system/kubeadm-config` in a host archive or as a standalone file.
 
 use super::part::{PartFile, hex};
 use super::{ArchiveFile, ArchiveMeta, safe_for_name, stamp_for_name};
@@ -11,11 +11,12 @@ use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use std::path::Path;
 
+/// Returns the path of a ConfigMap within an archive.
 pub fn name(namespace: &str, name: &str) -> String {
     format!("configmaps/{}/{}.json", safe_for_name(namespace), safe_for_name(name))
 }
 
-/// A ConfigMap as JSON that `kubectl apply` takes.
+/// Serializes a ConfigMap as JSON that `kubectl apply` accepts.
 pub fn text(namespace: &str, name: &str, data: &BTreeMap<String, String>) -> String {
     let object = serde_json::json!({
         "apiVersion": "v1",
@@ -26,8 +27,8 @@ pub fn text(namespace: &str, name: &str, data: &BTreeMap<String, String>) -> Str
     format!("{object:#}\n")
 }
 
-/// Stores it by itself, where there is no archive to put it into. Readable by its owner only, flushed, read back, with a
-/// sidecar.
+/// Stores a ConfigMap manifest as a standalone file, for when there is no archive to add it to. The file is readable
+/// only by its owner, is verified after writing, and has a sidecar.
 pub async fn store(
     dir: &Path,
     node: &NodeName,

@@ -1,7 +1,8 @@
-//! The members in the database of an etcd member, read off its pages while a snapshot streams by.
+//! Extracts the etcd member list from the database pages of a snapshot as it is streamed.
 //!
-//! The file is one of bbolt (`internal/common/page.go`, `bucket.go`): a tree of pages for each bucket, and one of the buckets. Only
-//! pages that may belong to a small bucket are kept; those with Kubernetes' objects, nearly all, are let go at once.
+//! The database is a bbolt file (`internal/common/page.go`, `bucket.go`), with one page tree per bucket and a root tree
+//! that lists the buckets. Only pages that may belong to a small bucket are retained. Pages with Kubernetes objects,
+//! which make up nearly all of the file, are discarded immediately.
 
 use super::verify::{MAGIC, MOST_PAGE};
 use crate::domain::etcd::stored::StoredMembers;
@@ -9,31 +10,33 @@ use crate::domain::text::clean;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Bytes of a page's header, of an element in it, and of the head of a bucket.
+/// The size in bytes of a page header, a page element and a bucket header.
 const HEAD: usize = 16;
 const BRANCH: u64 = 1;
 const LEAF: u64 = 2;
 const SHORT_KEY: u64 = 16;
-/// Bytes that are kept at most.
+/// The maximum total size of the retained pages.
 const MOST: usize = 64 * 1024 * 1024;
 
-/// Why the members cannot be read, in words.
+/// The reason why the member list cannot be read.
 type Broken = &'static str;
 type PageEntry = (Vec<u8>, Vec<u8>);
 
+/// An incremental parser that finds the member list in a bbolt file.
 #[derive(Default)]
 pub(crate) struct Pages {
-    /// Bytes of a page whose end has not come yet.
+    /// The bytes of an incomplete page.
     begun: Vec<u8>,
     page_size: usize,
     is_big_endian: bool,
     root: u64,
     next: u64,
+    /// The last overflow page of the retained pages so far.
     until: u64,
     kept: BTreeMap<u64, Vec<u8>>,
 }
 
-/// What the bucket `members` holds for each.
+/// A value in the `members` bucket.
 #[derive(Deserialize)]
 struct Member {
     #[serde(default)]
@@ -43,7 +46,7 @@ struct Member {
 }
 
 impl Pages {
-    /// Takes the next bytes of the file; gives the members as soon as all that tells of them has come.
+    /// Consumes the next chunk of the file. Returns the members once all pages that describe them have arrived.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> Result<Option<StoredMembers>, Broken> {
         self.begun.extend_from_slice(bytes);
         if self.page_size == 0 {
@@ -67,7 +70,7 @@ impl Pages {
     }
 
     fn begin(&mut self) -> Result<(), Broken> {
-        // in the byte order of the member's machine
+        // The file uses the byte order of the member's machine.
         self.is_big_endian = self.begun[HEAD..HEAD + 4] == MAGIC.to_be_bytes();
         let number = |at, length| self.number(&self.begun, at, length).unwrap_or_default();
         let (magic, size, root) = (number(16, 4), number(24, 4), number(32, 8));
@@ -85,8 +88,8 @@ impl Pages {
         Some(if self.is_big_endian { bytes.iter().fold(0, join) } else { bytes.iter().rev().fold(0, join) })
     }
 
-    /// Keeps a page when it may be of use, and those that it goes on in. A page that is not in use may look like one that is: each is
-    /// judged by itself.
+    /// Retains `page` if it may belong to a small bucket or is an overflow page of such a page, and returns whether it
+    /// did. A free page can look like one in use, so each page is evaluated independently.
     fn sift(&mut self, page: &[u8]) -> bool {
         let number = |at, length| self.number(page, at, length).unwrap_or_default();
         let (kind, count, more) = (number(8, 2), number(10, 2), number(12, 4));
@@ -101,7 +104,7 @@ impl Pages {
         true
     }
 
-    /// `None` = not all of it has come.
+    /// Parses the member list, or returns `None` if some of its pages have not arrived yet.
     fn members(&self) -> Result<Option<StoredMembers>, Broken> {
         let Some(buckets) = self.entries(self.root)? else { return Ok(None) };
         let mut found = StoredMembers::default();
@@ -110,7 +113,8 @@ impl Pages {
             if !is_members && name != b"members_removed" {
                 continue;
             }
-            // the number of its first page, and a counter; a small one has no page, and stands behind them
+            // The bucket header holds a root page ID and a sequence number. An inline bucket has no root page, and its
+            // data follows the header.
             let entries = match self.number(bucket, 0, 8) {
                 Some(0) => self.leaf(&bucket[HEAD.min(bucket.len())..])?,
                 Some(root) => match self.entries(root)? {
@@ -134,7 +138,7 @@ impl Pages {
         if found.members.is_empty() { Err("it names no members") } else { Ok(Some(found)) }
     }
 
-    /// All entries of the tree that begins with a page; `None` = not all of its pages have come.
+    /// Returns all entries of the tree at `root`, or `None` if some of its pages have not arrived yet.
     fn entries(&self, root: u64) -> Result<Option<Vec<PageEntry>>, Broken> {
         let (mut pages, mut entries, mut seen) = (vec![root], Vec::new(), 0);
         while let Some(page) = pages.pop() {
@@ -176,7 +180,7 @@ impl Pages {
             let (key, keys, values) = (element * HEAD + number(4)?, number(8)?, number(12)?);
             length += keys + values;
             let value = key + keys;
-            // what is longer than its page was not written by bbolt
+            // bbolt never writes entries that exceed their page.
             (length <= page.len()).then_some(())?;
             Some((page.get(key..value)?.to_owned(), page.get(value..value + values)?.to_owned()))
         };
@@ -188,7 +192,7 @@ impl Pages {
 mod tests {
     use super::*;
 
-    /// Of a real member: etcd 3.4 had made it anew from a snapshot, and left the two members of before in it.
+    /// The database of a real member that etcd 3.4 restored from a snapshot. It still lists the two previous members.
     const RESTORED: &[u8] = include_bytes!("../../../tests/servers/etcd/restored-by-3.4.db");
 
     fn read(file: &[u8], portion: usize) -> Result<Option<StoredMembers>, Broken> {
@@ -222,7 +226,7 @@ mod tests {
         }
         assert_eq!(read(&RESTORED[..8192], 4096), Ok(None));
         assert!(read(&[7; 8192], 4096).unwrap_err().contains("does not begin"));
-        // a page that goes on in itself
+        // A branch page that points to itself.
         let mut file = RESTORED.to_vec();
         let root = usize::from(file[32]) * 4096;
         file[root + 8..root + 12].copy_from_slice(&[1, 0, 1, 0]);

@@ -1,4 +1,5 @@
-//! A file on its way: called `.part`, readable by its owner only, named when it is whole and gone when it is not.
+//! Atomic file creation. Data is written to an owner-only `.part` file, which is renamed on success and removed on
+//! failure.
 
 use super::verify::{Judge, Whole};
 use super::writer::Writer;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 const RESERVE: u64 = 16 * 1024 * 1024;
 
-/// A file that is being written. Dropping it before [`PartFile::finish`] removes what was written.
+/// A file that is being written. Dropping it before `finish` removes it.
 pub(crate) struct PartFile {
     path: PathBuf,
     file: Writer,
@@ -23,7 +24,7 @@ pub(crate) struct PartFile {
     lock: std::fs::File,
 }
 
-/// Removes a file when dropped, unless it was kept.
+/// A guard that removes a file when dropped, unless `keep` was called.
 struct Leftover(Option<PathBuf>);
 
 impl Leftover {
@@ -35,7 +36,7 @@ impl Leftover {
 impl Drop for Leftover {
     fn drop(&mut self) {
         if let Some(path) = &self.0 {
-            // nothing to be done when even this fails; a `.part` is never taken for a file
+            // Errors are ignored: a stray `.part` file is never mistaken for a complete one.
             let _ = std::fs::remove_file(path);
         }
     }
@@ -45,6 +46,7 @@ fn local(path: &Path, error: &io::Error) -> Error {
     Error::new(FailureKind::Local, "write", path.display().to_string(), error.to_string())
 }
 
+/// Returns the path of the metadata sidecar for `path`.
 pub(crate) fn sidecar(path: &Path) -> PathBuf {
     with_suffix(path, ".json")
 }
@@ -55,13 +57,14 @@ pub(super) fn read_sidecar<M: DeserializeOwned>(path: &Path) -> Result<M, String
     serde_json::from_slice(&text).map_err(|error| format!("its sidecar: {error}"))
 }
 
-/// Creates a file that is locked as long as it is open: whoever finds it locked leaves it alone.
+/// Creates an owner-only file that stays locked while it is open, which protects it from `remove_stale_parts`.
 fn create_private(path: &Path) -> io::Result<std::fs::File> {
     let mut options = std::fs::OpenOptions::new();
     options.read(true).write(true).create_new(true).mode(0o600);
     loop {
         let file = options.open(path)?;
-        // somebody who sweeps may have come between: waits until he has taken it away. Where nothing can be locked, nobody sweeps
+        // Another process may be removing this file as stale. Wait for its lock, then check that the file still exists.
+        // Without lock support, nothing is removed as stale.
         let _ = file.lock();
         let is_there = file.metadata()?.nlink() > 0;
         if is_there {
@@ -70,7 +73,7 @@ fn create_private(path: &Path) -> io::Result<std::fs::File> {
     }
 }
 
-/// The first name that is free: the wanted one, or with a number behind it.
+/// Creates a `.part` file for the first unused name: `target` itself or a numbered variant.
 fn begin(wanted: &Path) -> io::Result<(PathBuf, std::fs::File)> {
     let taken = || io::Error::new(io::ErrorKind::AlreadyExists, "exists already; it is not overwritten");
     for number in 1..=9 {
@@ -87,7 +90,7 @@ fn begin(wanted: &Path) -> io::Result<(PathBuf, std::fs::File)> {
     Err(taken())
 }
 
-/// `a.db`, `a-2.db`, `a-3.db`
+/// Adds a number to a file name, giving `a.db`, `a-2.db`, `a-3.db` and so on.
 fn numbered(path: &Path, number: u32) -> PathBuf {
     if number == 1 {
         return path.to_owned();
@@ -103,7 +106,7 @@ fn numbered(path: &Path, number: u32) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Whether the file at this path is the open one, and not another that has taken its name since.
+/// Returns whether `path` still refers to `file` rather than to another file that replaced it.
 fn is_at(file: &std::fs::File, path: &Path) -> bool {
     let identity = |meta: std::fs::Metadata| (meta.dev(), meta.ino());
     match (file.metadata(), path.symlink_metadata()) {
@@ -112,6 +115,7 @@ fn is_at(file: &std::fs::File, path: &Path) -> bool {
     }
 }
 
+/// Removes the unlocked `.part` files in `dir` whose names start with `kind`.
 fn sweep(dir: &Path, kind: &str) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {
@@ -128,13 +132,15 @@ fn sweep(dir: &Path, kind: &str) {
 }
 
 impl PartFile {
-    /// Begins `dir/name`. The directory is made when it is missing (for its owner only); an existing file of that
-    /// name, finished or not, is never overwritten: the new one gets a number then. What a program that was killed left
-    /// of files of the same kind (`KIND-STAMP.EXTENSION`) is removed.
+    /// Starts writing `dir/name`, creating the directory with owner-only access if needed.
+    ///
+    /// An existing file, complete or partial, is never overwritten; the new name gets a number instead. Stale partial
+    /// files of the same kind (`KIND-STAMP.EXTENSION`) left by a killed process are removed.
     pub(crate) async fn create(dir: &Path, name: &str) -> Result<Self, Error> {
         Self::create_judged(dir, name, Box::new(Whole::default())).await
     }
 
+    /// Starts writing `dir/name` as `create` does, checking the data read back from disk with `verifier`.
     pub(crate) async fn create_judged(dir: &Path, name: &str, judge: Box<dyn Judge>) -> Result<Self, Error> {
         let wanted = dir.join(name);
         let kind = name.rsplit_once('-').map_or(name, |(kind, _)| kind);
@@ -152,7 +158,7 @@ impl PartFile {
         Ok(Self { path, file: Writer::new(file, judge), size: 0, leftover, lock })
     }
 
-    /// Fails when the disk has no room for `size` bytes and a reserve.
+    /// Fails unless the disk has `size` bytes free in addition to `RESERVED_BYTES`.
     pub(crate) fn require_room(&self, size: u64) -> Result<(), Error> {
         let dir = self.path.parent().unwrap_or(Path::new("."));
         let found = rustix::fs::statvfs(dir).map_err(|error| local(dir, &error.into()))?;
@@ -171,16 +177,18 @@ impl PartFile {
         .hint("make room, or choose another directory"))
     }
 
+    /// Appends `bytes` to the file.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.size += bytes.len() as u64;
         self.file.write(bytes).await.map_err(|error| local(&self.path, &error))
     }
 
-    /// Bytes added so far.
+    /// Returns the number of bytes written so far.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
+    /// Flushes the file and finishes reading it back. Fails if the size read differs from the size written.
     pub(crate) async fn end(self) -> Result<WrittenFile, Error> {
         let Self { path, file, size, leftover, lock } = self;
         let (read, verdict) = file.end().await.map_err(|error| local(&path, &error))?;
@@ -190,7 +198,7 @@ impl PartFile {
         Ok(WrittenFile { path, size, verdict, leftover, lock })
     }
 
-    /// [`Self::end`], and gives the file its name when the disk gave back what has this SHA-256 (hex) as it came.
+    /// Closes the file and publishes it, provided that the data read back has the hex-encoded digest `sha256`.
     pub(crate) async fn finish<M: Serialize + Send + 'static>(
         self,
         sha256: String,
@@ -204,18 +212,19 @@ impl PartFile {
     }
 }
 
-/// A file that was written, flushed and read back, and has no name yet. Dropping it removes it.
+/// A file that has been flushed and read back but not yet renamed. Dropping it removes it.
 pub(crate) struct WrittenFile {
     path: PathBuf,
     size: u64,
-    /// SHA-256 (hex) of what the disk gave back, or what the judge found wrong.
+    /// The hex-encoded SHA-256 digest of the data read back, or the verification error.
     pub(crate) verdict: Result<String, String>,
     leftover: Leftover,
     lock: std::fs::File,
 }
 
 impl WrittenFile {
-    /// Gives the file and its sidecar their names. `describe` makes the sidecar's content from the file's size and its SHA-256.
+    /// Writes the sidecar and renames the file to its final name. `describe` builds the sidecar's metadata from the
+    /// file's size and digest.
     pub(crate) async fn publish<M: Serialize + Send + 'static>(
         self,
         sha256: String,
@@ -245,7 +254,7 @@ async fn blocking<T: Send + 'static>(
     }
 }
 
-/// Names a file: the sidecar first, so that a named file always has one.
+/// Renames the sidecar and then the file into place, so that a published file always has a sidecar.
 fn publish(path: &Path, meta: &[u8]) -> io::Result<()> {
     let part = with_suffix(path, ".part");
     let sidecar = sidecar(path);
@@ -255,7 +264,7 @@ fn publish(path: &Path, meta: &[u8]) -> io::Result<()> {
     file.write_all(meta)?;
     file.write_all(b"\n")?;
     file.sync_all()?;
-    // nobody else of us writes these names: the `.part` was created exclusively, and is locked
+    // No other pitstop process writes these names, because the `.part` file was created exclusively and is locked.
     std::fs::rename(&sidecar_part, &sidecar)?;
     leftover.keep();
     let named = Leftover(Some(sidecar));
@@ -267,6 +276,7 @@ fn publish(path: &Path, meta: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
+/// Encodes `bytes` as lowercase hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {

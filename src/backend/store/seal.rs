@@ -1,5 +1,6 @@
-//! Files sealed for the readers that the configuration names, in the format of age: the holder of the key opens them with
-//! `age --decrypt`, this program never can.
+//! Encrypts stored files for the configured recipients in the age format.
+//!
+//! The key holder decrypts them with `age --decrypt`. pitstop has only public keys and cannot decrypt them.
 
 use super::keep;
 use super::part::{PartFile, hex, read_sidecar};
@@ -20,12 +21,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
+/// The file extension appended to encrypted files.
 pub const ENDING: &str = "age";
 const OP: &str = "seal";
-/// Bytes that are read at a time: a chunk of the format.
+/// The number of bytes read at a time, which equals the age chunk size.
 const PORTION: usize = 64 * 1024;
 
-/// Somebody for whom files are sealed, by a public key: `age1…`. No secret.
+/// An age public key (`age1…`) to encrypt files for. It is not a secret.
 #[derive(Clone)]
 pub struct Recipient {
     text: String,
@@ -37,7 +39,7 @@ impl FromStr for Recipient {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
-            // never shown again: it would end in a log
+            // Do not echo the key, because the error may be logged.
             return Err(
                 "this is a secret key of age: name its public key (age1…), see age-keygen -y".to_owned()
             );
@@ -85,21 +87,23 @@ impl<'de> Deserialize<'de> for Recipient {
     }
 }
 
-/// What a sealed file holds: part of its sidecar, whose own digest and size are of the sealed file.
+/// The sidecar's description of the plaintext in an encrypted file. The sidecar's own digest and size describe the
+/// ciphertext.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
-    /// SHA-256 of what is inside, in hex.
+    /// The hex-encoded SHA-256 digest of the plaintext.
     pub sha256: String,
     pub size: u64,
     pub recipients: Vec<String>,
 }
 
-/// Whether a file of that name is one of the kind `ending` (`db`, `tar`), sealed or not.
+/// Returns whether `path` has the given extension, such as `db` or `tar`, ignoring a trailing `.age`.
 pub(super) fn is_kind(path: &Path, ending: &str) -> bool {
     let bare = plain_name(path);
     bare.extension().is_some_and(|found| found == ending)
 }
 
+/// Returns `path` without its `.age` extension, if it has one.
 pub fn plain_name(path: &Path) -> PathBuf {
     if path.extension().is_some_and(|found| found == ENDING) {
         path.with_extension("")
@@ -108,9 +112,10 @@ pub fn plain_name(path: &Path) -> PathBuf {
     }
 }
 
-/// Seals a stored file for these readers and removes what it was made from, which was verified when it was stored. The sealed
-/// file stands beside it as `NAME.age`, readable by its owner only, flushed and read back, with a sidecar. On a failure the
-/// plain file stays.
+/// Encrypts a verified stored file to `NAME.age` and removes the plaintext.
+///
+/// The encrypted file is readable only by its owner, is flushed and read back, and has its own sidecar. If encryption
+/// fails, the plaintext is kept.
 pub async fn seal(file: &Path, recipients: &[Recipient], permit: &Permit) -> Result<PathBuf, Error> {
     permit.check(&Change::File(format!("seal {}", file.display())))?;
     let fail = |why: String| Error::new(FailureKind::Local, OP, file.display().to_string(), why);
@@ -162,7 +167,7 @@ fn sealer(recipients: &[Recipient], outlet: Outlet) -> Result<StreamWriter<Outle
     encryptor.wrap_output(outlet).map_err(|error| error.to_string())
 }
 
-/// What was sealed and not stored yet; clones are the same.
+/// Ciphertext waiting to be written to disk. Clones share the same buffer.
 #[derive(Clone, Default)]
 struct Outlet(Arc<Mutex<Vec<u8>>>);
 

@@ -1,7 +1,8 @@
-//! Whether bytes are a whole etcd snapshot, checked while they stream and again from the disk.
+//! Verifies etcd snapshots, both while they are streamed and when they are read from disk.
 //!
-//! A snapshot is the member's bbolt file followed by the SHA-256 of all of it (etcd `server/etcdserver/api/v3rpc/
-//! maintenance.go`). `etcdctl snapshot status` does not check that digest; this does.
+//! A snapshot is a member's bbolt file followed by the SHA-256 digest of that file (see
+//! `server/etcdserver/api/v3rpc/maintenance.go` in etcd). Unlike `etcdctl snapshot status`, this module checks the
+//! digest.
 
 use super::part::{hex, read_sidecar};
 use super::writer::forget_cached;
@@ -12,21 +13,23 @@ use ring::digest::{Context, SHA256};
 use std::io::Read;
 use std::path::Path;
 
-/// Bytes of the digest at the end.
+/// The length in bytes of the trailing digest.
 pub(crate) const TRAILER: usize = 32;
-/// bbolt's magic number, in the meta page behind the page header of 16 bytes.
+/// The bbolt magic number, which follows the 16-byte header of the meta page.
 pub(super) const MAGIC: u32 = 0xED0C_DAED;
+/// The largest accepted bbolt page size, in bytes.
 pub(super) const MOST_PAGE: u64 = 65536;
 const HEAD: usize = 28;
 
-/// Takes the bytes of a file in any portions, and judges them at the end.
+/// Verifies a file that is supplied in chunks of any size.
 pub(crate) trait Judge: Send {
     fn update(&mut self, bytes: &[u8]);
 
-    /// SHA-256 of everything (hex), or in words what is wrong with it.
+    /// Returns the hex-encoded SHA-256 digest of all input, or a description of the defect.
     fn finish(self: Box<Self>) -> Result<String, String>;
 }
 
+/// A verifier that computes the digest and accepts any content.
 pub(crate) struct Whole(Context);
 
 impl Default for Whole {
@@ -45,7 +48,7 @@ impl Judge for Whole {
     }
 }
 
-/// Takes a snapshot of etcd only.
+/// A verifier that accepts only intact etcd snapshots.
 pub(crate) struct SnapshotCheck {
     hash: Context,
     head: Vec<u8>,
@@ -82,7 +85,7 @@ impl Judge for SnapshotCheck {
         let Some(size) = self.size.checked_sub(TRAILER as u64).filter(|_| self.head.len() == HEAD) else {
             return Err(format!("it ends after {} bytes", self.size));
         };
-        // in the byte order of the member's machine, not of this one (s390x counts from the other end)
+        // The file uses the byte order of the member's machine, which may differ from ours (s390x is big-endian).
         let bytes = |at: usize| [0, 1, 2, 3].map(|index| self.head[at + index]);
         let orders: [fn([u8; 4]) -> u32; 2] = [u32::from_le_bytes, u32::from_be_bytes];
         let order = orders.into_iter().find(|word| word(bytes(16)) == MAGIC);
@@ -110,8 +113,9 @@ impl Judge for SnapshotCheck {
     }
 }
 
-/// Reads a snapshot and its sidecar from the disk and checks everything. Reads the whole file: not on a thread
-/// that must answer.
+/// Verifies a snapshot on disk against its trailing digest and its sidecar.
+///
+/// This blocks while it reads the entire file, so do not call it on a thread that must stay responsive.
 pub fn verify(path: &Path) -> Result<SnapshotFile, Error> {
     let fail = |message: String| {
         Error::new(FailureKind::Local, "verify snapshot", path.display().to_string(), message)
@@ -120,7 +124,7 @@ pub fn verify(path: &Path) -> Result<SnapshotFile, Error> {
     let meta: SnapshotMeta = read_sidecar(path).map_err(fail)?;
     let mut file = std::fs::File::open(path).map_err(io)?;
     forget_cached(&file, 0, 0);
-    // what is inside a sealed file was judged before it was sealed; only its reader can look again
+    // The contents were verified before encryption, and only a recipient can verify them again.
     let mut judge: Box<dyn Judge> =
         if meta.sealed.is_some() { Box::new(Whole::default()) } else { Box::new(SnapshotCheck::default()) };
     let (mut size, mut buffer) = (0_u64, vec![0; 256 * 1024]);
@@ -144,7 +148,7 @@ pub(super) mod tests {
     use super::*;
     use ring::digest::digest;
 
-    /// The smallest thing that passes: pages with a meta magic, and their digest.
+    /// Builds a minimal valid snapshot: pages with the meta magic, followed by their digest.
     pub(in super::super) fn snapshot(pages: usize) -> Vec<u8> {
         written(pages, u32::to_le_bytes)
     }

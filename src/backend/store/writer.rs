@@ -1,7 +1,7 @@
-//! Writes a file off the tasks' threads and reads it back from the disk while the rest is still coming.
+//! Writes a file on a dedicated thread and reads it back from disk while data is still arriving.
 //!
-//! One thread writes blocks. From [`SEGMENT`] bytes on a second one flushes what is complete, drops it from memory and reads it
-//! back, so that the reading costs hardly any time after the last byte came.
+//! One thread writes blocks. After `SEGMENT_SIZE` bytes, a second thread flushes each completed segment, drops it from
+//! the page cache and reads it back, so little work remains after the last byte.
 
 use super::verify::Judge;
 use std::fs::File;
@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
 
-/// Bytes that are written at once.
+/// The number of bytes written at a time.
 const BLOCK: usize = 512 * 1024;
 const WAITING: usize = 16;
-/// Bytes that are flushed and read back at once.
+/// The number of bytes flushed and read back at a time.
 const SEGMENT: u64 = 16 * 1024 * 1024;
 
-/// What the disk gave back: the size in bytes, and the SHA-256 in hex, or in words what is wrong with it.
+/// The number of bytes read back, and their hex-encoded SHA-256 digest or a description of the defect.
 pub(super) type ReadBack = (u64, Result<String, String>);
 
 /// A file that is being written.
@@ -29,14 +29,15 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Begins to write. The file must be empty, and open for reading too. What is read back goes to the judge.
+    /// Starts the writer thread. `file` must be empty and open for both reading and writing. The data read back is
+    /// passed to `verifier`.
     pub(super) fn new(file: File, judge: Box<dyn Judge>) -> Self {
         let (blocks, incoming) = sync_channel(WAITING);
         let thread = thread::spawn(move || write(file, judge, &incoming));
         Self { blocks: Some(blocks), pending: Vec::with_capacity(BLOCK), thread: Some(thread) }
     }
 
-    /// Adds bytes; waits while too many are on their way to the disk.
+    /// Appends `bytes`, waiting if too many blocks are queued for the disk.
     pub(super) async fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let count = (BLOCK - self.pending.len()).min(bytes.len());
@@ -61,10 +62,11 @@ impl Writer {
             }
             Err(TrySendError::Disconnected(_)) => false,
         };
-        // a writer that ended early failed, and says with what
+        // The writer thread exits early only on an error, so join it to get that error.
         if sent { Ok(()) } else { self.joined().await.and(Err(gone())) }
     }
 
+    /// Writes the remaining data and waits until the whole file has been read back.
     pub(super) async fn end(mut self) -> io::Result<ReadBack> {
         self.pass_on().await?;
         self.joined().await
@@ -118,7 +120,7 @@ impl ReaderThread {
                 (until, thread::spawn(reading))
             }
         };
-        // when it has failed, its error comes with the end
+        // If the reader has failed, `finish` returns its error.
         let _ = until.send(size);
         Self::Running(until, thread)
     }
@@ -137,7 +139,7 @@ impl ReaderThread {
     }
 }
 
-/// How far the file was read back.
+/// Reads a file back from disk, trailing the writer.
 struct Behind {
     file: Arc<File>,
     judge: Box<dyn Judge>,
@@ -150,7 +152,7 @@ impl Behind {
         Self { file, judge, at: 0, buffer: vec![0; 256 * 1024] }
     }
 
-    /// Flushes, and reads up to `end`, or less when the file ends before.
+    /// Flushes the file and reads up to `end`, or to the end of the file if that comes first.
     fn read_to(&mut self, end: u64) -> io::Result<()> {
         self.file.sync_data()?;
         forget_cached(&self.file, self.at, end - self.at);
@@ -167,7 +169,8 @@ impl Behind {
     }
 }
 
-/// Drops clean pages of a file from memory, so that the next read comes from the disk (an advice, no promise).
+/// Advises the kernel to drop a file's clean pages from the page cache, so that the next read comes from disk. The
+/// kernel may ignore the advice.
 pub(super) fn forget_cached(file: &File, from: u64, length: u64) {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file, from, NonZeroU64::new(length), rustix::fs::Advice::DontNeed);

@@ -1,4 +1,4 @@
-//! The question before a run's own command: what the step does, how it is undone, what it does not check.
+//! The confirmation dialog for a run command. It shows what the step does, how to undo it and what it does not check.
 
 use super::confirm::away;
 use super::{Fact, FactTone, Prompt, StepQuestion};
@@ -14,6 +14,7 @@ use crate::domain::undo::undo;
 
 const ITEMS: usize = 6;
 
+/// Builds the dialog that confirms `command` for the run's current step.
 pub fn build(model: &Model, run: &RunView, command: Command) -> StepQuestion {
     let step = run.current();
     let view = step.and_then(|step| run.steps.get(step));
@@ -68,7 +69,7 @@ fn quorum(model: &Model, view: Option<&StepView>) -> Option<Fact> {
     })
 }
 
-/// What the run's prediction came to: the sums, and what blocks.
+/// Returns the result of the run's forecast step: the totals and any blockers.
 fn forecast(run: &RunView) -> Vec<Fact> {
     let Some(predict) = run.steps.iter().find(|view| view.step.kind == StepKind::Predict) else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! One question for all budgets in the way of a node: the safest way out of each.
+//! A single confirmation dialog that applies the safest remedy to every PDB that blocks a node.
 
 use super::confirm::{foreign_lock, targets, world};
 use super::{Choice, Confirm, Fact, FactTone, Prompt, Toggle};
@@ -10,15 +10,18 @@ use crate::domain::remedy::{BlockClass, Remedy};
 use crate::domain::report::Report;
 use crate::domain::text::count;
 
-/// What can be done about the budgets in the way of a node.
+/// The remedies chosen for the PDBs that block a node.
 pub struct BlockWays {
     pub ways: Vec<Request>,
-    /// Those of which the pods can only stay where they are.
+    /// Requests for the PDBs whose only remedy is to leave their pods on the node.
     pub skipped: Vec<Request>,
+    /// Whether `skip_requests` are applied too.
     pub skips: bool,
+    /// The PDBs that the user must resolve individually.
     pub left: Vec<BudgetKey>,
 }
 
+/// Builds the dialog for `plan`. Fails if the policy denies any of its remedies.
 pub fn build(model: &Model, node: &NodeName, found: BlockWays) -> Result<Confirm, Report> {
     let BlockWays { mut ways, skipped, skips, mut left } = found;
     let budget = |way: &Request| way.resolve.as_ref().map(|chosen| chosen.budget.clone());
@@ -82,8 +85,10 @@ fn of(model: &Model, way: &Request) -> Vec<Fact> {
     facts
 }
 
-/// The safest way out that keeps to the budget and can be taken now. A budget is not relaxed like this where no pod would be left to
-/// serve, or where an operator keeps it: that is decided by itself.
+/// Returns the safest remedy that respects the PDB and can run now.
+///
+/// Relaxing is not selected if it would leave no pod serving or if an operator manages the PDB; those cases need an
+/// individual decision.
 pub fn safest(model: &Model, budget: &BudgetKey) -> Option<Remedy> {
     let analysis = model.analysis(budget)?;
     let is_kept = analysis.findings.iter().any(|finding| finding.class == BlockClass::OperatorOwned);

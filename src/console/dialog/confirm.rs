@@ -1,4 +1,4 @@
-//! The question before a run starts: object, count, consequence, and how much confirmation it needs.
+//! The confirmation dialog shown before a run starts: its targets, its impact and the confirmation it requires.
 
 use super::{Choice, Confirm, Fact, FactTone, NodeSeen, Prompt, Toggle, host};
 use crate::console::forecast::{DrainTally, tally};
@@ -18,9 +18,10 @@ use crate::domain::run::RunState;
 use crate::domain::text::count;
 use crate::domain::time::brief;
 
+/// Builds the request for a run of `kind` on `nodes` from the current cluster state.
 pub fn request(model: &Model, kind: Kind, nodes: Vec<NodeName>, drain: DrainOptions) -> Request {
     let rules = kind.rules();
-    // without a right to leases the run can only go on without the lock, and the ladder asks for that word too
+    // Without permission to use Leases, the run must proceed without the lock, which requires stronger confirmation.
     let is_unlocked = rules.goes_in_steps && access::missing_lock(&model.known.access).is_some();
     let lock = match (is_unlocked, is_alone(kind)) {
         (true, _) => LockChoice::Without,
@@ -29,11 +30,12 @@ pub fn request(model: &Model, kind: Kind, nodes: Vec<NodeName>, drain: DrainOpti
     };
     let blocked = rules.drains && kind != Kind::Roll && tally(model, &nodes, &drain).is_blocked();
     let roll = (kind == Kind::Roll).then(Box::default);
-    // the dialog says what is away meanwhile, and asks for the context's name
+    // The dialog describes the outage and requires typing the context name.
     let outage = rules.reboots && nodes.iter().any(|node| is_outage(node, &model.known.cluster));
     Request { drain, blocked, lock, outage, roll, ..Request::new(kind, nodes) }
 }
 
+/// Builds the dialog for `request`. Fails if permissions, the policy or another active run prevent it.
 pub fn build(model: &Model, request: Request) -> Result<Confirm, Report> {
     deny_beside_a_live_run(model, &request)?;
     if let Some(report) = access::refusal(&model.known.access, request.kind) {
@@ -57,18 +59,20 @@ pub fn build(model: &Model, request: Request) -> Result<Confirm, Report> {
     })
 }
 
+/// Returns the cluster state and lock holder that the guard evaluates.
 pub fn world<'m>(model: &'m Model, lock: Option<&'m str>) -> GuardInput<'m> {
     let known = &model.known;
     GuardInput { cluster: Some(&known.cluster), lock }
 }
 
-/// Who else holds the maintenance lock, or left it behind, so that a run may not begin.
+/// Describes another holder's active or abandoned maintenance lock, if it prevents a run from starting.
 pub fn foreign_lock(model: &Model, choice: LockChoice) -> Option<String> {
     let lock = model.known.cluster.lock.as_ref()?;
     let is_ours = lock.run.as_ref().is_some_and(|id| model.runs.iter().any(|run| run.id == *id));
     if is_ours { None } else { lock.in_the_way(&model.setup.holder, choice, model.now) }
 }
 
+/// Records the current state of `nodes`, so that changes can be detected on submit.
 pub fn targets(model: &Model, nodes: &[NodeName]) -> Vec<NodeSeen> {
     let target = |node: &NodeName| {
         let row = model.known.cluster.nodes.get(node);
@@ -82,6 +86,7 @@ pub fn targets(model: &Model, nodes: &[NodeName]) -> Vec<NodeSeen> {
     nodes.iter().map(target).collect()
 }
 
+/// Describes the first node that changed between `before` and `now`, if any.
 pub fn differences(before: &[NodeSeen], now: &[NodeSeen]) -> Option<String> {
     let (old, new) = before.iter().zip(now).find(|(old, new)| old != new)?;
     let what = match (new.uid.is_empty(), old.uid == new.uid, old.boot_id == new.boot_id) {
@@ -94,18 +99,20 @@ pub fn differences(before: &[NodeSeen], now: &[NodeSeen]) -> Option<String> {
     Some(format!("{} {what}: read the question again", old.node))
 }
 
-/// Whether no other such run goes on beside it: one node at a time. A cut of the power helps one on that is stuck.
+/// Returns whether a run of this kind excludes other such runs, which limits maintenance to one node at a time. Power
+/// actions are exempt because they are used to recover a stuck run.
 fn is_alone(kind: Kind) -> bool {
     kind.rules().lock != LockUse::None && !kind.rules().cuts_power
 }
 
+/// Fails if `request` conflicts with an active or starting run.
 pub(super) fn deny_beside_a_live_run(model: &Model, request: &Request) -> Result<(), Report> {
     let denied = |message: String, hint: String| Err(Report::new(FailureKind::Denied, message).hint(hint));
     if let Some(chosen) = &request.resolve {
         return deny_second_resolution(model, chosen);
     }
     for run in model.live_runs() {
-        // a node that does not come back is what a cut of the power is for; its run waits for a decision
+        // Cutting the power is the remedy for a node that does not come back, whose failed run is awaiting a decision.
         if request.kind.rules().cuts_power && run.state == RunState::Failed {
             continue;
         }
@@ -128,7 +135,8 @@ pub(super) fn deny_beside_a_live_run(model: &Model, request: &Request) -> Result
     }
 }
 
-/// A resolution goes on beside the run that is blocked, but not beside another one of the same budget.
+/// Fails if another resolution is working on the same PDB. A resolution may run concurrently with the run that it
+/// unblocks.
 fn deny_second_resolution(model: &Model, chosen: &Resolution) -> Result<(), Report> {
     let is_same =
         |other: &Option<Resolution>| other.as_ref().is_some_and(|other| other.budget == chosen.budget);
@@ -165,7 +173,7 @@ fn consequence(request: &Request) -> Fact {
 
 type KindFacts = fn(&Model, &Request, &DrainTally, &mut Vec<Fact>);
 
-/// What is said of some kinds; of the others only the consequence.
+/// The fact builders for each kind of run. Other kinds show only their impact.
 const FACTS: [(Kind, KindFacts); 11] = [
     (Kind::Cordon, cordon_facts),
     (Kind::Uncordon, uncordon_facts),
@@ -182,7 +190,7 @@ const FACTS: [(Kind, KindFacts); 11] = [
 
 fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let mut facts: Vec<Fact> = Vec::new();
-    // a roll names its nodes by groups
+    // A roll lists its nodes by group instead.
     let named = if request.kind == Kind::Roll { &[][..] } else { request.nodes.as_slice() };
     for (at, node) in named.iter().enumerate() {
         facts.push(Fact::plain(if at == 0 { "node" } else { "" }, object(model, node)));
@@ -218,7 +226,7 @@ fn staleness(model: &Model) -> Option<Fact> {
     Some(Fact::toned(FactTone::Bad, "old data", words))
 }
 
-/// `cp-1: control-plane, Ready, etcd leader, 14 pods, booted 9d ago`.
+/// Summarizes a node, as in `cp-1: control-plane, Ready, etcd leader, 14 pods, booted 9d ago`.
 fn object(model: &Model, node: &NodeName) -> String {
     let Some(row) = model.known.cluster.nodes.get(node) else { return format!("{node}: not loaded yet") };
     let mut parts = vec![row.roles.join("+"), node_phase(model, row).word().to_owned()];
@@ -317,12 +325,13 @@ fn reboot_facts(model: &Model, request: &Request, tally: &DrainTally, facts: &mu
     facts.extend(tally.obstacles());
 }
 
+/// Returns a warning if the request causes a control-plane outage.
 pub(super) fn outage(request: &Request) -> Option<Fact> {
     let node = if request.nodes.len() == 1 { "it" } else { "a control-plane node" };
     request.outage.then(|| Fact::toned(FactTone::Bad, "outage", format!("until {node} is back {AWAY}")))
 }
 
-/// What servicing a node means for the control plane: who else is away, and the quorum without it.
+/// Describes the effect on the control plane: other nodes that are down, and the quorum without this node.
 fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     let mut facts: Vec<Fact> = away(model, node).into_iter().collect();
     let known = &model.known;
@@ -351,6 +360,7 @@ fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
     facts
 }
 
+/// Returns a warning if `node` is a control-plane node and another one is not Ready.
 pub fn away(model: &Model, node: &NodeName) -> Option<Fact> {
     let nodes = &model.known.cluster.nodes;
     nodes.get(node).filter(|row| row.is_control_plane())?;
@@ -422,7 +432,7 @@ fn choices(model: &Model, request: &Request) -> Vec<Choice> {
     .collect()
 }
 
-/// Turns one switch and puts the question anew (another text, so it arms again).
+/// Rebuilds the dialog with one option toggled. Because its text changes, the arming delay restarts.
 pub fn toggled(model: &Model, confirm: &Confirm, toggle: Toggle) -> Result<Confirm, Report> {
     let mut drain = confirm.request.drain.clone();
     let switch = match toggle {

@@ -1,4 +1,4 @@
-//! The question before a run of an earlier process is gone on with, or before what it left is put back.
+//! The confirmation dialog for resuming or undoing a run that a previous process left unfinished.
 
 use super::confirm::{deny_beside_a_live_run, targets, world};
 use super::{Confirm, Earlier, Fact, FactTone, Prompt};
@@ -7,17 +7,19 @@ use crate::console::msg::UnfinishedRun;
 use crate::domain::guard::{PermitFor, demand_for};
 use crate::domain::report::{FailureKind, Report};
 
+/// Returns the kind of permit needed to undo or resume `run`.
 pub fn permit_for(earlier_run: &UnfinishedRun, aborts: bool) -> PermitFor {
     if aborts { PermitFor::PutBack } else { PermitFor::GoOn { has_asked: earlier_run.has_asked } }
 }
 
+/// Describes a maintenance lock held for a different run, if it prevents this one from continuing.
 pub fn lock_of_others(model: &Model, earlier_run: &UnfinishedRun) -> Option<String> {
     let lock =
         model.known.cluster.lock.as_ref().filter(|lock| lock.run.as_ref() != Some(&earlier_run.run))?;
     lock.in_the_way(&model.setup.holder, earlier_run.request.lock, model.now)
 }
 
-/// Puts the question, or says why it cannot be done.
+/// Builds the dialog, or returns why the run cannot be resumed or undone.
 pub fn build(model: &Model, earlier_run: &UnfinishedRun, aborts: bool) -> Result<Confirm, Report> {
     let denied = |words: String| Err(Report::new(FailureKind::Denied, words));
     if let Some(why) = earlier_run.obstacle.as_ref().filter(|_| !aborts) {

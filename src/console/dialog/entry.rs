@@ -1,4 +1,4 @@
-//! Questions that take text for the open run: the quiet time before its last look, and the reason for accepting a gate.
+//! Text input dialogs for the open run: the wait before its final check, and the reason for accepting a failed check.
 
 use super::{Fact, FactTone, Prompt};
 use crate::console::model::Model;
@@ -10,18 +10,17 @@ use crate::domain::run::{RunView, StepState};
 use crate::domain::time::brief;
 use serde::{Deserialize, Serialize};
 
+/// The value that a text input dialog collects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuestionPurpose {
+    /// The wait before the final check, or between the nodes of a roll.
     Settle,
-    /// Why a gate counts as open: the gates that may be accepted, and which of them is chosen.
-    Accept {
-        gates: Vec<GateId>,
-        at: usize,
-    },
+    /// The reason for accepting a check. Holds the checks that can be accepted and the index of the selected one.
+    Accept { gates: Vec<GateId>, at: usize },
 }
 
-/// A question that takes text.
+/// A dialog that prompts for text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TextQuestion {
     pub op: OpId,
@@ -31,11 +30,11 @@ pub struct TextQuestion {
     pub facts: Vec<Fact>,
     pub notice: Option<String>,
     pub prompt: Prompt,
-    /// First line shown.
+    /// The index of the first visible line.
     pub scroll: usize,
 }
 
-/// Asks for the quiet time; `None` when no last check lies ahead.
+/// Builds the dialog for the wait before the final check or between nodes. Returns `None` if no such wait remains.
 pub fn settle(model: &Model, run: &RunView) -> Option<TextQuestion> {
     has_quiet_ahead(run).then(|| {
         if let Some(role) = role_ahead(run) {
@@ -57,6 +56,7 @@ pub fn settle(model: &Model, run: &RunView) -> Option<TextQuestion> {
     })
 }
 
+/// Returns the role of the node that a roll is working on or will work on next.
 pub fn role_ahead(run: &RunView) -> Option<PauseRole> {
     let roll = run.roll.as_ref()?;
     let ahead = roll.under_way(run).next().or_else(|| roll.turn(*roll.queue.first()?));
@@ -74,7 +74,7 @@ fn pause(model: &Model, run: &RunView, role: PauseRole) -> TextQuestion {
     entry(model, run, QuestionPurpose::Settle, title, facts)
 }
 
-/// Asks for the reason for accepting a gate; `None` when there is none to accept.
+/// Builds the dialog that prompts for a reason to accept a check. Returns `None` if no check can be accepted.
 pub fn accept(model: &Model, run: &RunView) -> Option<TextQuestion> {
     let whole = run;
     let (run, _) = run.at_gates();
@@ -114,6 +114,7 @@ fn entry(
     TextQuestion { op: run.op, step, purpose, title, facts, notice: None, prompt, scroll: 0 }
 }
 
+/// Returns whether the run still has a wait before its final check or between nodes.
 pub fn has_quiet_ahead(run: &RunView) -> bool {
     role_ahead(run).is_some_and(|_| !run.state.is_over())
         || run.steps.iter().any(|view| {
@@ -122,7 +123,7 @@ pub fn has_quiet_ahead(run: &RunView) -> bool {
         })
 }
 
-/// What is not passed and may be accepted.
+/// Returns the checks that did not pass and can be accepted.
 pub fn acceptable(run: &RunView) -> impl Iterator<Item = &Gate> {
     let found = run.findings().filter(|_| !run.state.is_over());
     found.into_iter().flat_map(|(at, gates)| {

@@ -1,6 +1,6 @@
-//! What SSH asks: the passphrase of a key, and whether a host is the one that it says it is.
+//! Dialogs for SSH prompts: key passphrases and unknown host keys.
 //!
-//! The characters of a passphrase never come here: the shell keeps them, and tells only that something is typed.
+//! The passphrase itself never reaches this module. The shell keeps it and reports only that something was typed.
 
 use super::{Fact, FactTone, Prompt};
 use crate::console::model::Model;
@@ -9,23 +9,25 @@ use crate::domain::host::{HostQuestion, UnknownHost};
 use crate::domain::ids::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// So many dots are shown at most: how long a passphrase is, is nobody's business.
+/// The maximum number of mask characters shown, so that the length of the passphrase stays hidden.
 pub const MOST_DOTS: u8 = 8;
 
+/// A dialog that prompts for the passphrase of an SSH key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Passphrase {
     pub path: String,
-    /// Dots that stand for what is typed, at most [`MOST_DOTS`].
+    /// The number of mask characters to show, at most `MAX_MASK_LEN`.
     pub dots: u8,
+    /// Whether the key is being decrypted.
     pub is_opening: bool,
     pub notice: Option<String>,
 }
 
-/// Asks whether a host's key is the right one.
+/// A dialog that confirms an unknown host key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {
     pub host: UnknownHost,
-    /// `y` for a worker; the node's (or jump host's) name for everything else.
+    /// The required confirmation: `y` for a worker, otherwise the name of the node, jump host or protected context.
     #[serde(rename = "rung")]
     pub level: ConfirmLevel,
     pub facts: Vec<Fact>,
@@ -33,6 +35,7 @@ pub struct Trust {
     pub notice: Option<String>,
 }
 
+/// Builds the dialog for an SSH prompt.
 pub fn build(model: &Model, question: &HostQuestion) -> super::Dialog {
     match question {
         HostQuestion::Passphrase(path) => super::Dialog::Passphrase(Passphrase {
@@ -76,8 +79,10 @@ fn trust(model: &Model, host: &UnknownHost) -> Trust {
     Trust { host: host.clone(), level, facts, prompt: Prompt::new(model.now), notice: None }
 }
 
-/// A node whose host does not answer over SSH cannot be asked to reboot. One that is Ready is no dead host: there SSH is not
-/// set up, and its power is left alone. Else what can be done instead.
+/// Returns a warning if the node cannot be rebooted because SSH fails.
+///
+/// If the node is Ready, SSH is probably not configured, so no power action is suggested. Otherwise the warning lists
+/// the alternatives.
 pub fn away_facts(model: &Model, node: &NodeName) -> Option<Fact> {
     let away = model.known.away.get(node)?;
     let since = super::loss::silent_since(model, node).unwrap_or(away.since);
@@ -97,6 +102,7 @@ pub fn away_facts(model: &Model, node: &NodeName) -> Option<Fact> {
     Some(Fact::toned(FactTone::Attention, if is_ready { "no ssh" } else { "away" }, words))
 }
 
+/// Describes the power state of each target node and the impact of the power action.
 pub(super) fn power_facts(model: &Model, request: &crate::domain::guard::Request) -> Vec<Fact> {
     let mut facts = Vec::new();
     for node in &request.nodes {

@@ -1,4 +1,4 @@
-//! What replacing a node means: what of it is lost for good, and what the others keep.
+//! Describes the impact of replacing a node: what is permanently lost and what the cluster retains.
 
 use super::{Fact, FactTone};
 use crate::console::model::Model;
@@ -8,11 +8,13 @@ use crate::domain::ids::NodeName;
 use crate::domain::text::count;
 use crate::domain::time::{Stamp, brief};
 
+/// Describes the impact of replacing each node in `request`.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     request.nodes.iter().flat_map(|node| of_node(model, node)).collect()
 }
 
-/// Since when a host does not answer: a console that has just begun knows of its own attempts only.
+/// Returns when a host became unreachable. Uses the time when the node stopped being Ready if that is earlier, because
+/// a new console has only its own attempts to go by.
 pub(super) fn silent_since(model: &Model, node: &NodeName) -> Option<Stamp> {
     let away = model.known.away.get(node)?.since;
     let row = model.known.cluster.nodes.get(node).filter(|row| !row.is_ready());

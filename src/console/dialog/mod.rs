@@ -1,7 +1,8 @@
-//! Dialogs: what is asked or shown on top of the panes. Plain data; `update` moves them, the view draws them.
+//! The state of the dialogs shown above the panes. `update` changes it and the view renders it.
 //!
-//! A dialog opens only by the engineer's own key. One that can change something arms 250 ms after it was shown (or
-//! after its text changed), has the focus on Cancel, and is not confirmed by Enter alone or by a key that repeats.
+//! A dialog opens only in response to a key press. A dialog that can make changes accepts confirmation only 250 ms
+//! after it appears or its text changes. It starts with Cancel focused, and neither Enter alone nor a repeating key
+//! confirms it.
 
 pub mod ask;
 pub mod blocks;
@@ -26,9 +27,10 @@ use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// How long a dialog must be visible before it can be confirmed.
 pub const ARMS_AFTER: Duration = Duration::from_millis(250);
 
-/// How a fact is to be read.
+/// The severity of a fact, which determines its style.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FactTone {
@@ -39,10 +41,10 @@ pub enum FactTone {
     Dim,
 }
 
-/// The label of what a question comes to: it stands first, in a line of its own.
+/// The label of a dialog's verdict, which is shown first on its own line.
 pub const VERDICT: &str = "verdict";
 
-/// A labelled line of a dialog or a page. An empty label goes on with the label above.
+/// A labeled line in a dialog or page. An empty label continues the previous one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fact {
     pub label: String,
@@ -51,16 +53,18 @@ pub struct Fact {
 }
 
 impl Fact {
+    /// Creates a fact with the plain tone.
     pub fn plain(label: &str, text: impl Into<String>) -> Self {
         Self::toned(FactTone::Plain, label, text)
     }
 
+    /// Creates a fact with the given tone.
     pub fn toned(tone: FactTone, label: &str, text: impl Into<String>) -> Self {
         Self { label: label.to_owned(), text: text.into(), tone }
     }
 }
 
-/// What is typed into a dialog, and since when its text stands.
+/// The text typed into a dialog, and the time when its current content first appeared.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prompt {
     pub typed: String,
@@ -72,74 +76,79 @@ impl Prompt {
         Self { shown: now, ..Self::default() }
     }
 
+    /// Returns whether `ARMING_DELAY` has passed, so that the dialog can be confirmed.
     pub fn is_armed(&self, now: Stamp) -> bool {
         now.since(self.shown) >= ARMS_AFTER
     }
 }
 
+/// An option that can be toggled in a confirmation dialog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Toggle {
-    /// Leave `DaemonSet` pods where they are.
+    /// Leaves `DaemonSet` pods on the node.
     IgnoreDaemonsets,
-    /// Move pods whose `emptyDir` data is lost.
+    /// Evicts pods even though their `emptyDir` data is lost.
     DeleteEmptydirData,
+    /// Evicts pods that have no controller.
     Force,
-    /// DELETE instead of eviction: budgets are bypassed.
+    /// Deletes pods instead of evicting them, which bypasses PDBs.
     DisableEviction,
+    /// Leaves blocked pods on the node.
     SkipPods,
 }
 
-/// A switch in a drain's dialog.
+/// A toggle in a drain dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Choice {
     pub toggle: Toggle,
     pub flag: String,
     pub words: String,
     pub on: bool,
-    /// Off, and without it a pod is refused: the run would end before it touched anything.
+    /// Whether the option is off but required for some pod. The run would fail before making any change.
     #[serde(default)]
     pub is_needed: bool,
 }
 
-/// What a node was when the question was put: another answer at submit means another question.
+/// The state of a node when a dialog opened. If it differs on submit, the user must confirm again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSeen {
     pub node: NodeName,
-    /// Its uid; empty when it was not known.
+    /// The node's UID, or empty if it was unknown.
     pub uid: String,
     pub boot_id: String,
     pub cordoned: bool,
 }
 
-/// Asks before a run starts.
+/// The dialog that confirms the start of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirm {
     pub request: Request,
-    /// What the same answer starts besides: ways out of other blocks.
+    /// Additional requests started by the same confirmation, which are remedies for other blocking PDBs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<Request>,
-    /// The earlier run that is gone on with, or put back; `None` = a new run.
+    /// The unfinished run to resume or undo, or `None` for a new run.
     pub earlier: Option<Earlier>,
     #[serde(rename = "rung")]
     pub level: ConfirmLevel,
-    /// `Drain worker-1?`
+    /// The title, such as `Drain worker-1?`.
     pub title: String,
-    /// Object, count, consequence, command: what will happen.
+    /// The targets, impact and equivalent command.
     pub facts: Vec<Fact>,
-    /// Switches of a drain; empty otherwise.
+    /// The drain options. Empty for other kinds of run.
     pub choices: Vec<Choice>,
-    /// Which switch the arrows have reached; `None` = Cancel.
+    /// The index of the focused option, or `None` if Cancel is focused.
     pub at: Option<usize>,
     pub targets: Vec<NodeSeen>,
     pub notice: Option<String>,
     pub prompt: Prompt,
-    /// The first line shown, where not all fit.
+    /// The index of the first visible line.
     pub scroll: usize,
 }
 
 impl Confirm {
-    /// The name that may be typed: the one that is asked for; where a key is enough, that of the only node.
+    /// Returns the name that can be typed to confirm: the required name or, if a key press is enough, the name of the
+    /// only node.
     pub fn name(&self) -> Option<&str> {
         match (&self.level, self.request.nodes.as_slice()) {
             (ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name), _) => Some(name),
@@ -148,21 +157,24 @@ impl Confirm {
         }
     }
 
+    /// Returns whether the dialog applies remedies to all PDBs that block a node.
     pub fn is_for_all(&self) -> bool {
         !self.also.is_empty() || self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods)
     }
 
+    /// Returns whether the option to leave blocked pods on the node is enabled.
     pub fn skips(&self) -> bool {
         self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods && choice.on)
     }
 
+    /// Returns a hint listing the options that must be enabled first, if any.
     pub fn needs(&self) -> Option<String> {
         let needed = self.choices.iter().filter(|choice| choice.is_needed);
         let flags: Vec<&str> = needed.map(|choice| choice.flag.as_str()).collect();
         (!flags.is_empty()).then(|| format!("turn on {} first: Space", flags.join(" and ")))
     }
 
-    /// What was given: a key, or the text as it was typed.
+    /// Returns the confirmation that the user gave: a key press or the typed text.
     pub fn confirmation(&self) -> Confirmation {
         match self.level {
             ConfirmLevel::Key => Confirmation::Key,
@@ -173,37 +185,37 @@ impl Confirm {
     }
 }
 
-/// What is done about a run of an earlier process.
+/// The action to take on a run that a previous process left unfinished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Earlier {
     pub run: RunId,
-    /// Whether what it left is put back; else it is gone on with.
+    /// Whether to undo the run's leftover changes instead of resuming it.
     pub aborts: bool,
     /// The digest of the review that the dialog shows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<String>,
 }
 
-/// Asks before a run's own command.
+/// The dialog that confirms a command for an active run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepQuestion {
     pub op: OpId,
-    /// The step that it was asked about; the answer counts only for this one.
+    /// The step that the dialog was opened for. The confirmation applies only to this step.
     pub step: Option<usize>,
-    /// `Confirm`, `Automatic`, `Retry`, `Skip` or `Abort`.
+    /// One of `Confirm`, `Automatic`, `Retry`, `Skip`, `Last` or `Abort`.
     pub command: Command,
-    /// `Run step 7, drain?`
+    /// The title, such as `Run step 7, drain?`.
     pub title: String,
-    /// What, command, gates, undo, unchecked; for an abort the undo plan.
+    /// The step's description, command, checks, undo action and unchecked conditions, or the undo plan for an abort.
     pub facts: Vec<Fact>,
     pub notice: Option<String>,
-    /// What is typed (nothing: `y` is enough), and since when it stands.
+    /// Tracks the arming delay. No text is typed, because `y` confirms.
     pub prompt: Prompt,
-    /// The first line shown, where not all fit.
+    /// The index of the first visible line.
     pub scroll: usize,
 }
 
-/// What a page is about. Its words are computed when it is drawn, so they stay true.
+/// The subject of a details page. The page's text is computed at render time, so it stays current.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
@@ -223,34 +235,37 @@ pub enum Subject {
     Source(Source),
 }
 
+/// A scrollable details page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// About what; its lines: [`page`](super::page::facts).
+    /// The subject from which the page's lines are computed.
     pub subject: Subject,
-    /// The first line shown.
+    /// The index of the first visible line.
     pub scroll: usize,
 }
 
-/// Why a budget blocks, and the ways out: one of them is chosen, and asked about in a dialog of its own.
+/// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetWays {
-    /// The budget; its diagnosis: [`Model::analyses`](super::model::Model::analyses).
+    /// The blocking PDB. Its diagnosis is in `Model::analyses`.
     pub budget: BudgetKey,
+    /// The index of the selected remedy.
     pub at: usize,
-    /// The first line shown.
+    /// The index of the first visible line.
     pub scroll: usize,
 }
 
+/// The command palette.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PaletteDialog {
     pub text: String,
-    /// Which suggestion is chosen; suggestions: [`suggestions`](super::palette::suggestions).
+    /// The index of the selected suggestion, if any.
     pub at: Option<usize>,
-    /// Why the line was not understood.
+    /// The error from parsing the input, if any.
     pub notice: Option<String>,
 }
 
-/// Something said that must be seen: a denial, a failure.
+/// A message that must be dismissed, such as a denial or a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     pub level: Level,
@@ -258,13 +273,14 @@ pub struct Message {
     pub lines: Vec<String>,
 }
 
-/// Asks before quitting while operations live.
+/// The dialog that confirms quitting while runs are active.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuitAsk {
     pub prompt: Prompt,
     pub notice: Option<String>,
 }
 
+/// The dialog that is currently open.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Dialog {
@@ -284,6 +300,7 @@ pub enum Dialog {
 }
 
 impl Dialog {
+    /// Returns the prompt, if the dialog has an arming delay.
     pub fn prompt(&self) -> Option<&Prompt> {
         match self {
             Self::Confirm(confirm) => Some(&confirm.prompt),
@@ -302,6 +319,7 @@ impl Dialog {
         }
     }
 
+    /// Returns the prompt mutably, if the dialog has an arming delay.
     pub fn prompt_mut(&mut self) -> Option<&mut Prompt> {
         match self {
             Self::Confirm(confirm) => Some(&mut confirm.prompt),
@@ -320,6 +338,7 @@ impl Dialog {
         }
     }
 
+    /// Returns whether typed characters go to a text field.
     pub fn takes_text(&self) -> bool {
         match self {
             Self::Confirm(confirm) => confirm.name().is_some(),
@@ -331,7 +350,7 @@ impl Dialog {
         }
     }
 
-    /// Whether it asks and cannot be confirmed yet.
+    /// Returns whether the dialog needs confirmation but its arming delay has not passed yet.
     pub fn is_arming(&self, now: Stamp) -> bool {
         self.prompt().is_some_and(|prompt| !prompt.is_armed(now))
     }

@@ -1,4 +1,5 @@
-//! What is asked about, played on a copy of the cluster: the words of the command line for it, and what came of it.
+//! Simulates a requested run on a copy of the cluster: builds the `pitstop rehearse` arguments and summarizes the
+//! result.
 
 use super::{Fact, FactTone};
 use crate::console::model::Model;
@@ -8,7 +9,7 @@ use crate::domain::rehearsal::Rehearsal;
 use crate::domain::roll::RollAction;
 use crate::domain::time::spoken;
 
-/// The line of a question: how it went, or the key that plays it.
+/// Returns the dialog line with the simulation's result, or with the key that starts it.
 pub fn fact(model: &Model, request: &Request) -> Option<Fact> {
     let words = words(request)?;
     let known = model.rehearsed.as_ref().filter(|(known, _)| *known == words);
@@ -38,7 +39,7 @@ fn told(rehearsal: &Rehearsal) -> Fact {
     }
 }
 
-/// The words after `pitstop`; `None` = such a run cannot be played.
+/// Returns the arguments to `pitstop` that simulate `request`, or `None` if it cannot be simulated.
 pub fn words(request: &Request) -> Option<Vec<String>> {
     if !request.kind.rules().drains {
         return None;

@@ -1,11 +1,12 @@
-//! The question before a remedy is carried out: what it needs, what it costs, what it puts back.
+//! The confirmation dialog for a remedy: its preconditions, its impact and how it is undone.
 
 use super::{Fact, FactTone};
 use crate::console::model::Model;
 use crate::domain::guard::Request;
 use crate::domain::remedy::{Met, Offer, Remedy};
 
-/// The key of a remedy, the same for every budget; those that are only explained have none.
+/// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only explains have
+/// none.
 pub fn key(remedy: Remedy) -> Option<char> {
     Some(match remedy {
         Remedy::Wait => '1',
@@ -25,7 +26,7 @@ pub fn key(remedy: Remedy) -> Option<char> {
     })
 }
 
-/// `Relax shop/web for one eviction?`
+/// Returns the dialog title, which names the PDB and the remedy.
 pub(super) fn title(request: &Request) -> String {
     match &request.resolve {
         Some(chosen) => format!("{}: {}?", chosen.budget, chosen.remedy),
@@ -33,6 +34,7 @@ pub(super) fn title(request: &Request) -> String {
     }
 }
 
+/// Returns the equivalent `pitstop run resolve` command.
 pub(super) fn command(request: &Request) -> String {
     let Some(chosen) = &request.resolve else { return String::new() };
     match chosen.targets.first() {
@@ -46,6 +48,7 @@ pub(super) fn command(request: &Request) -> String {
     }
 }
 
+/// Describes the remedy, its target pods and its impact.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let Some(chosen) = &request.resolve else { return Vec::new() };
     let turns =
@@ -69,7 +72,8 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     facts
 }
 
-/// What it does, then what is not sure; what is in order is a number.
+/// Describes a remedy's impact, its unmet or unknown preconditions and its warnings. Satisfied preconditions are only
+/// counted.
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
     let mut facts = vec![Fact::toned(tone, "impact", &*offer.effect)];

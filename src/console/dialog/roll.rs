@@ -1,4 +1,4 @@
-//! The question before a roll: how many nodes, in which order, how many at a time.
+//! The confirmation dialog for a roll: its nodes, their order and their concurrency.
 
 use super::{Fact, FactTone};
 use crate::console::model::Model;
@@ -23,7 +23,7 @@ fn named(turns: &[&Turn]) -> String {
     if more > 0 { format!("{} and {more} more", names.join(", ")) } else { names.join(", ") }
 }
 
-/// `Reboot 3 nodes, one after the other?`
+/// Returns the dialog title, such as `Reboot 3 nodes, one after the other?`.
 pub(super) fn title(request: &Request) -> String {
     let nodes = count(request.nodes.len(), "node");
     match request.roll.as_ref().map(|roll| &roll.action) {
@@ -36,6 +36,7 @@ pub(super) fn title(request: &Request) -> String {
     }
 }
 
+/// Describes the roll's impact, its node groups and what an abort undoes.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
     let turns = turns(model, request, &options);
@@ -84,6 +85,7 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     facts
 }
 
+/// Returns the equivalent `pitstop run roll` or `pitstop upgrade` command.
 pub(super) fn command(request: &Request) -> String {
     let nodes: Vec<&str> = request.nodes.iter().map(NodeName::as_str).collect();
     if let Some(RollAction::Upgrade(upgrade)) = request.roll.as_ref().map(|roll| &roll.action) {

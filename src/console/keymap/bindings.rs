@@ -1,9 +1,10 @@
-//! The table of keys.
+//! The key binding tables.
 
 use super::{Code, Command, Key, Preset};
 use crate::console::model::Pane;
 use crate::domain::kinds::Kind;
 
+/// The context in which a binding applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyScope {
     Everywhere,
@@ -12,8 +13,8 @@ pub enum KeyScope {
 }
 
 impl KeyScope {
-    /// Whether the key means something in this pane. (Without an open run a run's key still does: it is refused with
-    /// the reason.)
+    /// Returns whether the binding applies in the focused pane. Run keys apply even without an open run, so that they
+    /// can be rejected with a reason.
     pub fn holds(self, focus: Pane) -> bool {
         match self {
             Self::Everywhere | Self::OpenRun => true,
@@ -22,13 +23,14 @@ impl KeyScope {
     }
 }
 
+/// A mapping from keys to a command, with its labels.
 #[derive(Debug, Clone, Copy)]
 pub struct Binding {
-    /// The keys; the first one is shown in the footer.
+    /// The keys that trigger the command. The first one is shown in the footer.
     pub keys: &'static [Key],
     pub command: Command,
     pub scope: KeyScope,
-    /// A word for the footer; empty = only in the help.
+    /// The footer label. If empty, the binding appears only in the help.
     pub word: &'static str,
     pub help: &'static str,
 }
@@ -225,7 +227,7 @@ const COMMON: &[Binding] = &[
     ),
 ];
 
-/// All bindings of a preset, the more special ones first.
+/// Returns all bindings of a preset, with the preset's own bindings first.
 pub fn bindings(preset: Preset) -> impl Iterator<Item = &'static Binding> {
     let own: &[Binding] = match preset {
         Preset::Default => &[],

@@ -1,4 +1,4 @@
-//! What the footer and the help say of the keys, now: which ones work, and why the others do not.
+//! Builds the key hints for the footer and the help, including why a key is currently unavailable.
 
 use super::{Command, Key, KeyScope, bindings};
 use crate::console::blocks::to_open;
@@ -10,19 +10,20 @@ use crate::domain::run::{RunState, RunView};
 use crate::domain::time::Stamp;
 use crate::domain::window::Opening;
 
+/// A key and its description, as shown in the footer or the help.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hint {
     pub key: Option<Key>,
-    /// The keys as text (`N`, `j Down`).
+    /// The keys as display text, such as `N` or `j Down`.
     pub keys: String,
-    /// The word (footer) or the sentence (help).
+    /// The label in the footer, or the description in the help.
     pub word: String,
-    /// Why it would be refused now; drawn dimmed.
+    /// Why the key is currently unavailable, if it is. Such hints are dimmed.
     pub obstacle: Option<String>,
 }
 
-/// The footer, the most urgent keys first: those of the open run, then those of the pane. A run's keys that have
-/// nothing to act on are left out; a pane's keys stay, dimmed.
+/// Returns the footer hints, with the open run's keys before the pane's keys. Unavailable run keys are omitted, while
+/// unavailable pane keys are dimmed.
 pub fn footer(model: &Model) -> Vec<Hint> {
     bindings(model.setup.preset)
         .filter(|binding| !binding.word.is_empty() && binding.scope.holds(model.focus))
@@ -39,15 +40,15 @@ pub fn footer(model: &Model) -> Vec<Hint> {
         .collect()
 }
 
-/// The help: what works here and now comes first, then how to move, then the keys of other panes, then what would be refused,
-/// under the reason.
+/// Returns the help sections: keys available now, navigation keys, keys of other panes, and then unavailable keys
+/// grouped by reason.
 pub fn help(model: &Model) -> Vec<(String, Vec<Hint>)> {
     let mut sections: Vec<(String, Vec<Hint>)> =
         ["Here and now", "Move", "In other panes"].map(|title| (title.to_owned(), Vec::new())).into();
     let mut taken: Vec<Key> = Vec::new();
     for binding in bindings(model.setup.preset) {
         let is_here = binding.scope.holds(model.focus);
-        // a key that means something else here is not listed twice
+        // Skip keys that an earlier binding already uses.
         if binding.keys.iter().all(|key| taken.contains(key)) {
             continue;
         }
@@ -92,7 +93,7 @@ fn is_move(command: Command) -> bool {
     )
 }
 
-/// Why a command would be refused now, before its target is looked at; `None` when it may be tried.
+/// Returns why `command` is currently unavailable regardless of its target, or `None` if it can be attempted.
 pub fn obstacle(model: &Model, command: Command) -> Option<String> {
     use Command as C;
     match command {
@@ -123,7 +124,7 @@ pub fn obstacle(model: &Model, command: Command) -> Option<String> {
     }
 }
 
-/// Whether the maintenance window is closed, as the run saw it, and has not opened since.
+/// Returns whether the run found the maintenance window closed and it has not opened since.
 fn is_shut(run: &RunView, now: Stamp) -> bool {
     match &run.window {
         Opening::Closed { opens: Some(opens), .. } => now < opens.at,
@@ -142,7 +143,7 @@ fn run_obstacle(model: &Model, command: Command) -> Option<String> {
     match command {
         Command::Confirm if !matches!(run.state, S::Waiting | S::Paused) => no("no step waits for you"),
         Command::Automatic if run.automatic => no("it runs automatically already"),
-        // putting back waits for no window
+        // Undo steps do not wait for the maintenance window.
         Command::Automatic if is_shut(run, model.now) && !run.steps.iter().any(|view| view.is_undo) => {
             Some(run.window.words())
         }

@@ -1,7 +1,8 @@
-//! Keys and what they mean. The only room of the core that knows crossterm, and only its plain key data.
+//! Maps keys to commands. This is the only core module that depends on crossterm, and it uses only its key types.
 //!
-//! Lower case looks, upper case changes (the preset `k9s` also has k9s's lower-case letters for cordon, uncordon and
-//! drain; the dialog is the same). Footer and help are made from the same table as the keys.
+//! Lowercase keys are read-only and uppercase keys make changes. The `k9s` preset also binds k9s's lowercase keys for
+//! cordon, uncordon and drain, with the same confirmation dialog. The footer and the help are generated from the
+//! binding table.
 
 mod bindings;
 mod hints;
@@ -15,6 +16,7 @@ use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// A key code, without modifiers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
@@ -35,39 +37,45 @@ pub enum Code {
     Other,
 }
 
+/// A key press.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
     pub code: Code,
-    /// Control is held (or Alt: such keys mean nothing but are not text either).
+    /// Whether Control is held.
     pub ctrl: bool,
+    /// Whether the press comes from key auto-repeat.
     pub repeat: bool,
 }
 
 impl Key {
+    /// Creates a key press without modifiers.
     pub const fn of(code: Code) -> Self {
         Self { code, ctrl: false, repeat: false }
     }
 
+    /// Creates a press of the character `ch`.
     pub const fn char(ch: char) -> Self {
         Self::of(Code::Char(ch))
     }
 
+    /// Creates a press of Control and `ch`.
     pub const fn ctrl(ch: char) -> Self {
         Self { code: Code::Char(ch), ctrl: true, repeat: false }
     }
 
+    /// Marks the press as an auto-repeat.
     #[must_use]
     pub const fn repeated(mut self) -> Self {
         self.repeat = true;
         self
     }
 
-    /// Whether two presses are of the same key, repeating or not.
+    /// Returns whether both presses are of the same key, ignoring auto-repeat.
     pub fn is(self, other: Self) -> bool {
         self.code == other.code && self.ctrl == other.ctrl
     }
 
-    /// From the terminal's event; `None` for a release and for Alt with a character.
+    /// Converts a terminal event. Returns `None` for key releases and Alt combinations.
     pub fn from_event(event: KeyEvent) -> Option<Self> {
         if event.kind == KeyEventKind::Release || event.modifiers.contains(KeyModifiers::ALT) {
             return None;
@@ -113,7 +121,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// What a key or a line of the palette asks for.
+/// An action triggered by a key or from the command palette.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
@@ -123,7 +131,7 @@ pub enum Command {
     Up,
     Down,
     Top,
-    /// The last row; in the log: follow.
+    /// Moves to the last row, or follows the log.
     Bottom,
     PageUp,
     PageDown,
@@ -135,13 +143,15 @@ pub enum Command {
     Back,
     Sort,
     Reverse,
-    /// Copy the selected row's name (of a log line: its text).
+    /// Copies the name of the selected row, or the text of a log line.
     Copy,
+    /// Copies the open run's report as Markdown.
     Report,
     Mark,
     Details,
+    /// Lists the pods that the open run evicts, and their replacements.
     Moved,
-    /// Only what the cluster's Events tell, in the log.
+    /// Shows only Kubernetes Events in the log.
     Events,
     Record,
     Lock,
@@ -151,29 +161,37 @@ pub enum Command {
     Zoom,
     Quit,
     Run(Kind),
+    /// Shows why pods are blocked, and the remedies.
     Block,
     Story,
     #[serde(rename = "orphans")]
     Unfinished,
+    /// Opens a pending SSH prompt.
     Answer,
+    /// Checks which hosts need a reboot.
     Needs,
+    /// Extends the running step's timeout.
     Extend,
     Shell,
     Power,
     Confirm,
-    /// Go on by itself until something is not green.
+    /// Runs the remaining steps until one fails or warns.
     Automatic,
     Pause,
     HandOver,
     Retry,
     Skip,
+    /// Moves the current node to the end of the roll.
     Last,
     Abort,
+    /// Accepts a check that did not pass.
     Accept,
+    /// Changes the wait before the final check or between nodes.
     Settle,
 }
 
 impl Command {
+    /// Returns whether the command controls the open run.
     pub fn is_for_run(self) -> bool {
         matches!(
             self,
@@ -190,20 +208,23 @@ impl Command {
         )
     }
 
+    /// Returns whether the command starts or controls a run.
     pub fn changes(self) -> bool {
         self.is_for_run() || matches!(self, Self::Run(_))
     }
 }
 
+/// A set of key bindings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Preset {
     #[default]
     Default,
-    /// And `c`, `u`, `r` as in k9s.
+    /// The default bindings, plus `c`, `u` and `r` as in k9s.
     K9s,
 }
 
+/// Returns the command that `key` is bound to in the focused pane.
 pub fn command(preset: Preset, focus: Pane, key: Key) -> Option<Command> {
     bindings(preset)
         .find(|binding| binding.scope.holds(focus) && binding.keys.iter().any(|known| known.is(key)))

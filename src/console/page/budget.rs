@@ -1,4 +1,4 @@
-//! All that is known of a budget, and what it blocks.
+//! The details page for a PDB and what it blocks.
 
 use super::list;
 use crate::console::dialog::{Fact, FactTone};
@@ -8,6 +8,7 @@ use crate::domain::budget::{BudgetRow, UnhealthyPolicy};
 use crate::domain::pod::PodRow;
 use crate::domain::text::count;
 
+/// Returns the lines of a PDB's page.
 pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
     let mut facts = vec![verdict(row)];
     facts.extend(block_note(model, row).map(|words| Fact::toned(FactTone::Attention, "block", words)));

@@ -1,4 +1,4 @@
-//! All that is known of an etcd member.
+//! The details page for an etcd member.
 
 use super::{ago, list};
 use crate::console::dialog::{Fact, FactTone};
@@ -7,6 +7,7 @@ use crate::console::phase::quorum_words;
 use crate::domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 use crate::domain::text::bytes;
 
+/// Returns the lines of a member's page, or `None` if the member is unknown.
 pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {
     let all = model.known.cluster.etcd.as_ref()?;
     let has_it = |cluster: &&EtcdView| cluster.members.iter().any(|member| member.id == id);
@@ -36,7 +37,7 @@ pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {
     Some(facts)
 }
 
-/// Terms and revisions begin at 1: metrics need not tell them.
+/// Formats a term or revision. Both start at 1, so 0 means that the metrics did not report it.
 fn known(number: u64) -> String {
     if number == 0 { "unknown".to_owned() } else { number.to_string() }
 }

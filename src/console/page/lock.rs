@@ -1,4 +1,4 @@
-//! All that is known of the maintenance lock: who holds it, what the run does, since when, and what can be done about it.
+//! The details page for the maintenance lock: its holder, the run's progress and the available actions.
 
 use super::{ago, list};
 use crate::console::dialog::{Fact, FactTone};
@@ -10,6 +10,7 @@ use crate::domain::run::{StepState, StepView};
 use crate::domain::text::count;
 use crate::domain::time::brief;
 
+/// Returns the lines of the lock's page.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {
     let mut facts: Vec<Fact> = match &model.known.cluster.lock {
         Some(lock) => held(model, lock),
@@ -19,7 +20,7 @@ pub(super) fn facts(model: &Model) -> Vec<Fact> {
     facts
 }
 
-/// Nobody holds it, or it is not known whether somebody does.
+/// Describes a lock that is free or whose state is unknown.
 fn free(model: &Model) -> Fact {
     match model.known.cluster.trouble(KeptTable::Lock) {
         Some(report) => Fact::toned(FactTone::Bad, "lock", format!("unknown: {}", report.line())),
@@ -57,7 +58,7 @@ fn held(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     facts
 }
 
-/// What the run of another console or machine has done, and what it does; and how to go on with it.
+/// Describes the progress of another console's run and how to take it over.
 fn steps(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     let theirs = model.known.theirs.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id));
     let Some(run) = theirs else { return Vec::new() };
@@ -87,7 +88,7 @@ fn steps(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     facts
 }
 
-/// What runs have noted on nodes: the other half of what another console shows of itself.
+/// Lists the nodes that runs have cordoned, according to their annotations.
 fn notes(model: &Model) -> Vec<Fact> {
     let noted = model.known.cluster.nodes.values().filter_map(|row| {
         let note = row.cordon.as_ref().filter(|note| note.run.is_some())?;

@@ -1,4 +1,5 @@
-//! A node that did not come back: its last words, its power, and the ways on. Part of the page of the step that waits for it.
+//! Diagnostics for a node that has not come back: its last log lines, its power state and the available actions. Shown
+//! on the page of the step that waits for it.
 
 use super::ago;
 use crate::console::dialog::{Fact, FactTone};
@@ -10,6 +11,7 @@ use crate::domain::run::{Outcome, StepState, StepView};
 
 const LINES: usize = 6;
 
+/// Returns the diagnostics, or nothing unless the step is waiting for a reboot and is late or has failed.
 pub(super) fn facts(model: &Model, op: OpId, view: &StepView) -> Vec<Fact> {
     let has_failed = matches!(view.state, StepState::Ended(Outcome::Failed(_), _));
     let is_lost = matches!(view.step.kind, StepKind::Down | StepKind::Back)

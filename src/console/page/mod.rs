@@ -1,4 +1,4 @@
-//! All that is known of one thing, as labelled lines; computed when it is drawn, so that it stays true.
+//! Details pages, as lists of labeled lines. They are computed at render time, so they stay current.
 
 mod budget;
 mod etcd;
@@ -25,6 +25,7 @@ use crate::domain::remedy::Remedy;
 use crate::domain::run::RunState;
 use crate::domain::time::{Stamp, age, spoken};
 
+/// Returns the title of the page for `subject`.
 pub fn title(subject: &Subject) -> String {
     match subject {
         Subject::Node(node) => format!("node {node}"),
@@ -43,7 +44,7 @@ pub fn title(subject: &Subject) -> String {
     }
 }
 
-/// The lines of a page; one that says so when the thing is gone.
+/// Returns the lines of the page for `subject`, or a placeholder if it no longer exists.
 pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
     let facts = match subject {
         Subject::Node(name) => model.known.cluster.nodes.get(name).map(|row| node::facts(model, row)),
@@ -63,7 +64,7 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
     facts.unwrap_or_else(|| vec![Fact::toned(FactTone::Attention, "", "It does not exist any more")])
 }
 
-/// What a way out needs, costs and puts back; and why it cannot be taken here.
+/// Describes a remedy's preconditions, impact and undo action, and whether it must be applied manually.
 fn way(model: &Model, key: &BudgetKey, remedy: Remedy) -> Option<Vec<Fact>> {
     let offer = model.analysis(key)?.offer(remedy)?;
     let mut facts = vec![Fact::plain("way out", remedy.title())];
@@ -173,11 +174,12 @@ fn line(model: &Model, line: &LogLine) -> Vec<Fact> {
     facts
 }
 
-/// `3m12s ago`.
+/// Formats the time since `at`, as in `3m12s ago`.
 fn ago(model: &Model, at: Stamp) -> String {
     format!("{} ago", age(model.now.since(at)))
 }
 
+/// Creates one fact per line, with the label only on the first.
 fn list(tone: FactTone, label: &str, lines: impl IntoIterator<Item = String>) -> Vec<Fact> {
     let label = |at: usize| if at == 0 { label } else { "" };
     lines.into_iter().enumerate().map(|(at, text)| Fact::toned(tone, label(at), text)).collect()

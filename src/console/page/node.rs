@@ -1,4 +1,4 @@
-//! All that is known of a node.
+//! The details page for a node.
 
 use super::{ago, list};
 use crate::console::alarm::is_silent;
@@ -17,6 +17,7 @@ use crate::domain::time::{Stamp, brief, spoken};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Returns the lines of a node's page.
 pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let mut facts = vec![state(model, row)];
     facts.extend(away_facts(model, &row.name).filter(|_| is_silent(model, &row.name)));
@@ -57,7 +58,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
 
 const NAMED: usize = 3;
 
-/// When the pods of a node that is away are made anew elsewhere, the earliest first.
+/// Lists when the pods of a node that is not Ready will be evicted, earliest first.
 fn evictions(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let Some(since) = row.ready_since.filter(|_| !row.is_ready()) else { return Vec::new() };
     let pods = model.known.cluster.pods().on(&row.name);
@@ -79,7 +80,7 @@ fn evictions(model: &Model, row: &NodeRow) -> Vec<Fact> {
     list(FactTone::Attention, "pods leave", words.chain(stay.map(|words| format!("stay: {words}"))))
 }
 
-/// What is worth a look before its pods: how it is, what is wrong with it, how full it is.
+/// Returns the summary shown above a node's pods: its state, problems and resource requests.
 pub fn head(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let mut facts = vec![state(model, row)];
     facts.extend(away_facts(model, &row.name).filter(|_| is_silent(model, &row.name)));

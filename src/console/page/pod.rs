@@ -1,4 +1,4 @@
-//! All that is known of a pod: by the tables at once, by the API as soon as it has answered.
+//! The details page for a pod. Cached data is shown immediately, and further details once the API server responds.
 
 use super::{ago, list};
 use crate::console::dialog::{Fact, FactTone};
@@ -10,6 +10,7 @@ use crate::domain::pod::PodRow;
 use crate::domain::text::{bytes, count};
 use crate::domain::time::brief;
 
+/// Returns the lines of a pod's page, or `None` if the pod no longer exists.
 pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
     let row = model.known.cluster.pods().rows().get(key)?;
     let mut facts = vec![condition(model, row)];

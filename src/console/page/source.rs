@@ -1,10 +1,11 @@
-//! Why a source has nothing to show, in full: the panes have room for its beginning only.
+//! The details page for a data source. It shows in full why the source has no data, which the panes truncate.
 
 use super::{ago, list};
 use crate::console::dialog::{Fact, FactTone};
 use crate::console::model::Model;
 use crate::domain::feed::{Liveness, Source};
 
+/// Returns the lines of a data source's page.
 pub(super) fn facts(model: &Model, source: Source) -> Vec<Fact> {
     let mut facts = match model.known.sources.get(&source) {
         None | Some(Liveness::Connecting) => {

@@ -1,4 +1,4 @@
-//! All that is known of a step of a run.
+//! The details page for a step of a run.
 
 use super::{ago, list};
 use crate::console::dialog::{Fact, FactTone};
@@ -10,6 +10,7 @@ use crate::domain::probe::compare;
 use crate::domain::run::{Outcome, RunView, StepState, StepView};
 use crate::domain::time::brief;
 
+/// Returns the lines of a step's page, or `None` if the step does not exist.
 pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     let view = at_work(model.run(op)?, step)?;
     let step = &view.step;
@@ -30,7 +31,7 @@ pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     Some(facts)
 }
 
-/// The step itself; of a node's turn in a roll the one that failed, else the one that it is at.
+/// Returns the step at `index`. For a node run in a roll, returns its failed step or else its current one.
 fn at_work(run: &RunView, at: usize) -> Option<&StepView> {
     let child = run.roll.as_ref().and_then(|roll| roll.turn(at)).and_then(|turn| turn.child.as_deref());
     let Some(child) = child else { return run.steps.get(at) };

@@ -1,9 +1,10 @@
-//! All that happened in a rolling update since it began, the newest line first.
+//! The timeline page of a rolling update.
 
 use crate::console::dialog::{Fact, FactTone};
 use crate::console::model::Model;
 use crate::domain::rolling_update::Event;
 
+/// Returns the timeline's events, newest first.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {
     let timeline = &model.watch.rolling_update.timeline;
     let lines = timeline.iter().rev().map(|line| {

@@ -1,4 +1,4 @@
-//! All that is known of a node's turn in a rolling update, and then of the node.
+//! The details page for one node's progress in a rolling update, followed by the node's own details.
 
 use super::{ago, list, node};
 use crate::console::dialog::{Fact, FactTone};
@@ -7,6 +7,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::rolling_update::{Track, TurnPhase};
 use crate::domain::time::brief;
 
+/// Returns the lines of the page, or `None` if the rolling update does not track the node.
 pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
     let rolling_update = &model.watch.rolling_update;
     let track = rolling_update.track(name)?;

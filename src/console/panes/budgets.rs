@@ -1,4 +1,4 @@
-//! The disruption budgets, and the pods that they cover.
+//! The PodDisruptionBudget pane.
 
 use super::{About, Column, Fit};
 use crate::console::cell::{Cell, Shown, Tone, or_none, say};
@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 type Of = Column<BudgetRow>;
 
+/// The columns of the PDB table.
 pub const COLUMNS: &[Of] = &[
     Of::new("BUDGET", Fit::name(16, 48), |_, row| say(Tone::Strong, row.key.to_string()))
         .found(&["name"], |_, row| vec![row.key.name.to_string(), row.key.to_string()])
@@ -41,6 +42,7 @@ pub const COLUMNS: &[Of] = &[
         .found(&["namespace", "ns"], |_, row| vec![row.key.namespace.to_string()]),
 ];
 
+/// Counts the PDBs that block a drain and those that never allow a disruption.
 pub(super) fn about(model: &Model) -> About<'_> {
     let known = model.known.cluster.budgets();
     let (blocking, never) =
@@ -60,7 +62,7 @@ pub(super) fn about(model: &Model) -> About<'_> {
     }
 }
 
-/// 0 = never allows, 1 = allows nothing now, 2 = has room.
+/// Ranks a PDB: 0 if it never allows a disruption, 1 if it allows none now, and 2 otherwise.
 fn urgency(row: &BudgetRow) -> i64 {
     match row.allowed {
         _ if row.never_allows().is_some() => 0,
@@ -69,7 +71,7 @@ fn urgency(row: &BudgetRow) -> i64 {
     }
 }
 
-/// Figures of an older spec are drawn, but not as if they counted.
+/// Mutes the figures of a PDB whose status is out of date.
 fn tone(row: &BudgetRow) -> Tone {
     if row.is_current() { Tone::Text } else { Tone::Muted }
 }
@@ -87,22 +89,24 @@ fn allows(model: &Model, row: &BudgetRow) -> Shown {
     }
 }
 
-/// What the rows alone say of a budget and its pods; `None` = the pods are not known.
+/// Collects facts about a PDB and its pods from cached rows, or returns `None` if the pods are not loaded.
 fn facts(model: &Model, budget: &BudgetRow) -> Option<BudgetFacts> {
     let cluster = &model.known.cluster;
     cluster.has(KeptTable::Pods).then(|| BudgetFacts::from_state(budget, cluster, model.now))
 }
 
-/// Why a budget blocks, in the fewest words, by the rows alone; `None` = it blocks nothing now, or the pods are not known.
+/// Briefly describes why a PDB blocks eviction, using cached rows. Returns `None` if it blocks nothing or the pods are
+/// not loaded.
 pub fn block_note(model: &Model, budget: &BudgetRow) -> Option<String> {
     note(&facts(model, budget)?)
 }
 
-/// Whether waiting helps at a budget that blocks; `None` = it blocks nothing now, or that is not known.
+/// Returns whether waiting helps for a blocking PDB, or `None` if it blocks nothing or the pods are not loaded.
 pub fn waiting(model: &Model, budget: &BudgetRow) -> Option<Waiting> {
     detect(&facts(model, budget)?).first().map(|finding| finding.waiting)
 }
 
+/// Counts the pods that a PDB covers on each node.
 pub fn budget_nodes(model: &Model, budget: &BudgetRow) -> BTreeMap<NodeName, usize> {
     let mut nodes = BTreeMap::new();
     for node in model.known.cluster.covered(budget).filter_map(|pod| pod.node.as_ref()) {
@@ -111,7 +115,7 @@ pub fn budget_nodes(model: &Model, budget: &BudgetRow) -> BTreeMap<NodeName, usi
     nodes
 }
 
-/// On which nodes its pods are; more than one pod on a node is counted.
+/// Lists the nodes that run the PDB's pods, with a count if there are several on one node.
 fn nodes(model: &Model, row: &BudgetRow) -> Cell {
     if !model.known.cluster.has(KeptTable::Pods) {
         return say(Tone::Unknown, model.glyphs().unknown);
@@ -123,7 +127,7 @@ fn nodes(model: &Model, row: &BudgetRow) -> Cell {
     or_none(model.glyphs(), Tone::Text, words.collect::<Vec<_>>().join(", "))
 }
 
-/// Why it blocks, in one line; what makes its figures worthless, what is on its way.
+/// Shows why the PDB blocks eviction, that its status is stale, or how many of its pods are being evicted.
 fn notes(model: &Model, row: &BudgetRow) -> Cell {
     let tone = if model.in_the_way.contains(&row.key) { Tone::Warn } else { Tone::Text };
     if let Some(note) = block_note(model, row).or_else(|| row.never_allows()) {

@@ -1,4 +1,4 @@
-//! A column of a pane: all that there is to say of it, in one row of a table.
+//! Declarative table columns. One definition holds a column's title, width, cell, filter values and sort key.
 
 use crate::console::cell::Cell;
 use crate::console::filter::Filter;
@@ -6,10 +6,10 @@ use crate::console::list::ListState;
 use crate::console::model::Model;
 use std::cmp::Reverse;
 
-/// How much room a column takes, and when it gives way.
+/// The width constraints of a column, and its priority when space runs out.
 #[derive(Debug, Clone, Copy)]
 pub struct Fit {
-    /// 0 is never dropped; the highest goes first.
+    /// Columns with the highest value are dropped first. A column with 0 is never dropped.
     pub rank: u8,
     pub min: u16,
     pub max: u16,
@@ -18,34 +18,36 @@ pub struct Fit {
 }
 
 impl Fit {
-    /// Shrinks down to `min` and grows up to `max`.
+    /// Creates a width that shrinks to `min` and grows to `max`.
     pub const fn cut(rank: u8, min: u16, max: u16) -> Self {
         Self { rank, min, max, right: false, middle: false }
     }
 
-    /// As wide as its widest cell, or not there at all.
+    /// Creates a width that fits the widest cell. The column is dropped rather than truncated.
     pub const fn whole(rank: u8) -> Self {
         Self::cut(rank, u16::MAX, u16::MAX)
     }
 
+    /// Creates a right-aligned width that fits the widest cell.
     pub const fn right(rank: u8) -> Self {
         Self { right: true, ..Self::whole(rank) }
     }
 
-    /// Cut in the middle: names, which differ at both ends.
+    /// Creates a width for names, which are truncated in the middle because they differ at both ends.
     pub const fn name(min: u16, max: u16) -> Self {
         Self { middle: true, ..Self::cut(0, min, max) }
     }
 }
 
-/// What rows are sorted by: a number, and where that is equal a text.
+/// A row's sort key: a number, with text to break ties.
 pub type Rank = (i64, String);
 
+/// A column of a table whose rows have type `R`.
 pub struct Column<R: 'static> {
     pub title: &'static str,
     pub fit: Fit,
     pub cell: fn(&Model, &R) -> Cell,
-    /// Its words in `:sort` and before the colon of a filter; the first is its name.
+    /// The names that `:sort` and `name:value` filters accept. The first is canonical.
     pub words: &'static [&'static str],
     values: fn(&Model, &R) -> Vec<String>,
     rank: Option<fn(&Model, &R) -> Rank>,
@@ -56,31 +58,35 @@ impl<R> Column<R> {
         Self { title, fit, cell, words: &[], values: |_, _| Vec::new(), rank: None }
     }
 
+    /// Sets the column's names and the values that filters match.
     #[must_use]
     pub const fn found(self, words: &'static [&'static str], values: fn(&Model, &R) -> Vec<String>) -> Self {
         Self { words, values, ..self }
     }
 
+    /// Makes the column sortable by `sort_key`.
     #[must_use]
     pub const fn sorted(self, rank: fn(&Model, &R) -> Rank) -> Self {
         Self { rank: Some(rank), ..self }
     }
 
+    /// Returns the column's canonical name, or an empty string if it has none.
     pub fn word(&self) -> &'static str {
         self.words.first().copied().unwrap_or_default()
     }
 }
 
-/// The words that a pane can be sorted by.
+/// Returns the names of the sortable columns.
 pub fn orders<R>(columns: &[Column<R>]) -> Vec<&'static str> {
     columns.iter().filter(|column| column.rank.is_some()).map(Column::word).collect()
 }
 
+/// Joins the filter values of all columns of `row`.
 pub fn text<R>(model: &Model, columns: &[Column<R>], row: &R) -> String {
     columns.iter().flat_map(|column| (column.values)(model, row)).collect::<Vec<_>>().join(" ")
 }
 
-/// The rows that pass the filter, in the chosen order; those that are alike stay as they come.
+/// Filters `rows` and sorts them in the selected order. The sort is stable.
 pub fn visible<'m, R, K: Ord>(
     model: &Model,
     columns: &[Column<R>],
@@ -98,7 +104,7 @@ pub fn visible<'m, R, K: Ord>(
     }
     let order = columns.iter().find(|column| column.word() == list.query.sort).and_then(|column| column.rank);
     match order {
-        // they come by name
+        // The rows are already sorted by name.
         _ if list.query.sort == "name" && list.query.descending => rows.reverse(),
         Some(rank) if list.query.descending => rows.sort_by_cached_key(|row| Reverse(rank(model, row))),
         Some(rank) => rows.sort_by_cached_key(|row| rank(model, row)),

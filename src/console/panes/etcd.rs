@@ -1,4 +1,4 @@
-//! The etcd members.
+//! The etcd members pane.
 
 use super::{About, Column, Fit};
 use crate::console::cell::{Cell, Shown, Tone, say};
@@ -11,6 +11,7 @@ use crate::domain::time::brief;
 
 type Of = Column<MemberRow>;
 
+/// The columns of the member table.
 pub const COLUMNS: &[Of] = &[
     Of::new("MEMBER", Fit::name(10, 32), |model, row| say(Tone::Strong, name(model, row)))
         .found(&["name", "node"], |_, row| {
@@ -66,6 +67,7 @@ pub const COLUMNS: &[Of] = &[
     }),
 ];
 
+/// Summarizes the quorum and any cluster-wide problem.
 pub(super) fn about(model: &Model) -> About<'_> {
     let view = model.known.cluster.etcd.as_ref();
     let margin = quorum_summary(model, false).map(|words| (quorum_tone(model), words));
@@ -86,7 +88,7 @@ fn trouble(view: &EtcdView) -> Option<String> {
     known.or_else(|| is_leaderless.then(|| view.leaderless()))
 }
 
-/// The largest first, and last what is not known.
+/// Returns a key that sorts the largest values first and unknown values last.
 fn most(number: Option<u64>) -> (i64, String) {
     (number.map_or(i64::MAX, |number| -i64::try_from(number).unwrap_or(i64::MAX)), String::new())
 }
@@ -111,6 +113,7 @@ fn cluster<'m>(model: &'m Model, row: &MemberRow) -> Option<&'m EtcdView> {
     clusters.find(|cluster| cluster.members.iter().any(|member| member.id == row.id))
 }
 
+/// Returns a member's health. For an unreachable member, includes the time since it last responded.
 pub(super) fn health(model: &Model, row: &MemberRow) -> Shown {
     let glyphs = model.glyphs();
     let answered = row.status.as_ref().map(|status| format!(" {}", brief(model.now.since(status.at))));
@@ -125,6 +128,7 @@ pub(super) fn health(model: &Model, row: &MemberRow) -> Shown {
     }
 }
 
+/// Returns a cell that shows whether a member is the leader, a learner or a voter.
 pub(super) fn role(leads: bool, row: &MemberRow) -> Cell {
     match (leads, row.learner) {
         (true, _) => say(Tone::Strong, "leader"),

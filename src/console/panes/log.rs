@@ -1,12 +1,17 @@
-//! Log lines, filtered; always in the order in which they came. Without a filter an event is one line: of Kubernetes' own Events
-//! only warnings, and of those that repeat only the last.
+//! The log pane, which shows lines in arrival order.
+//!
+//! Without a filter, Kubernetes Events appear only if they are warnings, and only the latest of each repeating Event is
+//! shown.
 
 use crate::console::filter::Filter;
 use crate::console::model::Model;
 use crate::domain::log::{Level, LogLine, Origin};
 use std::collections::BTreeSet;
 
-/// The console tells of nodes itself; a pod that goes again and again for the same reason is one matter, whatever its last name.
+/// Returns whether a line appears in the unfiltered log.
+///
+/// Node Events that the console already reports are hidden. Events with the same reason are deduplicated across pods
+/// whose names differ only in their last segment.
 fn is_news<'l>(line: &'l LogLine, seen: &mut BTreeSet<(&'l str, &'l str)>) -> bool {
     if line.origin != Origin::Event {
         return true;
@@ -19,6 +24,7 @@ fn is_news<'l>(line: &'l LogLine, seen: &mut BTreeSet<(&'l str, &'l str)>) -> bo
 
 const TOLD: [&str; 2] = ["NodeNotReady", "Rebooted"];
 
+/// Returns the lines that pass the filter, with their sequence numbers.
 pub fn visible_log(model: &Model) -> Vec<(u64, &LogLine)> {
     let filter = Filter::parse(&model.lists.log.query.filter, &["node", "op", "level", "from"]);
     if !filter.is_empty() {
@@ -35,6 +41,7 @@ pub fn visible_log(model: &Model) -> Vec<(u64, &LogLine)> {
     lines
 }
 
+/// Returns the text of a line that plain filter terms match.
 pub(super) fn words(line: &LogLine) -> String {
     let node = line.node.as_ref().map_or("", |node| node.as_str());
     let op = line.op.map(|op| op.to_string()).unwrap_or_default();
@@ -45,7 +52,7 @@ fn named(line: &LogLine, key: &str) -> Vec<String> {
     match key {
         "node" => line.node.iter().map(|node| node.0.clone().into()).collect(),
         "op" => line.op.iter().flat_map(|op| [op.0.to_string(), op.to_string()]).collect(),
-        // `level:warn` shows errors too
+        // `level:warn` also matches errors.
         "level" => match line.level {
             Level::Info => vec!["info".to_owned()],
             Level::Warn => vec!["info".to_owned(), "warn".to_owned()],

@@ -1,5 +1,7 @@
-//! What the panes list: a file for each, with a table of its columns. Heading, width, cell, order and filter word of a column are one
-//! row of that table, and nothing else has to know of it.
+//! The contents of the list panes, with one module per pane.
+//!
+//! Each module defines a table of columns. A column's title, width, cell, sort key and filter names all live in that
+//! table.
 
 mod budgets;
 mod column;
@@ -28,17 +30,18 @@ use crate::domain::node::NodeRow;
 use crate::domain::rolling_update::Track;
 use crate::domain::text::natural;
 
-/// What a pane says of all its rows together.
+/// A summary of all rows in a pane.
 pub struct About<'m> {
     pub source: Source,
-    /// The table that has to be listed first, and how many rows it has.
+    /// The table that must be loaded first, and its number of rows.
     pub table: Option<(KeptTable, usize)>,
-    /// What is not in order, counted.
+    /// Counts of the rows that need attention.
     pub counts: Vec<(Tone, String)>,
     pub empty: &'m str,
     pub below: Option<String>,
 }
 
+/// Returns the summary of `pane`, or `None` if that pane has none.
 pub fn about(model: &Model, pane: Pane) -> Option<About<'_>> {
     match pane {
         Pane::Nodes => Some(nodes::about(model)),
@@ -48,7 +51,7 @@ pub fn about(model: &Model, pane: Pane) -> Option<About<'_>> {
     }
 }
 
-/// What a pane can be sorted by, in the order of the key `s`.
+/// Returns the columns that `pane` can be sorted by, in the order that `s` cycles through them.
 pub fn orders_of(pane: Pane) -> Vec<&'static str> {
     match pane {
         Pane::Nodes => orders(NODES),
@@ -59,10 +62,12 @@ pub fn orders_of(pane: Pane) -> Vec<&'static str> {
     }
 }
 
+/// Returns the filtered and sorted nodes.
 pub fn visible_nodes(model: &Model) -> Vec<&NodeRow> {
     visible(model, NODES, &model.lists.nodes, model.known.cluster.nodes_in_order())
 }
 
+/// Returns the filtered and sorted etcd members.
 pub fn visible_members(model: &Model) -> Vec<&MemberRow> {
     let etcd = model.known.cluster.etcd.iter();
     let mut rows: Vec<&MemberRow> = etcd.flat_map(|etcd| etcd.all_members()).collect();
@@ -70,11 +75,13 @@ pub fn visible_members(model: &Model) -> Vec<&MemberRow> {
     visible(model, MEMBERS, &model.lists.etcd, rows)
 }
 
+/// Returns the filtered and sorted PDBs.
 pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
     visible(model, BUDGETS, &model.lists.budgets, model.known.cluster.budgets().values().collect())
 }
 
-/// The nodes of a roll and those that came in addition; without a roll only those that are or were serviced.
+/// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
+/// maintenance.
 pub fn visible_tracks(model: &Model) -> Vec<&Track> {
     let roll = &model.watch.rolling_update;
     let mut rows: Vec<&Track> = if roll.is_roll() {
@@ -86,7 +93,7 @@ pub fn visible_tracks(model: &Model) -> Vec<&Track> {
     visible(model, TRACKS, &model.lists.rolling_update, rows)
 }
 
-/// The place of the selected row among the visible rows of a pane; `None` = none is selected.
+/// Returns the index of the selected row among the visible rows of `pane`, if there is one.
 pub fn selected(model: &Model, pane: Pane) -> Option<usize> {
     let lists = &model.lists;
     match pane {
@@ -106,27 +113,32 @@ pub fn selected(model: &Model, pane: Pane) -> Option<usize> {
     }
 }
 
+/// Returns the names of the visible nodes.
 pub fn node_keys(model: &Model) -> Vec<NodeName> {
     visible_nodes(model).into_iter().map(|row| row.name.clone()).collect()
 }
 
+/// Returns the names of the visible nodes in the rolling update pane.
 pub fn track_keys(model: &Model) -> Vec<NodeName> {
     visible_tracks(model).into_iter().map(|track| track.name.clone()).collect()
 }
 
+/// Returns the IDs of the visible etcd members.
 pub fn member_keys(model: &Model) -> Vec<u64> {
     visible_members(model).into_iter().map(|row| row.id).collect()
 }
 
+/// Returns the keys of the visible PDBs.
 pub fn budget_keys(model: &Model) -> Vec<BudgetKey> {
     visible_budgets(model).into_iter().map(|row| row.key.clone()).collect()
 }
 
+/// Returns the sequence numbers of the visible log lines.
 pub fn line_keys(model: &Model) -> Vec<u64> {
     visible_log(model).into_iter().map(|(number, _)| number).collect()
 }
 
-/// Whether a word (in lower case) stands in some row of a pane, where its filter looks.
+/// Returns whether the lowercase `term` occurs in the searchable text of any row of `pane`.
 pub fn mentions(model: &Model, pane: Pane, word: &str) -> bool {
     fn any<'m, R: 'static>(
         model: &Model,

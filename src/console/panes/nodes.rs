@@ -1,4 +1,4 @@
-//! The nodes.
+//! The nodes pane.
 
 use super::{About, Column, Fit};
 use crate::console::cell::{Cell, Shown, Tone, or_none, say, since};
@@ -16,6 +16,7 @@ const OLD: Duration = Duration::from_mins(10);
 
 type Of = Column<NodeRow>;
 
+/// The columns of the node table.
 pub const COLUMNS: &[Of] = &[
     Of::new("NAME", Fit::name(14, 48), |_, row| say(Tone::Strong, row.name.as_str()))
         .found(&["name", "node"], |_, row| vec![row.name.to_string()])
@@ -54,7 +55,7 @@ pub const COLUMNS: &[Of] = &[
         .sorted(|_, row| (0, row.version.clone())),
     Of::new("REBOOT", Fit::whole(3), need),
     Of::new("NOTES", Fit::cut(3, 16, 90), notes).found(&["pressure"], |_, row| row.pressure.clone()),
-    // beside the boot it would look like a contradiction; the node's page has it
+    // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
     Of::new("AGE", Fit::right(8), |_, _| Cell::new())
         .found(&["age"], |_, _| Vec::new())
         .sorted(|_, row| latest(row.created)),
@@ -64,6 +65,7 @@ pub const COLUMNS: &[Of] = &[
         .found(&["os"], |_, row| vec![row.os_image.clone()]),
 ];
 
+/// Counts the nodes that are down, cordoned or marked.
 pub(super) fn about(model: &Model) -> About<'_> {
     let known = &model.known;
     let count = |is_it: fn(&NodePhase, &NodeRow) -> bool| {
@@ -88,12 +90,12 @@ pub(super) fn about(model: &Model) -> About<'_> {
     }
 }
 
-/// The latest first, and last what is not known.
+/// Returns a key that sorts the newest times first and unknown times last.
 fn latest(at: Option<Stamp>) -> (i64, String) {
     (at.map_or(i64::MAX, |at| -at.0), String::new())
 }
 
-/// How many pods are bound to a node (ended ones count too, as in `kubectl describe node`); `None` = not known yet.
+/// Returns the number of pods bound to a node, or `None` if the pods are not loaded. Finished pods are included.
 pub fn pods_on(model: &Model, node: &NodeName) -> Option<usize> {
     let known = &model.known;
     known.cluster.has(KeptTable::Pods).then(|| known.cluster.pods().on(node).len())
@@ -131,7 +133,7 @@ fn pods(model: &Model, row: &NodeRow) -> Cell {
     }
 }
 
-/// The etcd member on the node: `leader`, or what it is; empty where there is none.
+/// Shows the role of the node's etcd member, or its health if it has a problem. Empty if the node has no member.
 fn etcd(model: &Model, row: &NodeRow) -> Cell {
     let Some(view) = &model.known.cluster.etcd else {
         return if row.is_control_plane() { say(Tone::Unknown, model.glyphs().unknown) } else { Cell::new() };
@@ -146,7 +148,7 @@ fn etcd(model: &Model, row: &NodeRow) -> Cell {
     }
 }
 
-/// Whether the host needs a reboot; empty until somebody has asked.
+/// Shows whether the host needs a reboot. Empty until a check has been requested.
 fn need(model: &Model, row: &NodeRow) -> Cell {
     let (known, glyphs) = (&model.known, model.glyphs());
     if known.asked_need.contains(&row.name) {
@@ -180,7 +182,7 @@ fn notes(model: &Model, row: &NodeRow) -> Cell {
     for mark in &row.foreign_locks {
         notes.push((if mark.meaning.is_in_use() { Tone::Warn } else { Tone::Muted }, mark.to_string()));
     }
-    // how long the kubelet has been silent, while the state still says Ready
+    // Report a late heartbeat even while the node is still Ready.
     if let Some(age) = late(model, row) {
         notes.push((Tone::Unknown, format!("{} no heartbeat for {}", glyphs.unknown, brief(age))));
     }

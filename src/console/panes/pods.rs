@@ -1,4 +1,4 @@
-//! Pods, as lists over the panes have them.
+//! The columns of the pod list overlay.
 
 use super::{Column, Fit};
 use crate::console::cell::{Cell, Shown, Tone, say, since};
@@ -7,6 +7,7 @@ use crate::domain::pod::{PodPhase, PodRow};
 
 type Of = Column<PodRow>;
 
+/// The columns of the pod table.
 pub const COLUMNS: &[Of] = &[
     Of::new("NAME", Fit::name(38, 70), |_, pod| say(Tone::Text, pod.key.to_string()))
         .found(&["name"], |_, pod| vec![pod.key.name.to_string(), pod.key.to_string()])
@@ -46,7 +47,8 @@ fn owner(pod: &PodRow) -> Vec<String> {
     pod.owner.iter().flat_map(|owner| [owner.kind.to_string(), owner.name.to_string()]).collect()
 }
 
-/// What a pod is, as kubectl says it, and how urgent: 0 = broken, 1 = on its way, 2 = well, 3 = ended well.
+/// Returns a pod's urgency and its kubectl-style status. The urgency is 0 for broken, 1 for in transition, 2 for
+/// healthy and 3 for completed.
 pub fn state(pod: &PodRow) -> (u8, &str) {
     match (pod.deleting, &pod.waiting, pod.phase) {
         (Some(_), ..) => (1, "Terminating"),

@@ -1,4 +1,4 @@
-//! The nodes of a rolling update.
+//! The rolling update pane, with one row per node.
 
 use super::{Column, Fit};
 use crate::console::cell::{Cell, Shown, Tone, say};
@@ -8,6 +8,7 @@ use crate::domain::time::age;
 
 type Of = Column<Track>;
 
+/// The columns of the rolling update table.
 pub const COLUMNS: &[Of] = &[
     Of::new("NODE", Fit::name(10, 48), |_, track| say(Tone::Strong, track.name.to_string()))
         .found(&["name", "node"], |_, track| vec![track.name.to_string()])
@@ -37,8 +38,8 @@ pub const COLUMNS: &[Of] = &[
         .found(&["version"], |_, track| vec![track.now.version.clone(), track.now.kernel.clone()]),
 ];
 
-/// What failed, what is at work (the first that began first), what is to come, what is done (the latest first), and then nodes that
-/// came in addition.
+/// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes, finished nodes
+/// (latest first) and extra nodes.
 fn urgency(track: &Track) -> i64 {
     const GROUP: i64 = 1 << 50;
     let group = match track.phase {

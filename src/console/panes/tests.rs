@@ -1,4 +1,4 @@
-//! Tests of what the panes list.
+//! Tests for sorting and filtering the rows of each pane.
 
 use super::*;
 use crate::console::samples;

@@ -1,7 +1,7 @@
-//! A recording as a file: JSON lines. First what it is, then the state at the beginning, then one line for each message.
+//! Reads and writes recordings as JSON Lines: a header, the initial model, then one line per message.
 //!
-//! Every text passes [`scrub`] on its way into the file, and a text under the name of a secret (a label
-//! `db-password: …`) goes entirely.
+//! Every string is passed through `scrub` before it is written. String values whose key looks like a secret, such as a
+//! `db-password` label, are removed entirely.
 
 use super::{Recorded, Recording};
 use crate::console::model::Model;
@@ -13,27 +13,34 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The version of the format. A file of another one is refused, and so is one of another pitstop: its `update` may
-/// make other screens of the same messages.
+/// The version of the file format. Recordings with any other version are rejected, because another release's `update`
+/// may render the same messages differently.
 pub const VERSION: u32 = 1;
 
-/// Free text shorter than this is not looked for in other texts.
+/// Typed text with fewer characters than this is not redacted from other strings.
 const SHORT: usize = 4;
 
+/// The first line of a recording.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
+    /// The version of the file format.
     pub pitstop_recording: u32,
+    /// The version of pitstop that wrote the file.
     pub program: String,
+    /// When the file was written.
     pub at: Stamp,
+    /// The number of recorded messages, used to detect truncation.
     pub messages: usize,
 }
 
+/// The second line of a recording, which holds the initial model.
 #[derive(Serialize, Deserialize)]
 struct Start<M> {
     start: M,
 }
 
 impl Recording {
+    /// Serializes the recording with secrets redacted, using `at` as the time in the header.
     pub fn write(&self, at: Stamp) -> Result<String, Report> {
         let header = Header {
             pitstop_recording: VERSION,
@@ -49,6 +56,9 @@ impl Recording {
         Ok(text)
     }
 
+    /// Parses a recording.
+    ///
+    /// Fails if `text` is not a recording, has another format version, is malformed or is truncated.
     pub fn read(text: &str) -> Result<(Header, Self), Report> {
         let refused = |words: String| Report::new(FailureKind::Local, words);
         let mut lines = text.lines().enumerate();
@@ -83,7 +93,7 @@ impl Recording {
     }
 }
 
-/// Who else is at work stood beside the roll at first; it belongs to the cluster.
+/// Moves `actors` from `watch`, where older recordings stored it, to the cluster state.
 fn with_actors_moved(start: &str) -> serde_json::Result<Vec<u8>> {
     let mut start: Value = serde_json::from_str(start)?;
     let was = start.pointer_mut("/start/watch/actors").map(Value::take);
@@ -99,7 +109,7 @@ fn line(what: &impl Serialize, typed: &BTreeSet<String>) -> Result<String, Repor
     let unwritable = |error: serde_json::Error| {
         Report::new(FailureKind::Unexpected, format!("the recording cannot be written as JSON: {error}"))
     };
-    // not by `to_value`, which would be compiled for every type of the model beside the writer of text
+    // Avoid `to_value`, which would instantiate a second serializer for every type in the model.
     let text = serde_json::to_vec(what).map_err(unwritable)?;
     let mut value: Value = serde_json::from_slice(&text).map_err(unwritable)?;
     clear(&mut value, typed);

@@ -1,8 +1,8 @@
-//! What was typed or pasted, without what may be a secret.
+//! Masks typed and pasted text that might be a secret before it is recorded.
 //!
-//! The rule: typed text is kept only as far as it names something that the recording holds anyway (a command's word, a
-//! node, a word of a row); every other character becomes [`DOT`]. Of a typed confirmation only is kept whether each
-//! character was the right one. Lengths stay, so that Backspace does the same when it is played.
+//! Text is kept only while it matches something the recording contains anyway, such as a command, a node name or a word
+//! in a row. Every other character becomes `MASK_CHAR`. For a typed confirmation, only whether each character was
+//! correct is kept. Lengths are preserved so that Backspace has the same effect on replay.
 
 use crate::console::dialog::entry::QuestionPurpose;
 use crate::console::dialog::{Confirm, Dialog};
@@ -16,13 +16,15 @@ use crate::console::tail::News;
 use crate::domain::guard::ConfirmLevel;
 use crate::domain::time::Stamp;
 
-/// Stands for a character that is not kept.
+/// The placeholder for a masked character.
 const DOT: char = '•';
 
+/// The text field that has focus.
 enum MaskedText<'m> {
+    /// A confirmation dialog and the name it expects.
     Name(&'m Confirm, &'m str),
     Line(&'m str),
-    /// Free text for a run: a reason, or a time.
+    /// Free text, such as a reason. The flag is `true` if the field takes a duration.
     Free(bool),
     Filter(Pane, &'m str),
 }
@@ -41,11 +43,12 @@ fn field(model: &Model) -> Option<MaskedText<'_>> {
     }
 }
 
+/// Converts `msg` to the event to record, masking typed text and container logs.
 pub(super) fn mask(model: &Model, msg: &Msg) -> RecordedEvent {
     match msg {
         Msg::Key(key, at) => mask_key(model, *key, *at),
         Msg::Paste(text) => RecordedEvent::Msg(Msg::Paste(mask_paste(model, text))),
-        // what applications write is not ours to pass on
+        // Container logs belong to the application and are never recorded.
         Msg::Heard(reading, News::Lines(lines)) => {
             let hidden = vec!["(logs are not recorded)".to_owned(); lines.len()];
             RecordedEvent::Msg(Msg::Heard(*reading, News::Lines(hidden)))
@@ -60,14 +63,14 @@ fn mask_key(model: &Model, key: Key, at: Stamp) -> RecordedEvent {
     let hidden = || RecordedEvent::Msg(Msg::Key(Key { code: Code::Char(DOT), ..key }, at));
     match field(model) {
         None => plain,
-        // there Space turns a switch, and a key that repeats types nothing
+        // In this dialog Space toggles an option and repeated keys are ignored.
         Some(MaskedText::Name(..)) if ch == ' ' || key.repeat => plain,
-        // a letter that answers instead of a name
+        // The key is a one-letter answer rather than part of a name.
         Some(MaskedText::Name(confirm, _)) if is_answer(confirm, ch) => plain,
         Some(MaskedText::Name(confirm, wanted)) => {
             RecordedEvent::Typed { is_right: next(confirm, wanted) == Some(ch), at }
         }
-        // a time is made of digits and its units
+        // Keep only the digits and unit suffixes of a duration.
         Some(MaskedText::Free(is_time)) => {
             if is_time && (ch.is_ascii_digit() || "hmsd".contains(ch)) {
                 plain
@@ -96,11 +99,13 @@ fn is_answer(confirm: &Confirm, ch: char) -> bool {
     confirm.level == ConfirmLevel::Key && confirm.prompt.typed.is_empty() && matches!(ch, 'y' | 'n' | 'q')
 }
 
-/// The character that a question waits for; `None` when what is typed is wrong already.
+/// Returns the next character of the expected name, or `None` if the input is complete or already wrong.
 fn next(confirm: &Confirm, wanted: &str) -> Option<char> {
     wanted.strip_prefix(confirm.prompt.typed.as_str())?.chars().next()
 }
 
+/// Rebuilds the key message for a recorded confirmation character: the expected character if it was correct, and
+/// `MASK_CHAR` otherwise.
 pub(super) fn typed(model: &Model, is_right: bool, at: Stamp) -> Msg {
     let right = match field(model) {
         Some(MaskedText::Name(confirm, wanted)) if is_right => next(confirm, wanted),
@@ -121,7 +126,7 @@ fn mask_paste(model: &Model, text: &str) -> String {
     if is_known { line.to_owned() } else { dots(line) }
 }
 
-/// Free text that is about to be sent off, in full: wherever it comes back, it is not written.
+/// Returns the free text that `msg` submits, if any, so that it can be redacted wherever it reappears.
 pub(super) fn free_text(model: &Model, msg: &Msg) -> Option<String> {
     let Msg::Key(Key { code: Code::Enter, .. }, _) = msg else { return None };
     match model.dialog() {
@@ -132,6 +137,7 @@ pub(super) fn free_text(model: &Model, msg: &Msg) -> Option<String> {
     }
 }
 
+/// Masks the text that is currently typed into the filters and dialogs of `model`.
 pub(super) fn hide_typed(model: &mut Model) {
     for pane in Pane::ALL {
         let text = model.lists.query(pane).filter.clone();
@@ -171,6 +177,7 @@ fn dots(text: &str) -> String {
     text.chars().map(|ch| if ch.is_whitespace() { ch } else { DOT }).collect()
 }
 
+/// Returns `true` if `line` is empty or matches a command, and is therefore safe to record.
 fn names(model: &Model, line: &str) -> bool {
     let text = line.trim_start().trim_start_matches(':');
     match text.split_once(char::is_whitespace) {
@@ -179,10 +186,12 @@ fn names(model: &Model, line: &str) -> bool {
     }
 }
 
-/// The names of columns that filters take.
+/// The column names accepted in filters.
 const KEYS: [&str; 12] =
     ["name", "node", "op", "state", "phase", "role", "roles", "version", "etcd", "namespace", "ns", "kernel"];
 
+/// Returns `true` if every term of `text` is filter syntax or occurs in the pane's rows, and is therefore safe to
+/// record.
 fn finds(model: &Model, pane: Pane, text: &str) -> bool {
     const OWN: [&str; 11] = [
         "node:",

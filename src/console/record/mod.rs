@@ -1,10 +1,11 @@
-//! What the console was told, kept so that it can be written to a file and played again: the state at some time, and
-//! every message since.
+//! Records the console's messages so that a session can be saved and replayed.
 //!
-//! [`update`](super::update::update) is deterministic, so the state and its messages give the same screens again. The
-//! memory is bounded: messages are kept in two parts, each with the state at its beginning; when the newer part is full,
-//! the older one goes. Secrets do not get into a file: what was typed or pasted is masked when it is heard (see
-//! [`mask`]), and all texts are scrubbed when they are written (see [`mod@file`]).
+//! `update` is deterministic, so a model and the messages that followed it reproduce the same screens. To bound memory,
+//! messages are kept in two segments that each start with a copy of the model. The older segment is dropped when the
+//! newer one fills up.
+//!
+//! To keep secrets out of the file, typed and pasted text is masked as it is recorded, and all strings are scrubbed
+//! when they are written.
 
 pub mod file;
 mod mask;
@@ -19,21 +20,23 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 const MESSAGES: usize = 4_096;
-/// So many rows of tables in its messages make a part full (a pod's row takes about 0.7 KiB).
+/// A segment is full once its messages carry this many table rows. A pod row takes about 0.7 KiB.
 const ROWS: usize = 12_000;
 
+/// An event and the time at which it was recorded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Recorded {
     pub at: Stamp,
     pub what: RecordedEvent,
 }
 
+/// A console message in the form in which it is recorded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "nearly all are messages")]
 pub enum RecordedEvent {
     Msg(Msg),
-    /// A character of a typed confirmation; which one is not kept.
+    /// One character of a typed confirmation. The character itself is not stored.
     Typed {
         is_right: bool,
         at: Stamp,
@@ -41,6 +44,7 @@ pub enum RecordedEvent {
 }
 
 impl Recorded {
+    /// Rebuilds the message to replay, given the model as it was just before this event.
     pub fn message(&self, model: &Model) -> Msg {
         match &self.what {
             RecordedEvent::Msg(msg) => msg.clone(),
@@ -49,10 +53,12 @@ impl Recorded {
     }
 }
 
+/// A copy of the model and the events that followed it.
 #[derive(Debug, Clone)]
 struct RecordedPart {
     start: Model,
     heard: Vec<Arc<Recorded>>,
+    /// The number of table rows carried by the events.
     rows: usize,
 }
 
@@ -64,15 +70,16 @@ impl RecordedPart {
     }
 }
 
-/// A recording: a state, what was heard since, and texts that must not be written.
+/// An initial model and the events recorded since.
 #[derive(Debug, Clone)]
 pub struct Recording {
     pub start: Model,
     pub heard: Vec<Arc<Recorded>>,
-    /// What was typed as free text.
+    /// Free text typed by the user, which is redacted when the recording is written.
     typed: BTreeSet<String>,
 }
 
+/// A bounded buffer of the most recent console messages.
 #[derive(Debug)]
 pub struct Recorder {
     parts: VecDeque<RecordedPart>,
@@ -80,11 +87,12 @@ pub struct Recorder {
 }
 
 impl Recorder {
+    /// Creates a recorder whose initial state is `model`.
     pub fn new(model: &Model) -> Self {
         Self { parts: VecDeque::from([RecordedPart::new(model)]), typed: BTreeSet::new() }
     }
 
-    /// Hears a message; `model` is the state before it.
+    /// Records `msg`. `model` must be the state before the message is applied.
     pub fn hear(&mut self, model: &Model, msg: &Msg, at: Stamp) {
         if self.parts.back().is_none_or(|part| part.heard.len() >= MESSAGES || part.rows >= ROWS) {
             self.parts.push_back(RecordedPart::new(model));
@@ -99,6 +107,7 @@ impl Recorder {
         }
     }
 
+    /// Returns everything that is currently buffered as one recording.
     pub fn recording(&self) -> Option<Recording> {
         let start = self.parts.front()?.start.clone();
         let heard = self.parts.iter().flat_map(|part| part.heard.iter().cloned()).collect();
@@ -106,6 +115,7 @@ impl Recorder {
     }
 }
 
+/// Estimates the size of `msg` in table rows.
 fn rows_of(msg: &Msg) -> usize {
     let Msg::Seen(_, seen) = msg else { return 0 };
     match seen {

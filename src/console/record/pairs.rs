@@ -1,9 +1,9 @@
-//! Maps whose keys are not texts, as lists of key and value (JSON knows only texts as keys).
+//! Serializes a map as a list of key-value pairs, because JSON only allows strings as keys.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// Key and value of each entry, in order.
+/// Serializes `map` as a sequence of pairs in key order.
 pub fn serialize<K: Serialize, V: Serialize, S: Serializer>(
     map: &BTreeMap<K, V>,
     to: S,
@@ -11,6 +11,7 @@ pub fn serialize<K: Serialize, V: Serialize, S: Serializer>(
     to.collect_seq(map)
 }
 
+/// Deserializes a map from a sequence of pairs.
 pub fn deserialize<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
 where
     K: Ord + Deserialize<'de>,

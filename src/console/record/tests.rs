@@ -1,4 +1,4 @@
-//! Recordings: what is played is what was seen, and what was secret is not in the file.
+//! Tests that recordings replay exactly and contain no secrets.
 
 use super::{Recorder, Recording};
 use crate::console::dialog::Dialog;
@@ -12,7 +12,7 @@ use crate::domain::ids::Generation;
 use crate::domain::report::FailureKind;
 use crate::domain::time::Stamp;
 
-/// A console whose messages are recorded.
+/// A console model with a recorder attached.
 struct RecorderBench {
     model: Model,
     recorder: Recorder,
@@ -146,7 +146,7 @@ fn no_secret_gets_into_the_file() {
     bench.keys("/");
     bench.keys(of("filter"));
     bench.tell(Msg::Paste(of("pasted").to_owned()));
-    // the state at the beginning of the second part holds it all too
+    // A later segment's initial model contains the same secrets.
     let mut later = RecorderBench { recorder: Recorder::new(&bench.model), model: bench.model.clone() };
     later.tell(Msg::Tick(NOW));
     for (which, text) in [("messages", bench.written()), ("state", later.written())] {

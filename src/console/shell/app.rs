@@ -1,5 +1,7 @@
-//! The event loop: input first, then what the tasks say, then time; draws when something changed, at most 60 times a
-//! second.
+//! The console's event loop.
+//!
+//! It handles terminal input first, then task results, then timers. It redraws only after a change, and at most 60
+//! times per second.
 
 mod lending;
 
@@ -41,10 +43,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 const FRAME: Duration = Duration::from_millis(16);
-/// The same where only the cluster has moved: in a large one it always does.
+/// The frame interval when only cluster observations arrived, which in a large cluster is all the time.
 const CALM_FRAME: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(1);
+/// How long to wait on exit for notifications that are still being sent.
 const PARTING: Duration = Duration::from_secs(3);
+/// The most queued messages to handle before polling for input again.
 const BATCH: usize = 256;
 
 struct App<'t, B: Backend, O> {
@@ -59,18 +63,20 @@ struct App<'t, B: Backend, O> {
     title: String,
     posts: JoinSet<()>,
     outside: O,
-    /// When the next frame is due; `None` = nothing has changed since the last one.
+    /// When the next frame is due, or `None` if nothing has changed since the last one.
     due: Option<Instant>,
     last_frame: Instant,
     next_tick: Instant,
+    /// The position in the model's log up to which lines have been passed to `tracing`.
     logged: u64,
     lost: Option<io::Error>,
+    /// The node shell that currently owns the terminal, if any.
     guest: Option<NodeShell>,
     kubeconfig: Option<PathBuf>,
     config: Option<PathBuf>,
 }
 
-/// Runs the console until it is quit; returns its last state.
+/// Runs the console until it quits and returns the final model.
 pub async fn drive<B, S, O>(
     screen: &mut Terminal<B>,
     model: Model,
@@ -135,14 +141,14 @@ where
                     if let Some(Ok(event)) = event {
                         self.input(event);
                     } else {
-                        // the terminal is gone
+                        // The terminal was closed.
                         has_input = false;
                         self.take(Msg::EndAsked(true));
                     }
                 }
                 ended = end_of(&mut self.guest), if self.guest.is_some() => self.come_back(ended),
                 ends_at_once = signals.next() => {
-                    // an interrupt that is typed in a shell is the shell's
+                    // While a node shell is open, Ctrl-C is meant for the shell.
                     if ends_at_once || self.guest.is_none() {
                         input::heed(input::SignalState::Heard);
                         self.take(Msg::EndAsked(ends_at_once));
@@ -171,7 +177,7 @@ where
                 None => self.take(Msg::Paste(text)),
             },
             Event::Resize(columns, lines) => {
-                // what is drawn anew counts as shown from now on
+                // Advance the clock so that redrawn content counts as shown from now on.
                 self.take(Msg::Tick(now()));
                 self.take(Msg::Resize(columns, lines));
             }
@@ -222,12 +228,13 @@ where
         }
     }
 
-    /// Gives a message to the core, and its effects to the executor; what they have to say at once goes in again.
+    /// Applies `msg` to the model and executes the resulting effects. An immediate reply to an effect is dispatched in
+    /// turn.
     fn take(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
         let are_nodes = matches!(msg, Msg::Seen(_, Observation::Nodes(_)));
         let pause = if matches!(msg, Msg::Seen(..)) { CALM_FRAME } else { FRAME };
-        // what happens to nodes gets the time at which it is seen, not that of the last tick
+        // Timestamp node changes when they are observed rather than at the last tick.
         let tick = (are_nodes && self.model.watch.rolling_update.seen().is_some()).then(|| Msg::Tick(now()));
         let mut next = tick;
         let mut guest = None;
@@ -266,7 +273,7 @@ where
         }
     }
 
-    /// Tells people who look elsewhere; a post that fails is a line of the log.
+    /// Sends a notification to the terminal and posts it in the background. A failed post is logged.
     fn tell(&mut self, notice: Notice) {
         let escapes = self.notifier.escapes(&notice);
         if let Err(error) = self.outside.say(&escapes) {
@@ -353,7 +360,7 @@ where
         self.model.dialog().is_some_and(|dialog| dialog.is_arming(self.model.now))
     }
 
-    /// When to wake up without any message: for the next tick, for a dialog that arms, for a frame that is due.
+    /// Returns the earliest of the next tick, the next frame and the moment an open dialog starts accepting input.
     fn wake(&self) -> Instant {
         let mut wake = self.next_tick;
         if self.is_arming() {
@@ -361,12 +368,12 @@ where
             let stood = prompt.map_or(Duration::ZERO, |prompt| now().since(prompt.shown));
             wake = wake.min(Instant::now() + ARMS_AFTER.saturating_sub(stood).max(Duration::from_millis(1)));
         }
-        // a lost terminal, or one that is lent, is not drawn on
+        // No frames are drawn while the terminal is lost or owned by a node shell.
         let due = self.due.filter(|_| self.lost.is_none() && self.guest.is_none());
         due.map_or(wake, |due| wake.min(due))
     }
 
-    /// Draws, unless the terminal is lost: then the console ends, but not before its runs have ended.
+    /// Draws a frame if one is due. If drawing fails, the console quits once its runs have ended.
     fn draw_if_due(&mut self) {
         let is_due = self.due.is_some_and(|due| Instant::now() >= due);
         if !is_due || self.lost.is_some() || self.guest.is_some() {
@@ -399,6 +406,7 @@ fn trace_line(line: &LogLine) {
     }
 }
 
+/// Waits for the node shell to exit. Never completes if there is none.
 async fn end_of(guest: &mut Option<NodeShell>) -> Result<(), Report> {
     match guest {
         Some(guest) => guest.end().await,
@@ -406,7 +414,7 @@ async fn end_of(guest: &mut Option<NodeShell>) -> Result<(), Report> {
     }
 }
 
-/// Signals that ask the process to end.
+/// Listens for signals that request termination.
 struct ConsoleSignals {
     #[cfg(unix)]
     interrupt: tokio::signal::unix::Signal,
@@ -427,7 +435,8 @@ impl ConsoleSignals {
         })
     }
 
-    /// `true` = end without asking back; an interrupt asks first, as the key Ctrl-C does.
+    /// Waits for a signal and returns `true` if the console must quit without confirmation. SIGINT prompts first, like
+    /// Ctrl-C.
     async fn next(&mut self) -> bool {
         tokio::select! {
             _ = self.interrupt.recv() => false,

@@ -1,30 +1,36 @@
-//! The terminal's word about its background. It comes among the keys, as nothing else can tell it from them.
+//! Parses the terminal's reply to the background color query, which arrives as ordinary key events.
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 const MOST: usize = 64;
 
-/// Whether the terminal was asked, and what of its answer has come.
+/// Separates the reply to the background color query from real key presses.
 #[derive(Debug, Default)]
 pub(super) struct Background {
     is_asked: bool,
+    /// The part of the reply received so far, or `None` if it has not started.
     answer: Option<String>,
 }
 
+/// The meaning of one key event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BackgroundReply {
+    /// The event is a real key press.
     Key,
+    /// The event was part of the reply and must be ignored.
     Part,
-    /// The end of the answer: whether the background is light.
+    /// The reply is complete. Holds `true` if the background is light.
     Light(bool),
 }
 
 impl Background {
+    /// Creates a detector. Unless `is_awaiting_reply` is set, it treats every event as a key press.
     pub(super) fn new(is_asked: bool) -> Self {
         Self { is_asked, answer: None }
     }
 
-    /// Takes what belongs to the answer, `ESC ] 11 ; rgb:RRRR/GGGG/BBBB` up to `BEL` or `ESC \`.
+    /// Consumes `key` if it is part of the reply, which is `ESC ] 11 ; rgb:RRRR/GGGG/BBBB` terminated by `BEL` or `ESC
+    /// \`.
     pub(super) fn hear(&mut self, key: &KeyEvent) -> BackgroundReply {
         let is_alt = key.modifiers.contains(KeyModifiers::ALT);
         let is_ctrl = key.modifiers.contains(KeyModifiers::CONTROL);
@@ -53,6 +59,7 @@ impl Background {
     }
 }
 
+/// Returns whether the color in `reply` has a luma above 50%, or `None` if it cannot be parsed.
 fn is_light(answer: &str) -> Option<bool> {
     let (_, colour) = answer.split_once("rgb")?;
     let parts: Vec<&str> = colour.split_once(':')?.1.split('/').take(3).collect();

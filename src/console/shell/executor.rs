@@ -1,4 +1,4 @@
-//! Carries out effects: connects, starts runs, passes commands on, and ends everything when asked to.
+//! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting down.
 
 use super::observers::Link;
 use super::pods::Reader;
@@ -31,8 +31,9 @@ use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
 const INBOX: usize = 1024;
-/// A kubeconfig that could not be read is read again after this time.
+/// The delay before retrying a kubeconfig that failed to load.
 const RETRY: Duration = Duration::from_secs(5);
+/// How long canceled runs get to stop before the console exits anyway.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 struct Live {
@@ -41,28 +42,31 @@ struct Live {
     task: JoinHandle<()>,
 }
 
-/// What the tasks behind the screen say.
+/// The output of a background task.
 #[expect(clippy::large_enum_variant, reason = "one at a time, and none is kept")]
 pub(super) enum TaskResult {
     Msg(Msg),
-    /// The kubeconfig was read, or not.
+    /// The result of loading the kubeconfig.
     Connected(Result<Backends, Report>),
-    /// A run of an earlier process was taken up, or not.
+    /// The result of taking over a run that another process started.
     Taken(OpId, Result<Run, Report>),
+    /// The result of rendering a run's report as Markdown.
     Reported(RunId, Result<String, Report>),
 }
 
+/// Owns the cluster connection, the active runs and the other background tasks.
 pub(super) struct Executor {
     connect: ConnectBackends,
     to: mpsc::Sender<Msg>,
     inbox: mpsc::Receiver<Msg>,
     link: Option<Link>,
     generation: Generation,
-    /// The context that was chosen; `None` = the one that the console was started with.
+    /// The selected context, or `None` for the one the console started with.
     context: Option<String>,
+    /// The context to use for the next connection attempt.
     wanted: Option<String>,
     connecting: Option<JoinHandle<Result<Backends, Report>>>,
-    /// What reads and writes journals: a slow disk must not hold the screen up.
+    /// Tasks that read or write journals, so that a slow disk does not block the UI.
     reading: JoinSet<TaskResult>,
     runs: BTreeMap<OpId, Live>,
     ends: Option<Instant>,
@@ -72,6 +76,7 @@ pub(super) struct Executor {
 }
 
 impl Executor {
+    /// Creates an executor and starts connecting in the background.
     pub(super) fn new(options: &ConsoleOptions) -> Self {
         let (to, inbox) = mpsc::channel(INBOX);
         let mut executor = Self {
@@ -94,7 +99,7 @@ impl Executor {
         executor
     }
 
-    /// The next word of a task. Safe to be dropped in the middle.
+    /// Waits for the next task result. This method is cancel safe.
     pub(super) async fn next(&mut self) -> TaskResult {
         let connecting = async {
             match &mut self.connecting {
@@ -117,15 +122,20 @@ impl Executor {
         }
     }
 
+    /// Returns the next queued message without waiting.
     pub(super) fn try_next(&mut self) -> Option<Msg> {
         self.inbox.try_recv().ok()
     }
 
+    /// Returns a sender for messages to the event loop.
     pub(super) fn inlet(&self) -> mpsc::Sender<Msg> {
         self.to.clone()
     }
 
-    /// The kubeconfig was read: the watches start, and those of an older connection end.
+    /// Handles the result of a connection attempt.
+    ///
+    /// On success, the new watches replace those of the previous connection. On failure, the previous connection is
+    /// kept, or a retry is scheduled if there is none.
     pub(super) fn connected(&mut self, connected: Result<Backends, Report>, model: &Model) -> Msg {
         match connected {
             Ok(backends) => {
@@ -163,6 +173,7 @@ impl Executor {
         }));
     }
 
+    /// Passes the current nodes to the etcd client.
     pub(super) fn nodes_changed(&self, model: &Model) {
         if let Some(link) = &self.link {
             link.nodes_changed(&model.known.cluster.nodes);
@@ -179,14 +190,14 @@ impl Executor {
         });
     }
 
-    /// Judges the cluster as it is known; `None` = nothing else is wrong than before.
+    /// Evaluates the checks against the cached cluster state. Returns `None` if the findings have not changed.
     pub(super) fn judge(&self, model: &Model) -> Option<Msg> {
         let settings = &self.link.as_ref()?.backends.settings;
         let findings = engine::gate::findings_now(&model.known.cluster, settings, model.now);
         (findings != model.known.findings).then_some(Msg::Findings(self.generation, findings))
     }
 
-    /// Carries out an effect that needs no terminal; what it has to say at once comes back.
+    /// Executes an effect that does not need the terminal and returns its immediate reply, if any.
     pub(super) fn perform(&mut self, effect: Effect, model: &Model) -> Option<Msg> {
         match effect {
             Effect::Start { op, request, permit, automatic } => {
@@ -271,10 +282,12 @@ impl Executor {
         self.link.as_ref().map_or_else(CommandTarget::current, |link| link.backends.cluster.command_target())
     }
 
+    /// Returns the SSH backend, or `None` if the console is not connected or SSH is not configured.
     pub(super) fn hosts(&self) -> Option<Hosts> {
         self.link.as_ref()?.backends.hosts.clone()
     }
 
+    /// Unlocks the SSH key at `path` in the background.
     pub(super) fn unlock(&self, path: String, passphrase: Zeroizing<String>) {
         if let Some(hosts) = self.hosts() {
             super::hosts::unlock(hosts, path, passphrase, self.to.clone());
@@ -315,7 +328,7 @@ impl Executor {
         None
     }
 
-    /// Reads why a budget blocks; what comes of it is told when it is there.
+    /// Diagnoses a blocking PDB in the background and sends the result as a message.
     fn diagnose(&self, budget: BudgetKey) {
         let Some(link) = &self.link else { return };
         let (cluster, to, generation) = (link.backends.cluster.clone(), self.to.clone(), self.generation);
@@ -359,7 +372,7 @@ impl Executor {
         self.reading.spawn(async move { TaskResult::Taken(op, catch_panic(work).await) });
     }
 
-    /// Reads the steps of a run that another console or machine drives.
+    /// Fetches the steps of a run that another console or machine is executing.
     fn follow(&self, run: RunId) {
         let Some(link) = &self.link else { return };
         let (backends, to, generation) = (link.backends.clone(), self.to.clone(), self.generation);
@@ -371,7 +384,7 @@ impl Executor {
         });
     }
 
-    /// A run of an earlier process was taken up, or not.
+    /// Starts tracking a run that was taken over, or reports it as lost if the takeover failed.
     pub(super) fn taken(&mut self, op: OpId, taken: Result<Run, Report>) -> Option<Msg> {
         match taken {
             Ok(run) => {
@@ -386,7 +399,7 @@ impl Executor {
         }
     }
 
-    /// Writes the report of a run, as its journal tells it; it comes as a word.
+    /// Renders a run's report from its journal in the background. The result arrives as `TaskResult::ReportRendered`.
     pub(super) fn report(&mut self, run: &RunId) {
         let state_dir = self.link.as_ref().map(|link| link.backends.settings.state_dir.clone());
         let (run, target) = (run.clone(), self.command_target());
@@ -413,7 +426,7 @@ impl Executor {
         }
     }
 
-    /// Cancels every run; each gets a while to end in good order. Asked again, waits no longer.
+    /// Cancels all runs and starts the grace period in which they can stop cleanly.
     fn quit(&mut self) {
         for run in self.runs.values() {
             run.cancel.cancel();
@@ -421,12 +434,15 @@ impl Executor {
         self.ends = Some(Instant::now() + PATIENCE);
     }
 
+    /// Persists the rolling update and waits for the write to finish.
     pub(super) async fn part(&mut self, model: &Model) {
         self.story_writer.keep(model);
         self.story_writer.finish().await;
     }
 
-    /// Whether quitting was asked for and nothing runs any more (or the patience is over).
+    /// Returns `true` once the console is quitting and either all work has stopped or the grace period has expired.
+    ///
+    /// Also removes finished runs and reloads the run history after them.
     pub(super) fn is_over(&mut self) -> bool {
         let before = self.runs.len();
         self.runs.retain(|_, run| !run.task.is_finished());
@@ -439,7 +455,7 @@ impl Executor {
 }
 
 impl Drop for Executor {
-    /// Runs are cancelled, not killed: what they have begun they end.
+    /// Cancels runs instead of aborting their tasks, so that they can finish the operation in progress.
     fn drop(&mut self) {
         for run in self.runs.values() {
             run.cancel.cancel();
@@ -470,7 +486,7 @@ async fn aside<T: Send + 'static>(
     })
 }
 
-/// Passes on a run's events. A run that ends without its last one is reported as lost.
+/// Forwards a run's events to the event loop. Reports the run as lost if the channel closes before its final event.
 async fn tell_run(op: OpId, mut events: mpsc::Receiver<crate::domain::run::RunEvent>, to: mpsc::Sender<Msg>) {
     let mut has_finished = false;
     while let Some(event) = events.recv().await {

@@ -1,4 +1,4 @@
-//! A program that has the terminal for a while: a shell on a node. The console's runs go on behind it.
+//! Starts the console's child processes: node shells and simulations. Runs continue while they execute.
 
 use crate::backend::host::Hosts;
 use crate::domain::config::Policy;
@@ -11,8 +11,10 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-/// Runs the words after the first one, which is a name that has to be typed before; empty = none. What `ssh` or `kubectl` says when
-/// no shell came of it is left to be read.
+/// A shell script that runs a command, given as all arguments after the first.
+///
+/// If the first argument is not empty, the user must type it to confirm. If `ssh` or `kubectl` fails, the script waits
+/// for Enter so that the error stays readable.
 const HOLD: &str = r#"name=$1
 shift
 if [ -n "$name" ]; then
@@ -28,17 +30,19 @@ if [ $code -eq 255 ] || { [ $code -ne 0 ] && [ "$1" = kubectl ]; }; then
 fi
 exit $code"#;
 
-/// What `kubectl debug` starts: the tools of the host are below `/host`.
+/// The image for `kubectl debug`. The host's own tools are available under `/host`.
 const IMAGE: &str = "busybox";
 
-/// The program that is at the terminal, and the node that it is about.
+/// An interactive shell on a node.
 pub(super) struct NodeShell {
     pub(super) node: NodeName,
     child: Child,
 }
 
 impl NodeShell {
-    /// Starts a shell on a node: over SSH where that is set up, else by `kubectl debug`, which changes the cluster and so asks.
+    /// Starts a shell on `node`, over SSH if it is configured.
+    ///
+    /// Otherwise uses `kubectl debug`, which creates a pod. That requires confirmation and fails in read-only mode.
     pub(super) fn start(
         node: &NodeRow,
         hosts: Option<&Hosts>,
@@ -66,10 +70,10 @@ impl NodeShell {
         Ok(Self { node: node.name.clone(), child })
     }
 
-    /// Waits for its end. Safe to be dropped in the middle.
+    /// Waits for the shell to exit. This method is cancel safe.
     pub(super) async fn end(&mut self) -> Result<(), Report> {
         match self.child.wait().await {
-            // 255 is ssh's own word; any other status is that of the last command that was typed
+            // ssh exits with 255 on its own errors. Any other status comes from the user's last command.
             Ok(status) if status.code() != Some(255) => Ok(()),
             Ok(_) => Err(Report::new(FailureKind::Unreachable, "ssh could not open it")),
             Err(error) => Err(Report::new(FailureKind::Local, error.to_string())),
@@ -77,6 +81,7 @@ impl NodeShell {
     }
 }
 
+/// Runs this executable with the given arguments and parses its JSON output as a simulation result.
 pub(super) async fn rehearse(globals: &[String], words: &[String]) -> Result<Rehearsal, Report> {
     let fail = |error: &dyn std::fmt::Display| {
         Report::new(FailureKind::Local, format!("cannot be rehearsed: {error}"))

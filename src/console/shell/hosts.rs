@@ -1,4 +1,5 @@
-//! Effects on hosts that the console carries out itself: opening a key, recording a host's key, asking who needs a reboot.
+//! Background tasks for host effects: unlocking SSH keys, trusting host keys, and querying power state and pending
+//! reboots.
 
 use crate::backend::host::Hosts;
 use crate::backend::power::Bmc;
@@ -16,6 +17,7 @@ use zeroize::Zeroizing;
 
 const AT_ONCE: usize = 4;
 
+/// Unlocks the SSH key at `path` in the background and sends `Msg::Unlocked`.
 pub(super) fn unlock(hosts: Hosts, path: String, passphrase: Zeroizing<String>, to: mpsc::Sender<Msg>) {
     tokio::spawn(async move {
         let opened = hosts.unlock(&PathBuf::from(&path), passphrase).await;
@@ -23,6 +25,7 @@ pub(super) fn unlock(hosts: Hosts, path: String, passphrase: Zeroizing<String>, 
     });
 }
 
+/// Records the key of an unknown host in the background and sends `Msg::Trusted`.
 pub(super) fn trust(hosts: Hosts, host: UnknownHost, to: mpsc::Sender<Msg>) {
     tokio::spawn(async move {
         let name = host.name.clone();
@@ -39,6 +42,7 @@ pub(super) fn trust(hosts: Hosts, host: UnknownHost, to: mpsc::Sender<Msg>) {
     });
 }
 
+/// Queries a node's BMC for its power state in the background and sends `Msg::Power`.
 pub(super) fn ask_power(bmc: Option<Bmc>, generation: Generation, node: NodeName, to: mpsc::Sender<Msg>) {
     tokio::spawn(async move {
         let state = match bmc {
@@ -53,7 +57,7 @@ pub(super) fn ask_power(bmc: Option<Bmc>, generation: Generation, node: NodeName
     });
 }
 
-/// Asks hosts whether they need a reboot, a few at a time; each answer is told as it comes.
+/// Checks which hosts need a reboot, a few at a time, and sends each result as it arrives.
 pub(super) fn ask_need(
     hosts: Hosts,
     generation: Generation,
@@ -85,6 +89,7 @@ pub(super) fn ask_need(
     });
 }
 
+/// Sends the pending SSH prompts to the event loop, initially and after every change.
 pub(super) async fn tell_questions(
     mut asked: watch::Receiver<Vec<HostQuestion>>,
     generation: Generation,

@@ -1,4 +1,4 @@
-//! What comes from the terminal, read by a thread of its own: whoever draws must not wait for a terminal that is gone.
+//! Reads terminal input on a dedicated thread, so that a closed terminal cannot block drawing.
 
 use crossterm::event::Event;
 use futures::Stream;
@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 const WAITING: usize = 256;
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// How far it has come: a [`SignalState`].
+/// The current `SignalState`.
 static HEEDS: AtomicU8 = AtomicU8::new(SignalState::Deaf as u8);
 
 const GLANCE: Duration = Duration::from_millis(200);
@@ -31,6 +31,7 @@ fn reading() -> MutexGuard<'static, InputReader> {
     READING.lock()
 }
 
+/// Pauses the reader thread so that another program can use the terminal. Blocks until the thread has stopped reading.
 pub(super) fn pause() {
     let mut reading = reading();
     *reading = InputReader::Wanted;
@@ -39,12 +40,13 @@ pub(super) fn pause() {
     }
 }
 
+/// Resumes the reader thread after `pause`.
 pub(super) fn go_on() {
     *reading() = InputReader::Ours;
     CHANGED.notify_all();
 }
 
-/// The next event; waits while another program has the terminal.
+/// Blocks until the next event. Reads nothing while the reader is paused.
 fn read() -> io::Result<Event> {
     loop {
         let mut reading = reading();
@@ -62,11 +64,12 @@ fn read() -> io::Result<Event> {
     }
 }
 
+/// Starts the reader thread and returns its events. The stream yields an error when the terminal closes.
 pub(super) fn events() -> impl Stream<Item = io::Result<Event>> {
     let (to, events) = mpsc::channel(WAITING);
     let end = to.clone();
     std::thread::spawn(move || while to.blocking_send(read()).is_ok() {});
-    // at the end of a terminal crossterm reads nothing for ever, and never says so
+    // crossterm never reports a closed terminal and keeps reading forever, so detect it separately.
     std::thread::spawn(move || {
         wait_for_end();
         let _ = end.blocking_send(Err(io::ErrorKind::UnexpectedEof.into()));
@@ -78,7 +81,7 @@ pub(super) fn events() -> impl Stream<Item = io::Result<Event>> {
 fn wait_for_end() {
     use rustix::event::{PollFd, PollFlags, poll};
     let stdin = io::stdin();
-    // nothing is asked for: only the end is told
+    // With no events requested, `poll` only returns on a hangup or an error.
     let mut ends = [PollFd::new(&stdin, PollFlags::empty())];
     while let Err(rustix::io::Errno::INTR) = poll(&mut ends, None) {}
 }
@@ -88,7 +91,7 @@ fn wait_for_end() {
     std::thread::park();
 }
 
-/// How far the console has come in heeding a signal.
+/// The event loop's progress in handling a termination signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum SignalState {
@@ -97,12 +100,14 @@ pub(super) enum SignalState {
     Ended,
 }
 
+/// Publishes the event loop's progress to the exit watchdog.
 pub(super) fn heed(stage: SignalState) {
     HEEDS.store(stage as u8, Ordering::Relaxed);
 }
 
-/// Ends the process when the console cannot: it waits for a terminal that takes nothing any more. What is under way can be gone
-/// on with, as after any death of the process.
+/// Exits the process after SIGTERM or SIGHUP if the event loop is blocked on a terminal that no longer accepts output.
+///
+/// Runs in progress can be resumed, as after any other crash.
 pub(super) fn end_when_stuck() {
     #[cfg(unix)]
     tokio::spawn(async {

@@ -1,8 +1,7 @@
-//! The only place of the console with tasks, channels, a terminal and a clock: feeds the core with messages and carries
-//! out its effects.
+//! The console's I/O layer, which feeds messages to `update` and executes its effects.
 //!
-//! [`run`] opens the real terminal; [`drive`](app::drive) is the same application on any terminal and any stream of
-//! input, as tests use it.
+//! This is the only part of the console with tasks, channels, a terminal or a clock. `run` opens the real terminal.
+//! Tests call `app::run_event_loop` with their own terminal and input stream.
 
 pub mod app;
 mod background;
@@ -40,22 +39,23 @@ use std::io::{self, BufWriter};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Prepares the back ends from the kubeconfig, for its current context or the one that is named; asked at the start and for every
-/// reconnect.
+/// Builds the backends from the kubeconfig, for the given context or else the current one. Called at startup and on
+/// every reconnect.
 pub type ConnectBackends =
     Arc<dyn Fn(Option<String>) -> BoxFuture<'static, Result<Backends, Report>> + Send + Sync>;
 
+/// Options for starting the console.
 #[derive(Clone)]
 pub struct ConsoleOptions {
-    /// Looks, keys, policy (its context is filled in), how drains are set, words for a demo.
+    /// The theme, key bindings, policy, drain options and demo text. The policy's context is filled in on connect.
     pub setup: Setup,
     pub connect: ConnectBackends,
-    /// Runs of earlier processes that did not end.
+    /// Runs that earlier processes left unfinished.
     pub unfinished: Vec<UnfinishedRun>,
     pub notifier: Notifier,
-    /// The kubeconfig that was named; `None` = the usual ones.
+    /// An explicit kubeconfig path, or `None` to use the default locations.
     pub kubeconfig: Option<PathBuf>,
-    /// The configuration that was named; `None` = the usual one.
+    /// An explicit configuration path, or `None` to use the default location.
     pub config: Option<PathBuf>,
     pub state_dir: PathBuf,
 }
@@ -66,8 +66,9 @@ impl fmt::Debug for ConsoleOptions {
     }
 }
 
-/// Opens the console and returns when it was quit: lines about what was interrupted, to be printed below the
-/// engineer's prompt.
+/// Runs the console until the user quits.
+///
+/// Returns lines that describe any interrupted runs, for the caller to print. Fails if the terminal cannot be used.
 pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Report> {
     let trouble = |error: io::Error| {
         Report::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
@@ -86,7 +87,7 @@ pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Report> {
     ended.map(|model| last_words(&model)).map_err(trouble)
 }
 
-/// What is said of runs that were interrupted, once the screen is gone: how to go on with them comes first.
+/// Describes each interrupted run, starting with the commands that resume or undo it.
 fn last_words(model: &Model) -> Vec<String> {
     use crate::domain::run::RunState;
     use crate::domain::undo::{left_unsaid, words};
@@ -94,7 +95,7 @@ fn last_words(model: &Model) -> Vec<String> {
     let mut stopped =
         all.filter(|run| run.state != RunState::Done && run.state != RunState::Aborted).peekable();
     if model.setup.demo.is_some() {
-        // a command would meet whatever cluster the kubeconfig names
+        // Print no commands, because they would act on the real cluster in the kubeconfig.
         let words = "The simulated cluster is gone; nothing to clean up.".to_owned();
         return stopped.peek().map(|_| words).into_iter().collect();
     }
@@ -107,12 +108,12 @@ fn last_words(model: &Model) -> Vec<String> {
         lines.push(format!("{} was interrupted{at}", super::view::title_of(run)));
         let left = match run.ended {
             Some(_) => run.left.clone(),
-            // its task was still at work when the patience was over
+            // The run was still active when the grace period expired.
             None => words(left_unsaid(run, RunState::Interrupted)),
         };
         lines.push(format!("  resume:  {}", crate::cmd!("pitstop runs resume {}", run.id)));
         lines.push(format!("  undo:    {}", crate::cmd!("pitstop runs abort {}", run.id)));
-        // what a node is like is not known here: a command for it alone could be wrong
+        // Omit the kubectl command, which could be wrong because the node's current state is unknown.
         lines.extend(left.iter().map(|left| {
             let what = left.split_once(": kubectl").map_or(left.as_str(), |(what, _)| what);
             format!("  changed: {what}")

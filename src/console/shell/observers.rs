@@ -1,4 +1,4 @@
-//! One connection to a cluster: its watches, the rounds over etcd, the questions to hosts. Dropping it ends them all.
+//! Runs the background tasks of one cluster connection: watches, etcd polling and host probes.
 
 use super::probe;
 use crate::backend::etcd::observe_etcd;
@@ -24,28 +24,30 @@ const ETCD_EVERY: Duration = Duration::from_secs(2);
 const ACCESS_EVERY: Duration = Duration::from_mins(5);
 const ACCESS_RETRY: Duration = Duration::from_secs(5);
 const ACTORS_EVERY: Duration = Duration::from_secs(10);
-/// How soon the cluster is asked again for what it could not tell of an earlier run.
+/// The delay before retrying leftover changes that could not be verified.
 const STANDING_RETRY: Duration = Duration::from_secs(5);
 const PROBES: usize = 1024;
 
+/// A connection to a cluster. Dropping it cancels its background tasks.
 pub(super) struct Link {
     pub(super) backends: Backends,
     probes: Option<mpsc::Sender<NodeRow>>,
     generation: Generation,
     cancel: CancellationToken,
+    /// Whether a task is currently locating the etcd members.
     is_locating: Arc<AtomicBool>,
     _ends: DropGuard,
 }
 
 impl Link {
-    /// Starts everything that watches; each tells `to`, marked with the generation.
+    /// Starts the background tasks, which tag their messages with `generation` and send them to `tx`.
     pub(super) fn open(backends: Backends, generation: Generation, to: &mpsc::Sender<Msg>) -> Self {
         let cancel = CancellationToken::new();
         let seen = observe(&backends.cluster, generation, cancel.child_token());
         tokio::spawn(tell_seen(seen, generation, to.clone()));
         match &backends.etcd {
             Some(etcd) => {
-                // with the API away from the start
+                // Covers the case where the API server is unreachable from the start.
                 recall(&backends);
                 let news = observe_etcd(etcd.clone(), ETCD_EVERY, cancel.child_token());
                 tokio::spawn(tell_etcd(news, generation, to.clone()));
@@ -81,11 +83,13 @@ impl Link {
         }
     }
 
+    /// Queries the power state of `node` in the background.
     pub(super) fn ask_power(&self, node: NodeName, to: &mpsc::Sender<Msg>) {
         let bmc = self.backends.settings.service.bmc.get(&node).cloned();
         super::hosts::ask_power(bmc, self.generation, node, to.clone());
     }
 
+    /// Checks in the background which of the nodes need a reboot. Does nothing without SSH.
     pub(super) fn ask_need(&self, rows: Vec<NodeRow>, to: &mpsc::Sender<Msg>) {
         if let Some(hosts) = &self.backends.hosts {
             super::hosts::ask_need(
@@ -98,6 +102,7 @@ impl Link {
         }
     }
 
+    /// Verifies in the background the leftover changes of the unfinished runs in this context.
     pub(super) fn look_at_unfinished(&self, unfinished: &[UnfinishedRun], to: &mpsc::Sender<Msg>) {
         let here =
             unfinished.iter().filter(|earlier_run| earlier_run.context == self.backends.settings.context);
@@ -106,6 +111,7 @@ impl Link {
         tokio::spawn(async move { until.run_until_cancelled(tell_standing(backends, runs, to)).await });
     }
 
+    /// Passes the current nodes to the etcd client, and locates the members first if necessary.
     pub(super) fn nodes_changed(&self, rows: &Table<NodeRow>) {
         let Some(etcd) = &self.backends.etcd else { return };
         let hosts = |row: &&NodeRow| row.hosts_control_plane_or_etcd() || etcd.may_host(&row.name);
@@ -117,12 +123,13 @@ impl Link {
                 flag.store(false, Ordering::Release);
             });
         } else {
-            // workers come and go without a word to etcd
+            // Only nodes that may host etcd matter, so worker churn does not affect the client.
             etcd.set_nodes(&rows.values().filter(hosts).cloned().collect::<Vec<_>>());
         }
     }
 
-    /// Asks a host for its boot. (When the queue is full, the node keeps "not known".)
+    /// Queues a probe for the host's boot time. If the queue is full, the probe is dropped and the boot time stays
+    /// unknown.
     pub(super) fn probe(&self, row: NodeRow) {
         if let Some(probes) = &self.probes {
             let _ = probes.try_send(row);
@@ -138,8 +145,10 @@ fn absent(to: &mpsc::Sender<Msg>, generation: Generation, source: Source, why: &
     });
 }
 
-/// Passes on what the watches see. Tables must not lose a change, so they wait for room; Events may be dropped, and are
-/// counted then.
+/// Forwards watch observations to the event loop.
+///
+/// Table changes must not be lost, so they wait for channel capacity. Events are dropped and counted when the channel
+/// is nearly full.
 async fn tell_seen(mut seen: mpsc::Receiver<Observation>, generation: Generation, to: mpsc::Sender<Msg>) {
     let mut dropped = 0;
     while let Some(observation) = seen.recv().await {
@@ -156,7 +165,7 @@ async fn tell_seen(mut seen: mpsc::Receiver<Observation>, generation: Generation
     }
 }
 
-/// What the API server allows us, once it answers; asked again now and then, as roles change.
+/// Polls the user's RBAC permissions, which can change while the console is open.
 async fn tell_access(cluster: Cluster, generation: Generation, to: mpsc::Sender<Msg>) {
     loop {
         let answers = cluster.answers(access::all()).await;
@@ -181,7 +190,7 @@ async fn tell_actors(cluster: Cluster, generation: Generation, to: mpsc::Sender<
     }
 }
 
-/// How what these runs left is now; asked again while the cluster cannot tell.
+/// Verifies the leftover changes of `runs`, retrying those whose state is unknown.
 async fn tell_standing(backends: Backends, mut runs: Vec<RunId>, to: mpsc::Sender<Msg>) {
     while !runs.is_empty() {
         let mut open = Vec::new();

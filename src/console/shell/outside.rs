@@ -1,36 +1,43 @@
-//! What goes to the terminal beside the cells of the screen: texts for the clipboard, and the marks around a frame.
+//! Terminal operations other than drawing cells: the clipboard, notifications and synchronized updates.
 
 use super::{input, terminal};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::io::{self, Write};
 
-/// The terminal beside its cells.
+/// Controls terminal features that the ratatui backend does not cover.
 pub trait Outside {
+    /// Copies `text` to the clipboard.
     fn copy(&mut self, text: &str) -> io::Result<()>;
 
-    /// Sends the terminal what is no text: its bell, its title, a notification.
+    /// Writes raw escape sequences, such as a bell, a title or a notification.
     fn say(&mut self, escapes: &str) -> io::Result<()>;
 
+    /// Releases the terminal to another program.
     fn lend(&mut self) -> io::Result<()> {
         Ok(())
     }
 
+    /// Reclaims the terminal after `suspend`.
     fn take_back(&mut self, _has_mouse: bool) -> io::Result<()> {
         Ok(())
     }
 
+    /// Marks the start or end of a frame.
     fn frame(&mut self, mark: OutsideMark) -> io::Result<()>;
 }
 
+/// The start or end of a synchronized update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutsideMark {
     Begin,
     End,
 }
 
-/// The terminal on standard output. The clipboard is reached through the terminal itself (OSC 52), which works over
-/// SSH; the marks (mode 2026) let it show each frame as a whole. Terminals that know neither ignore them.
+/// The terminal on standard output.
+///
+/// The clipboard is set with OSC 52, which also works over SSH. Frames use synchronized updates (mode 2026) to prevent
+/// tearing. Terminals ignore the sequences they do not support.
 pub(super) struct Stdout;
 
 impl Outside for Stdout {

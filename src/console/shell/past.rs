@@ -1,4 +1,4 @@
-//! Reads the journals of earlier runs for the console.
+//! Loads the run history and unfinished runs from the journals.
 
 use crate::console::msg::{Msg, UnfinishedRun};
 use crate::console::past::{Past, PastRun};
@@ -16,9 +16,10 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// So many of the newest runs are looked at.
+/// The number of most recent runs to read.
 const NEWEST: usize = 50;
 
+/// Reads the most recent journals in `state_dir`. Typical step durations use only the runs in `context`.
 pub(super) fn read(state_dir: &Path, context: &str) -> Past {
     let mut past = Past { upgrades: past_upgrades(state_dir), ..Past::default() };
     let mut spans: Vec<(StepKind, Vec<Duration>)> = Vec::new();
@@ -51,7 +52,7 @@ pub(super) fn read(state_dir: &Path, context: &str) -> Past {
     past
 }
 
-/// A run that ended otherwise than well, or not at all.
+/// Summarizes a run that failed or never finished.
 pub fn unfinished_run(record: &Record) -> UnfinishedRun {
     let _target = record.command_target().enter();
     let view = record.view.as_ref();
@@ -109,7 +110,7 @@ pub(super) async fn check_reviewed(
     Err(Report::new(FailureKind::Denied, message).hint("open the run again to review and confirm them"))
 }
 
-/// Tells of runs that other machines left, where nobody has them any more.
+/// Sends the event loop the runs that other machines have abandoned.
 pub(super) async fn tell_left_elsewhere(backends: Backends, to: mpsc::Sender<Msg>) {
     let Ok(there) = elsewhere::runs(&backends).await else { return };
     let here = journal::list(&backends.settings.state_dir);
@@ -122,7 +123,7 @@ pub(super) async fn tell_left_elsewhere(backends: Backends, to: mpsc::Sender<Msg
         }
     }
     if !left.is_empty() {
-        // whoever is gone needs to hear nothing
+        // Sending only fails if the console has already quit.
         let _ = to.send(Msg::Unfinished(left)).await;
     }
 }

@@ -1,10 +1,11 @@
-//! What credential plugins say while the screen is drawn (`open this page, enter this code`): lines of the log.
+//! Shows the output of credential plugins, such as device login instructions, in the console's log.
 
 use crate::backend::clock::now;
 use crate::console::msg::Msg;
 use crate::domain::log::{Level, LogLine, Origin};
 use tokio::sync::mpsc::{Receiver, Sender};
 
+/// Spawns a task that logs each line of plugin output as a warning.
 pub(super) fn pass_on(mut said: Receiver<String>, to: Sender<Msg>) {
     tokio::spawn(async move {
         while let Some(text) = said.recv().await {

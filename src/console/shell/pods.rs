@@ -1,4 +1,4 @@
-//! Asks the API for one pod, and reads the log of one container at a time.
+//! Fetches pod details and streams container logs.
 
 use super::observers::Link;
 use crate::backend::kube::LogWish;
@@ -9,10 +9,10 @@ use crate::domain::report::{FailureKind, Report};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-/// Parts of a log that wait for the core: a fast one waits, and takes no memory.
+/// The number of log chunks to buffer. Beyond that, backpressure keeps a fast log from using more memory.
 const PARTS: usize = 4;
 
-/// The log that is read now; dropping it ends the reading.
+/// Streams at most one container log at a time. Dropping it stops the stream.
 #[derive(Debug, Default)]
 pub(super) struct Reader(Option<AbortHandle>);
 
@@ -23,6 +23,7 @@ impl Reader {
         }
     }
 
+    /// Executes `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect stops the current stream.
     pub(super) fn perform(
         &mut self,
         effect: Effect,

@@ -1,8 +1,10 @@
-//! Asks hosts when they booted: those that somebody looks at, again after each boot, and one of them now and then to know that
+//! Probes hosts over SSH for their boot time.
+//!
+//! A host is probed when it is displayed and again after each boot. One host is also probed periodically to verify that
 //! SSH still works.
 //!
-//! At most eight at a time. When the first few hosts all refuse, the rest is not tried: SSH is then not set up for this
-//! cluster, and a hundred failed logins would help nobody.
+//! At most eight probes run at once. If the first few all fail, SSH is assumed not to be set up and the other hosts are
+//! skipped, which avoids a flood of failed logins.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -22,16 +24,19 @@ use tokio_util::sync::CancellationToken;
 
 const AT_ONCE: usize = 8;
 const GIVE_UP_AFTER: usize = 3;
-/// How often a host is asked to know that SSH works; also the time before a host that failed is asked again.
+/// The interval between SSH health checks, and between retries of a failed host.
 const AGAIN: Duration = Duration::from_secs(10);
 const TRIES: u8 = 6;
 
+/// The probed node, the number of attempts so far and the outcome.
 type HostResponse = (NodeRow, u8, Result<HostFacts, Error>);
 
+/// Schedules and retries host probes.
 pub(super) struct Prober {
     hosts: Hosts,
     generation: Generation,
     to: mpsc::Sender<Msg>,
+    /// Nodes waiting to be probed, with the number of attempts so far.
     queue: VecDeque<(NodeRow, u8)>,
     later: Vec<(NodeRow, u8)>,
     known: BTreeMap<NodeName, NodeRow>,
@@ -42,6 +47,7 @@ pub(super) struct Prober {
     cancel: CancellationToken,
 }
 
+/// Spawns a task that probes the nodes received on `requests` until it is canceled.
 pub(super) fn spawn(
     hosts: Hosts,
     generation: Generation,
@@ -98,10 +104,10 @@ impl Prober {
         self.last.is_some() || self.failed < GIVE_UP_AFTER
     }
 
-    /// Control planes first: they matter most, and there are few.
+    /// Queues a probe. Control-plane nodes go first because they matter most and are few.
     fn enqueue(&mut self, row: NodeRow) {
         if self.known.insert(row.name.clone(), row.clone()).is_some() {
-            // asked again by hand, or after a new boot: worth another attempt
+            // A repeated request comes from the user or follows a reboot, so SSH is worth trying again.
             self.failed = 0;
         }
         self.queue.retain(|(queued, _)| queued.name != row.name);
@@ -113,8 +119,9 @@ impl Prober {
         }
     }
 
-    /// Once in a while: those that failed, and one that is known, for the age of the last answer. After giving up this
-    /// one is also the way back.
+    /// Requeues failed probes and, if idle, probes one known host to keep the SSH status fresh.
+    ///
+    /// That probe is also how probing recovers after `MAX_INITIAL_FAILURES`.
     fn next_turn(&mut self) {
         self.queue.extend(self.later.drain(..));
         let masters: Vec<&NodeRow> = self.known.values().filter(|row| row.is_control_plane()).collect();
@@ -135,7 +142,7 @@ impl Prober {
         }
     }
 
-    /// `false` = nobody listens any more.
+    /// Reports the result of a probe. Returns `false` if the event loop has stopped.
     async fn take(&mut self, (row, tries, answer): HostResponse) -> bool {
         match answer {
             Ok(facts) => {
@@ -166,7 +173,7 @@ impl Prober {
                 if tries < TRIES {
                     self.later.push((row, tries));
                 }
-                // one host that is away says nothing of the others
+                // One unreachable host does not mean that SSH is down.
                 match self.last {
                     Some(last) => self.live(Liveness::Live(last)).await,
                     None => self.live(Liveness::Failing { last: None, report: error.report() }).await,

@@ -1,4 +1,4 @@
-//! Writes recordings into the state directory, for their owner only.
+//! Saves recordings in the state directory, readable only by their owner.
 
 use crate::console::record::Recording;
 use crate::domain::report::{FailureKind, Report};
@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Writes a recording to `recordings/console-TIME.jsonl`; its path and the number of its messages.
+/// Writes a recording to `recordings/console-TIME.jsonl` and returns its path and message count.
 pub(super) async fn save(
     recording: Recording,
     state_dir: PathBuf,
@@ -26,7 +26,7 @@ fn write(recording: &Recording, state_dir: &Path, at: Stamp) -> Result<(String, 
     let (path, mut file) = create(&dir, at).map_err(|error| trouble(&dir, &error))?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     if let Err(error) = written {
-        // half a recording is of no use
+        // A partial recording is useless.
         drop(std::fs::remove_file(&path));
         return Err(trouble(&path, &error));
     }
@@ -37,7 +37,7 @@ fn trouble(path: &Path, error: &io::Error) -> Report {
     Report::new(FailureKind::Local, format!("{} cannot be written: {error}", path.display()))
 }
 
-/// A new file that only its owner can read; an existing one is never written over.
+/// Creates a new file with mode 0600, adding a numeric suffix rather than overwriting an existing one.
 fn create(dir: &Path, at: Stamp) -> io::Result<(PathBuf, File)> {
     std::fs::create_dir_all(dir)?;
     let time = jiff::Timestamp::from_millisecond(at.0)

@@ -1,5 +1,6 @@
-//! Plays a recording in the terminal: the same messages through the same `update` and the same view. No effect is
-//! carried out; nothing is contacted.
+//! Replays a recording in the terminal through the console's own `update` and `view`.
+//!
+//! Effects are discarded, so a replay contacts no cluster or host.
 
 use super::{input, terminal};
 use crate::console::model::{Model, Setup};
@@ -21,17 +22,20 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// A pause in the recording is not played longer than this.
+/// Longer gaps between messages are shortened to this duration.
 const LONGEST: Duration = Duration::from_secs(2);
 const FRAME: Duration = Duration::from_millis(16);
 
+/// Options for replaying a recording.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Playing {
+    /// The playback speed, where 1.0 is real time.
     pub speed: f64,
-    /// Begin stopped: each message by its key.
+    /// Whether to start paused, so that the user steps through the messages.
     pub is_stepping: bool,
 }
 
+/// Reads and parses the recording at `path`.
 pub fn read(path: &Path) -> Result<Recording, Report> {
     let name = path.display();
     let text = std::fs::read_to_string(path)
@@ -43,6 +47,7 @@ pub fn read(path: &Path) -> Result<Recording, Report> {
     })
 }
 
+/// Replays `recording` in the real terminal until the user quits.
 pub async fn play(recording: Recording, playing: Playing) -> Result<(), Report> {
     let trouble = |error: io::Error| {
         Report::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
@@ -56,18 +61,21 @@ pub async fn play(recording: Recording, playing: Playing) -> Result<(), Report> 
     played.map_err(trouble)
 }
 
-/// The state of a recording at some place.
+/// A recording and the model at the current position in it.
 pub struct Tape {
     recording: Recording,
     model: Model,
+    /// The index of the next message to apply.
     at: usize,
 }
 
 impl Tape {
+    /// Creates a playback positioned at the start of `recording`.
     pub fn new(recording: Recording) -> Self {
         Self { model: recording.start.clone(), recording, at: 0 }
     }
 
+    /// Returns the model at the current position.
     pub fn model(&self) -> &Model {
         &self.model
     }
@@ -76,7 +84,7 @@ impl Tape {
         self.recording.heard.get(self.at).map(|heard| &**heard)
     }
 
-    /// Plays one message; `false` at the end. What `update` wants done is dropped.
+    /// Applies the next message and discards its effects. Returns `false` at the end of the recording.
     pub fn step(&mut self) -> bool {
         let Some(heard) = self.recording.heard.get(self.at) else { return false };
         let msg = heard.message(&self.model);
@@ -101,6 +109,7 @@ impl Tape {
         }
     }
 
+    /// Renders the current model at the recorded terminal size.
     pub fn screen(&self) -> Buffer {
         let (columns, lines) = self.model.size;
         let mut terminal = match Terminal::new(TestBackend::new(columns.max(1), lines.max(1))) {
@@ -134,6 +143,7 @@ impl Tape {
     }
 }
 
+/// Replays `recording` on `screen` until the user quits or `input` ends.
 pub async fn drive<B, S>(
     screen: &mut Terminal<B>,
     recording: Recording,
@@ -166,7 +176,7 @@ where
                 Some(Err(_)) | None => return Ok(()),
             },
             () = sleep_until(due.max(frame)), if is_moving => {
-                // all that is due within this frame, so that a fast tape does not draw each message
+                // Apply every message that is due, so that fast playback does not draw each one.
                 while due <= Instant::now() && player.tape.next().is_some() {
                     player.tape.step();
                     due += player.tape.pause().div_f64(player.speed);
@@ -183,7 +193,7 @@ struct TapePlayer {
 }
 
 impl TapePlayer {
-    /// `true` = quit.
+    /// Handles a key press and returns `true` if it quits the replay.
     fn press(&mut self, key: KeyEvent) -> bool {
         let end = self.tape.recording.heard.len();
         match key.code {
@@ -209,8 +219,8 @@ impl TapePlayer {
         false
     }
 
-    /// The recorded screen, cut where the terminal is smaller, and below it (or over its last line, when the terminal
-    /// is no taller) where the tape is.
+    /// Draws the recorded screen, clipped to the terminal, with a status line below it. If there is no spare row, the
+    /// status line covers the last one.
     fn draw<B>(&self, screen: &mut Terminal<B>) -> io::Result<()>
     where
         B: Backend,

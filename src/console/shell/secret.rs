@@ -1,5 +1,6 @@
-//! What is typed into a masked field. It lives here, never in the model, a message or a recording: those are told only how
-//! many dots to draw.
+//! Holds the text typed into a passphrase field.
+//!
+//! The text never enters the model, a message or a recording. They only get the number of dots to draw.
 
 use crate::console::dialog::Dialog;
 use crate::console::dialog::host::MOST_DOTS;
@@ -8,15 +9,15 @@ use crate::console::model::Model;
 use crate::console::msg::Msg;
 use zeroize::{Zeroize, Zeroizing};
 
-/// No passphrase is longer; more is not taken.
+/// Input beyond this length is ignored.
 const MOST: usize = 1024;
 
-/// The characters of a masked field.
+/// The contents of a passphrase field, zeroized on drop.
 #[derive(Default)]
 pub(super) struct MaskedField(Zeroizing<String>);
 
 impl MaskedField {
-    /// Takes a key when the topmost dialog has a masked field. `None` = it was not for it.
+    /// Edits the passphrase if its dialog is on top. Returns `None` if the key was not consumed.
     pub(super) fn press(&mut self, model: &Model, key: Key) -> Option<Msg> {
         let Some(Dialog::Passphrase(_)) = model.dialog() else {
             self.0.zeroize();
@@ -35,6 +36,7 @@ impl MaskedField {
         Some(self.told())
     }
 
+    /// Appends pasted text without its trailing newline. Returns `None` if the passphrase dialog is not on top.
     pub(super) fn paste(&mut self, model: &Model, text: &str) -> Option<Msg> {
         let Some(Dialog::Passphrase(_)) = model.dialog() else { return None };
         text.trim_end_matches(['\r', '\n']).chars().for_each(|ch| self.push(ch));
@@ -42,7 +44,7 @@ impl MaskedField {
     }
 
     fn push(&mut self, ch: char) {
-        // room beforehand: a string that grows leaves copies behind
+        // Reserve up front, because reallocating would leave copies of the passphrase in memory.
         if self.0.capacity() == 0 {
             self.0.reserve(MOST);
         }
@@ -55,6 +57,7 @@ impl MaskedField {
         Msg::Masked(u8::try_from(self.0.chars().count()).unwrap_or(u8::MAX).min(MOST_DOTS))
     }
 
+    /// Returns the passphrase and clears the field.
     pub(super) fn take(&mut self) -> Zeroizing<String> {
         std::mem::take(&mut self.0)
     }

@@ -1,5 +1,4 @@
-//! Keeps what is known of a roll in the state directory, one write after the other, and reads what an earlier process
-//! kept.
+//! Persists the timeline of a rolling update in the state directory, so that it survives a restart.
 
 use crate::console::model::Model;
 use crate::console::msg::Msg;
@@ -10,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// Writes and reads, one at a time.
+/// Saves and loads rolling updates. Writes happen in the background, in order.
 pub(super) struct StoryWriter {
     state_dir: PathBuf,
     pen: Arc<Mutex<Option<UpdateWriter>>>,
@@ -22,6 +21,7 @@ impl StoryWriter {
         Self { state_dir, pen: Arc::default(), writing: None }
     }
 
+    /// Queues a write of the model's rolling update, if one has started. Errors are logged.
     pub(super) fn keep(&mut self, model: &Model) {
         let rolling_update = &model.watch.rolling_update;
         if rolling_update.began().is_none() {
@@ -35,7 +35,7 @@ impl StoryWriter {
             }
             let write = move || {
                 let mut pen = pen.lock();
-                // the rolls of each context have a pen of their own
+                // Each context needs its own writer.
                 pen.take_if(|pen| pen.context() != context);
                 pen.get_or_insert_with(|| UpdateWriter::new(dir, context)).save(&rolling_update)
             };
@@ -46,6 +46,7 @@ impl StoryWriter {
         }));
     }
 
+    /// Loads the rolling update saved for `context` in the background and sends it to `tx`, if there is one.
     pub(super) fn recall(&self, context: String, to: mpsc::Sender<Msg>) {
         let dir = self.state_dir.clone();
         let now = crate::backend::clock::now();
@@ -58,6 +59,7 @@ impl StoryWriter {
         });
     }
 
+    /// Waits for all queued writes to finish.
     pub(super) async fn finish(&mut self) {
         if let Some(writing) = self.writing.take() {
             let _ = writing.await;

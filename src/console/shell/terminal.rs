@@ -1,4 +1,4 @@
-//! The terminal's modes: entered together, left in the reverse order whatever happens.
+//! Sets up the terminal modes, and restores them on exit or panic.
 
 use crate::console::model::Setup;
 use crossterm::cursor::{Hide, Show};
@@ -13,25 +13,29 @@ use std::panic::{self, PanicHookInfo};
 use std::sync::Arc;
 use std::thread;
 
-/// xterm keeps titles on a stack (`CSI 22 ; 2 t`, `CSI 23 ; 2 t`); terminals that know none ignore it.
+/// Pushes the title onto xterm's title stack (`CSI 22 ; 2 t`, popped by `CSI 23 ; 2 t`). Other terminals ignore it.
 const KEEP_TITLE: &str = "\x1b[22;2t";
 const RESTORE_TITLE: &str = "\x1b[23;2t";
 
 type Hook = Arc<dyn Fn(&PanicHookInfo<'_>) + Send + Sync>;
 
-/// Clicks and the wheel (1000), told in columns of any width (1006). Movements are not asked for: they would fill a slow line.
+/// Enables click and wheel reports (1000) with unbounded coordinates (1006). Motion reports stay off because they would
+/// flood a slow connection.
 const TAKE_MOUSE: &str = "\x1b[?1000h\x1b[?1006h";
 const GIVE_MOUSE: &str = "\x1b[?1006l\x1b[?1000l";
-/// Asks for the colour of the background (OSC 11).
+/// Queries the background color (OSC 11).
 const ASK_BACKGROUND: &str = "\x1b]11;?\x1b\\";
 
-/// While it lives, the terminal is ours: alternate screen, raw, no cursor, pastes in brackets, and the mouse unless it is left
-/// to the terminal.
+/// Keeps the terminal set up for the console until dropped: alternate screen, raw mode, hidden cursor, bracketed paste
+/// and optional mouse capture.
 pub(super) struct TerminalGuard {
     previous: Hook,
 }
 
 impl TerminalGuard {
+    /// Sets up the terminal and installs a panic hook.
+    ///
+    /// Fails if stdin or stdout is not a terminal, or if `TERM` is `dumb`.
     pub(super) fn enter(setup: &Setup) -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             return Err(io::Error::other("input or output is not a terminal"));
@@ -39,7 +43,7 @@ impl TerminalGuard {
         if std::env::var("TERM").is_ok_and(|term| term == "dumb") {
             return Err(io::Error::other("TERM=dumb has no screen to draw on"));
         }
-        // made first, so that modes that were entered are left when a later one fails
+        // Create the guard first, so that it restores the terminal if a later step fails.
         let guard = Self { previous: hook() };
         take(setup.has_mouse)?;
         if setup.asks_background {
@@ -59,6 +63,7 @@ impl Drop for TerminalGuard {
     }
 }
 
+/// Saves the title and switches the terminal to the console's modes.
 pub(super) fn take(has_mouse: bool) -> io::Result<()> {
     enable_raw_mode()?;
     execute!(io::stdout(), Print(KEEP_TITLE), EnterAlternateScreen, EnableBracketedPaste, Hide)?;
@@ -68,7 +73,7 @@ pub(super) fn take(has_mouse: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the terminal back. Errors have nowhere to go: the terminal may be gone.
+/// Restores the terminal. Errors are ignored because the terminal may already be closed.
 pub(super) fn restore() {
     let mut out = io::stdout();
     let _ = execute!(
@@ -84,8 +89,10 @@ pub(super) fn restore() {
     let _ = out.flush();
 }
 
-/// A panic of this thread gives the terminal back before it is reported. One of a background task must not be
-/// written over the screen, as the console goes on: it is logged.
+/// Installs a panic hook and returns the previous one.
+///
+/// A panic on this thread restores the terminal before it is printed. A panic on another thread is only logged, because
+/// the console keeps running.
 fn hook() -> Hook {
     let previous: Hook = Arc::from(panic::take_hook());
     let (report, screen) = (Arc::clone(&previous), thread::current().id());

@@ -1,4 +1,4 @@
-//! Cordon, uncordon, drain, reboot, snapshot: from the command to the question, and from the answer to the run.
+//! Opens confirmation dialogs for cordon, uncordon, drain, reboot and snapshot, and starts the confirmed runs.
 
 use super::{flash, lists};
 use crate::console::dialog::confirm::{build, differences, foreign_lock, request, targets, world};
@@ -15,7 +15,8 @@ use crate::domain::roll::RollAction;
 use crate::domain::upgrade::Upgrade;
 use crate::domain::version::Version;
 
-/// Opens the question, or says why not.
+/// Opens the confirmation dialog for `kind` on the given node or the current selection, or shows why it is not
+/// possible.
 pub(super) fn ask(model: &mut Model, kind: Kind, on: Option<NodeName>) {
     let asked = if kind.rules().nodes == OnNodes::None {
         Ok((kind, Vec::new(), None))
@@ -45,6 +46,7 @@ pub(super) fn ask(model: &mut Model, kind: Kind, on: Option<NodeName>) {
     }
 }
 
+/// Opens the confirmation dialog for a rolling upgrade of all nodes.
 pub(super) fn ask_upgrade(model: &mut Model, to: Version) {
     let nodes: Vec<NodeName> = model.known.cluster.nodes.keys().cloned().collect();
     let mut request = request(model, Kind::Roll, nodes, model.setup.drain.clone());
@@ -57,7 +59,7 @@ pub(super) fn ask_upgrade(model: &mut Model, to: Version) {
     }
 }
 
-/// What a key asks for on one node, and on several: those are drained or rebooted one after the other, by a roll.
+/// Chooses the kind of run for the selected nodes. Draining or rebooting several nodes becomes a roll.
 fn on_nodes(kind: Kind, nodes: Vec<NodeName>) -> Result<(Kind, Vec<NodeName>, Option<RollAction>), String> {
     let rules = kind.rules();
     match nodes.len() {
@@ -72,6 +74,7 @@ fn on_nodes(kind: Kind, nodes: Vec<NodeName>) -> Result<(Kind, Vec<NodeName>, Op
     }
 }
 
+/// Shows and logs the reason an action was denied.
 pub(super) fn deny(model: &mut Model, report: &Report) {
     let mut lines = vec![report.message.clone()];
     lines.extend(report.causes.iter().cloned());
@@ -87,7 +90,9 @@ pub(super) fn deny(model: &mut Model, report: &Report) {
     });
 }
 
-/// The question on top was answered with enough: looks once more whether it is still the same question, then starts.
+/// Starts the run for the confirmed dialog on top.
+///
+/// If the targets, the pods or the risk changed while the dialog was open, reopens it with a notice instead.
 pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Confirm(confirm)) = model.dialogs.pop() else { return Vec::new() };
     let earlier = confirm.earlier.as_ref();
@@ -133,6 +138,7 @@ fn earlier_run(model: &Model, run: &RunId) -> Option<UnfinishedRun> {
     model.known.unfinished.iter().find(|earlier_run| earlier_run.run == *run).cloned()
 }
 
+/// Opens the dialog to resume the selected unfinished run, or to undo it if `aborts` is set.
 pub(super) fn ask_earlier(model: &mut Model, aborts: bool) {
     let Some(earlier_run) = model.known.unfinished.get(model.unfinished_at).cloned() else { return };
     match earlier::build(model, &earlier_run, aborts) {
@@ -204,7 +210,7 @@ fn start(model: &mut Model, confirm: Confirm) -> Vec<Effect> {
     }
     let given = confirm.confirmation();
     let request = confirm.request;
-    // a choice holds for one run
+    // The lock choice applies to a single run.
     model.lock_choice = LockChoice::Take;
     let lock = foreign_lock(model, request.lock);
     let permit = match grant(&model.setup.policy, &request, world(model, lock.as_deref()), given) {
@@ -219,10 +225,10 @@ fn start(model: &mut Model, confirm: Confirm) -> Vec<Effect> {
     model.starting.insert(op, request.clone());
     model.lists.nodes.marked.clear();
     if request.kind == Kind::Resolve {
-        // the page that it was chosen on has done its work: what happens is in the run
+        // Close the remedy page, because the run view shows the progress.
         model.dialogs.clear();
     }
-    // a single action was confirmed by its dialog; a reboot is confirmed step by step
+    // The dialog confirms a single action completely. A reboot is confirmed step by step.
     let automatic = !request.kind.rules().goes_in_steps;
     vec![Effect::Start { op, request, permit, automatic }]
 }

@@ -1,4 +1,4 @@
-//! Runs keep their clusters when the console goes to another one, and are there again when it comes back.
+//! Keeps runs going in their own cluster while the console is switched to another context.
 
 use super::notices;
 use crate::console::away::AwayRun;
@@ -6,14 +6,14 @@ use crate::console::model::Model;
 use crate::console::msg::Effect;
 use crate::domain::run::RunEvent;
 
-/// The console leaves a cluster: its runs that are not over go on there.
+/// Moves the current context's active runs to the background.
 pub(super) fn leave(model: &mut Model) {
     let context = model.setup.policy.context.clone();
     let runs = std::mem::take(&mut model.runs).into_iter().filter(|run| !run.state.is_over());
     model.away.extend(runs.map(|run| AwayRun { context: context.clone(), run }));
 }
 
-/// The console has come to a cluster: the runs that it left there are shown again, the last one open.
+/// Restores the background runs of the current context, and opens the last one if no run is open.
 pub(super) fn come_back(model: &mut Model) {
     let here = &model.setup.policy.context;
     let (back, away) = std::mem::take(&mut model.away).into_iter().partition(|away| away.context == *here);
@@ -24,7 +24,7 @@ pub(super) fn come_back(model: &mut Model) {
     }
 }
 
-/// A run of another cluster goes on; `None` = it is one of this cluster.
+/// Applies `event` to a background run. Returns `None` if the event is not for one.
 pub(super) fn event(model: &mut Model, event: &RunEvent) -> Option<Vec<Effect>> {
     let away = model.away.iter_mut().find(|away| away.run.op == event.op)?;
     away.run.apply(event);

@@ -1,4 +1,4 @@
-//! Asks hosts for their boot once somebody looks at their row: never all of a large cluster.
+//! Requests boot-time probes for the visible nodes only, so that a large cluster is never probed all at once.
 
 use crate::console::layout::shown_nodes;
 use crate::console::list::window;
@@ -13,7 +13,7 @@ fn shown(model: &Model) -> Vec<NodeName> {
     keys.get(window).unwrap_or_default().to_vec()
 }
 
-/// Asks those that are shown and were not asked since they booted.
+/// Probes the visible hosts that have not been probed since their last boot.
 pub(super) fn ask(model: &mut Model) -> Vec<Effect> {
     let mut effects = Vec::new();
     for name in shown(model) {
@@ -26,7 +26,7 @@ pub(super) fn ask(model: &mut Model) -> Vec<Effect> {
     effects
 }
 
-/// Those that are shown and have not answered are asked again: SSH may work now.
+/// Probes the visible hosts that have not responded, in case SSH works now.
 pub(super) fn ask_again(model: &mut Model) -> Vec<Effect> {
     for name in shown(model) {
         if !model.known.hosts.contains_key(&name) || model.known.away.contains_key(&name) {

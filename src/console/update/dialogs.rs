@@ -1,5 +1,7 @@
-//! Keys in dialogs. What confirms: `y` or the exactly typed name with Enter, in an armed dialog, by a press that is
-//! no repeat. Everything else cancels, scrolls, types or is ignored.
+//! Handles keys in dialogs.
+//!
+//! Only `y`, or the exact name followed by Enter, confirms a dialog, and only if the dialog is armed and the key is not
+//! a repeat. Every other key cancels, scrolls, types or is ignored.
 
 use super::{actions, entries, flash, hosts, palette, pods, resolve, runs, typing};
 use crate::console::dialog::confirm::toggled;
@@ -16,12 +18,14 @@ use crate::domain::log::Level;
 use crate::domain::plan::Kind;
 use crate::domain::time::Stamp;
 
-/// Rows of a page that are not its text.
+/// The number of rows of a page that hold no text.
 const FRAME: usize = 5;
-/// Columns of the widest page, and those that are not its text.
+/// The maximum width of a page in columns.
 const WIDEST: u16 = 106;
+/// The number of columns of a page that hold no text.
 const MARGINS: usize = 16;
 
+/// Passes a key to the topmost dialog.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     let now = model.now;
     if scroll_question(model, key) {
@@ -74,7 +78,7 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     }
 }
 
-/// A key in the help: `/` begins a search, which then has the letters.
+/// Handles a key in the help. `/` starts a search, which then receives typed characters.
 fn help(model: &mut Model, key: Key) {
     let Some(Dialog::Help(scroll)) = model.dialogs.last_mut() else { return };
     let is_typed = model.searching.as_mut().is_some_and(|text| typing::edit(text, key));
@@ -91,8 +95,10 @@ fn help(model: &mut Model, key: Key) {
     }
 }
 
-/// The screen is another one. A question that is drawn anew has to be read anew; one that cannot be drawn any more is
-/// taken back, so that no key answers it.
+/// Handles a terminal resize.
+///
+/// The topmost prompt restarts its arming delay because it is redrawn. If the terminal is too small to draw prompts,
+/// they are closed so that no key can confirm them unseen.
 pub(super) fn resized(model: &mut Model, size: (u16, u16)) {
     model.size = size;
     let now = model.now;
@@ -104,7 +110,7 @@ pub(super) fn resized(model: &mut Model, size: (u16, u16)) {
     }
 }
 
-/// Scrolls a page; from its end back at once, however far a key had led behind it.
+/// Scrolls a page, first clamping an offset that is far past the end so that scrolling up takes effect immediately.
 fn scroll_page(model: &mut Model, key: Key) {
     let Some(Dialog::Page(page)) = model.dialog() else { return };
     let wide = usize::from(model.size.0.min(WIDEST)).saturating_sub(MARGINS).max(1);
@@ -120,9 +126,9 @@ fn scroll_page(model: &mut Model, key: Key) {
     }
 }
 
-/// Scrolls a question whose lines do not all fit; `true` = that was what the key was for.
+/// Scrolls the text of the topmost prompt. Returns `true` if the key was consumed.
 fn scroll_question(model: &mut Model, key: Key) -> bool {
-    // where nothing is typed or chosen with them, the keys of lists scroll too
+    // Arrows, `j` and `k` also scroll, unless the dialog needs them for typing or choosing.
     let lines = match model.dialogs.last() {
         Some(Dialog::Confirm(confirm)) => {
             confirm.level == ConfirmLevel::Key
@@ -148,18 +154,18 @@ fn scroll_question(model: &mut Model, key: Key) -> bool {
     true
 }
 
-/// The next of the earlier runs; go on with the one that is shown, or put back what it left.
+/// Returns `true` for the keys of the unfinished runs page: Tab (next), `N` (resume) and `X` (undo).
 fn is_for_unfinished(key: Key) -> bool {
     !key.ctrl && !key.repeat && matches!(key.code, Code::Tab | Code::Char('N' | 'X'))
 }
 
-/// `A` and `C` on the page of the lock.
+/// Returns `true` for the keys of the lock page: `A` (adopt) and `C` (clear).
 fn is_for_lock(key: Key) -> bool {
     key.is(Key::char('A')) || key.is(Key::char('C'))
 }
 
-/// Adopts a lock that was left, for the next run that needs it, or asks for clearing it. One that is kept alive is its
-/// holder's.
+/// Toggles adopting an abandoned lock for the next run, or prompts to clear it. A lock that is still being renewed is
+/// left alone.
 fn lock_page(model: &mut Model, key: Key) -> Vec<Effect> {
     let is_left = model.known.cluster.lock.as_ref().is_some_and(|lock| {
         let is_ours = lock.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id));
@@ -180,7 +186,7 @@ fn lock_page(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-/// Copies a page: of a log line its text, else everything that is shown.
+/// Copies the open page to the clipboard. For a log line, only its text is copied.
 fn copy_page(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Page(Page { subject, .. })) = model.dialog() else { return Vec::new() };
     let text = match subject {
@@ -196,7 +202,7 @@ fn copy_page(model: &mut Model) -> Vec<Effect> {
     vec![Effect::Copy(text)]
 }
 
-/// Scrolls; `true` = close.
+/// Applies a scroll key. Returns `true` if the key closes the dialog instead.
 fn scroll_or_close(scroll: &mut usize, key: Key, is_close: bool) -> bool {
     match key.code {
         Code::Esc | Code::Enter | Code::Char('q') if !key.ctrl => return true,
@@ -211,13 +217,14 @@ fn scroll_or_close(scroll: &mut usize, key: Key, is_close: bool) -> bool {
     false
 }
 
+/// The effect of a key on a yes/no prompt.
 pub(super) enum YesNo {
     Yes,
     No,
     None,
 }
 
-/// A question that `y` answers.
+/// Interprets a key in a prompt that is confirmed with `y`.
 pub(super) fn simple(prompt: &mut Prompt, notice: &mut Option<String>, key: Key, now: Stamp) -> YesNo {
     match key.code {
         Code::Esc | Code::Enter | Code::Char('n' | 'q') if !key.ctrl => YesNo::No,
@@ -232,8 +239,9 @@ pub(super) fn simple(prompt: &mut Prompt, notice: &mut Option<String>, key: Key,
     }
 }
 
-/// Whether a confirming key counts. One that comes too early starts the time anew, so that a key that was meant for
-/// something else (or is held down) does not confirm by lasting.
+/// Returns `true` if a confirming key counts.
+///
+/// A key that comes too early restarts the arming delay, so that a stray or held key cannot confirm just by continuing.
 pub(super) fn may_confirm(prompt: &mut Prompt, notice: &mut Option<String>, key: Key, now: Stamp) -> bool {
     if key.repeat {
         return false;
@@ -263,14 +271,14 @@ fn confirm(model: &mut Model, key: Key) -> Vec<Effect> {
             model.dialogs.pop();
         }
         Code::Tab | Code::Down => {
-            // the first arrow leads to what is needed
+            // The first arrow press jumps to the first required option.
             let needed = confirm.choices.iter().position(|choice| choice.is_needed);
             let needed = needed.filter(|_| confirm.at.is_none());
             confirm.at = needed.or_else(|| next(confirm.at, confirm.choices.len()));
         }
         Code::BackTab | Code::Up => confirm.at = prior(confirm.at, confirm.choices.len()),
         Code::Char(' ') => {
-            // without an arrow before it, Space is about all options that are needed, or the only one
+            // If no option is selected, Space toggles all required options, or the only one.
             let is_only = confirm.choices.len() == 1;
             let is_meant = |(at, choice): &(usize, &Choice)| {
                 confirm.at.map_or(choice.is_needed || is_only, |chosen| chosen == *at)
@@ -287,7 +295,8 @@ fn confirm(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-/// A letter: `y` where that is enough, else a part of the name. The name may be typed where `y` is enough too.
+/// Handles a character in a confirmation dialog. `y` confirms if a key is enough. Other characters spell the name,
+/// which is always accepted.
 fn answer(model: &mut Model, key: Key) -> Vec<Effect> {
     let now = model.now;
     let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
@@ -303,7 +312,7 @@ fn answer(model: &mut Model, key: Key) -> Vec<Effect> {
         return vec![Effect::Rehearse(words)];
     }
     match key.code {
-        // where the node's own name begins with it, Enter has to follow
+        // If the name itself starts with `y`, the key must be followed by Enter.
         Code::Char('y') if is_first && !begins_name('y') => {
             let Confirm { prompt, notice, .. } = &mut **confirm;
             if may_confirm(prompt, notice, key, now) {
@@ -327,7 +336,10 @@ fn answer(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-/// Enter: cancels while nothing is typed and no name is asked for; submits an exactly typed name; else says so.
+/// Handles Enter in a confirmation dialog.
+///
+/// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and otherwise shows a
+/// hint.
 fn enter(model: &mut Model) -> Vec<Effect> {
     let now = model.now;
     let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
@@ -370,7 +382,7 @@ fn prior(at: Option<usize>, len: usize) -> Option<usize> {
     }
 }
 
-/// Turns a switch: the question is put anew, with its new figures and perhaps a higher level.
+/// Toggles an option and rebuilds the dialog, which updates its figures and may raise the confirmation level.
 fn turn(model: &mut Model, toggle: Toggle) {
     let Some(Dialog::Confirm(confirm)) = model.dialogs.pop() else { return };
     let fresh = if toggle == Toggle::SkipPods {
@@ -385,7 +397,7 @@ fn turn(model: &mut Model, toggle: Toggle) {
     }
 }
 
-/// Quits, or asks first while an operation lives.
+/// Quits, or prompts first if a run is active.
 pub(super) fn quit(model: &mut Model) -> Vec<Effect> {
     let is_asked = matches!(model.dialogs.last(), Some(Dialog::Quit(_)));
     if !model.is_at_work() {
@@ -397,6 +409,7 @@ pub(super) fn quit(model: &mut Model) -> Vec<Effect> {
     Vec::new()
 }
 
+/// Quits without prompting. Does nothing more if the console is already quitting.
 pub(super) fn quit_now(model: &mut Model) -> Vec<Effect> {
     model.dialogs.clear();
     if std::mem::replace(&mut model.is_quitting, true) {

@@ -1,4 +1,4 @@
-//! Runs of earlier processes: their page, the questions, and what the answers start.
+//! Tests for viewing, resuming and undoing runs that earlier processes left unfinished.
 
 use super::tests::{enter, keys, press};
 use super::update;
@@ -51,7 +51,7 @@ fn an_earlier_run_is_gone_on_with_only_by_the_ladder() {
     let run = RunId::from("reboot-worker-1");
     assert_eq!(taken_up(&effects), Some((&run, false)), "{effects:?}");
     assert!(model.dialogs.is_empty());
-    // the run is told whole by its new process, and is no unfinished run any more
+    // The new process reports the whole run, so it no longer counts as unfinished.
     let planned = RunEvent { op: OpId(9), run: run.clone(), at: model.now, change: planned() };
     let view = crate::domain::run::RunView::begin(&planned).expect("a plan");
     let resumed = RunChange::Resumed {

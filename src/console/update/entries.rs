@@ -1,4 +1,4 @@
-//! Keys in questions that take text: Enter sends an armed one that makes sense.
+//! Handles prompts that take free text: a settle time, or the reason for accepting a failed check.
 
 use super::{flash, typing};
 use crate::console::dialog::entry::{QuestionPurpose, TextQuestion, accept, role_ahead, settle};
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 const LONGEST: Duration = Duration::from_hours(24);
 
+/// Opens the text prompt for `command` on the open run, if it applies.
 pub(super) fn open(model: &mut Model, command: Command) {
     let Some(run) = model.open_run() else { return };
     let entry = match command {
@@ -24,6 +25,7 @@ pub(super) fn open(model: &mut Model, command: Command) {
     }
 }
 
+/// Handles a key in a text prompt. Enter submits only valid text, and only once the prompt is armed.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     let Some(Dialog::Entry(entry)) = model.dialogs.last_mut() else { return Vec::new() };
     match key.code {
@@ -49,7 +51,7 @@ fn choose(purpose: &mut QuestionPurpose, by: isize) {
     }
 }
 
-/// The order that the text makes, or what is wrong with it.
+/// Converts the typed text to a run command, or returns a message explaining why it is invalid.
 fn order(entry: &TextQuestion) -> Result<RunCommand, String> {
     let text = entry.prompt.typed.trim();
     match &entry.purpose {
@@ -66,6 +68,7 @@ fn order(entry: &TextQuestion) -> Result<RunCommand, String> {
     }
 }
 
+/// Converts a command to its equivalent for a roll. Commands for other runs are returned unchanged.
 fn of_roll(run: &RunView, step: usize, order: RunCommand) -> RunCommand {
     let turn = run.roll.as_ref().and_then(|roll| roll.turn(step));
     match (order, role_ahead(run), turn.and_then(|turn| turn.child.as_ref()?.current())) {

@@ -1,4 +1,4 @@
-//! Questions that take text, and the page of the lock.
+//! Tests for text prompts and the lock page.
 
 use super::tests::{enter, keys, press, seen, select, step, tell, with_run};
 use super::update;
@@ -47,7 +47,7 @@ fn a_gate_is_accepted_only_with_a_reason() {
     assert!(model.dialogs.is_empty());
 }
 
-/// Its run is not stuck yet: it reads the gate again and again.
+/// The node run has not failed yet. It is still polling the check.
 #[test]
 fn a_gate_that_a_node_of_a_roll_waits_for_is_accepted_meanwhile() {
     let mut model = samples::model();

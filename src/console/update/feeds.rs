@@ -1,4 +1,4 @@
-//! What the sources tell: tables, etcd, hosts, and the log lines about changes that nobody announces.
+//! Applies updates from the API server, etcd and other data sources to the model, and logs notable changes.
 
 use super::{away, rolling_updates};
 use crate::console::model::{ClusterData, Lists, Model, Pane};
@@ -16,8 +16,10 @@ use crate::domain::report::Report;
 use crate::domain::run::RunView;
 use crate::domain::time::Stamp;
 
-/// A new connection. What was known of the same context stays (with its age) until the new one tells; another
-/// context's knowledge goes.
+/// Handles a new connection.
+///
+/// Data for the same context is kept, with its age, until the new connection replaces it. Data for another context is
+/// discarded.
 pub(super) fn joined(model: &mut Model, generation: Generation, context: String) -> Vec<Effect> {
     if generation <= model.known.generation {
         return Vec::new();
@@ -46,7 +48,8 @@ pub(super) fn joined(model: &mut Model, generation: Generation, context: String)
     }
 }
 
-/// What belongs to the cluster that was left: its runs go on there, and journals keep those that are over.
+/// Clears the state that belongs to the previous cluster. Its active runs continue in the background, and finished ones
+/// remain in their journals.
 fn leave(model: &mut Model) {
     away::leave(model);
     model.open = None;
@@ -63,6 +66,7 @@ fn leave(model: &mut Model) {
     }
 }
 
+/// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to follow it.
 pub(super) fn seen(model: &mut Model, seen: Observation) -> Vec<Effect> {
     model.watch.is_news |= rolling_updates::may_matter(model, &seen);
     model.known.rollouts.see(&seen);
@@ -91,8 +95,8 @@ pub(super) fn seen(model: &mut Model, seen: Observation) -> Vec<Effect> {
     Vec::new()
 }
 
-/// Time has passed: what is told of rollouts in `kube-system`. Beside a run of ours they are a warning, unless it is an
-/// upgrade, which makes them itself.
+/// Logs the progress of rollouts in `kube-system`. They are warnings while one of this console's runs is active, unless
+/// it is an upgrade, which causes them.
 pub(super) fn rollouts(model: &mut Model) {
     let lines = model.known.rollouts.look(model.now, model.known.cluster.pods());
     let is_upgrade = |run: &RunView| run.steps.iter().any(|view| view.step.kind == StepKind::Versions);
@@ -149,7 +153,8 @@ fn removed(model: &mut Model, name: NodeName) {
     say(model, Level::Warn, Some(name), text);
 }
 
-/// A boot that was seen to happen is remembered, as the API does not tell when a node started.
+/// Keeps the boot time across updates and sets it when the boot ID changes, because the API does not report when a node
+/// booted.
 fn keep_boot(old: &NodeRow, row: &mut NodeRow, now: Stamp) {
     if old.boot_id == row.boot_id {
         row.booted = row.booted.or(old.booted);
@@ -187,7 +192,7 @@ fn changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
     lines
 }
 
-/// A round over the etcd members ended. Another leader and another margin are worth a line.
+/// Stores the result of an etcd poll and logs changes of leader or fault tolerance.
 pub(super) fn etcd(model: &mut Model, view: EtcdView) -> Vec<Effect> {
     let leader = |view: &EtcdView| view.leader().map(|member| member.id);
     let margin = |view: &EtcdView| -> Vec<_> {
@@ -207,7 +212,7 @@ pub(super) fn etcd(model: &mut Model, view: EtcdView) -> Vec<Effect> {
         if old.quorum().is_some()
             && let Some(quorum) = view.quorum()
             && before != after
-            // that nobody answers, or somebody again, the source says
+            // `update_liveness` already logs when etcd becomes unreachable or recovers.
             && !(old.is_silent() || view.is_silent())
         {
             let is_worse = before.iter().zip(&after).any(|(before, after)| after < before);
@@ -222,7 +227,7 @@ pub(super) fn etcd(model: &mut Model, view: EtcdView) -> Vec<Effect> {
     Vec::new()
 }
 
-/// What the API server allows us. What is missing is said once, with the rule.
+/// Stores the results of the access reviews and logs the missing RBAC rules when they change.
 pub(super) fn access(model: &mut Model, answers: Vec<AccessReview>) -> Vec<Effect> {
     let mut missing: Vec<String> = answers.iter().filter_map(|(_, answer)| answer.clone()).collect();
     missing.dedup();
@@ -233,7 +238,7 @@ pub(super) fn access(model: &mut Model, answers: Vec<AccessReview>) -> Vec<Effec
     Vec::new()
 }
 
-/// How a source is. A line is written when it starts or stops answering.
+/// Stores the liveness of a source and logs when it fails or recovers.
 pub(super) fn source(model: &mut Model, source: Source, liveness: Liveness) -> Vec<Effect> {
     let name = match source {
         Source::Api => "API server",
@@ -255,7 +260,7 @@ pub(super) fn source(model: &mut Model, source: Source, liveness: Liveness) -> V
             let told = report.line();
             match &away[..] {
                 [] => Some((Level::Info, "answers again".to_owned())),
-                // its failure was told of this host
+                // The logged failure was about this host, so there is nothing new to report.
                 [one] if told.contains(one) => None,
                 away => Some((Level::Warn, format!("works, except to {}", away.join(", ")))),
             }
@@ -269,7 +274,7 @@ pub(super) fn source(model: &mut Model, source: Source, liveness: Liveness) -> V
     }
     model.known.sources.insert(source, liveness);
     if !model.known.is_joined {
-        // without a cluster there are no members and no hosts to ask
+        // Without a cluster there are no etcd members or hosts to query.
         for other in [Source::Etcd, Source::Ssh] {
             model.known.sources.insert(other, Liveness::Absent("no cluster yet".to_owned()));
         }
@@ -277,7 +282,7 @@ pub(super) fn source(model: &mut Model, source: Source, liveness: Liveness) -> V
     Vec::new()
 }
 
-/// Runs of earlier processes that did not end: told once.
+/// Adds and logs runs that earlier processes left unfinished.
 pub(super) fn unfinished(model: &mut Model, mut unfinished: Vec<UnfinishedRun>) -> Vec<Effect> {
     for earlier_run in &unfinished {
         say(
@@ -292,7 +297,7 @@ pub(super) fn unfinished(model: &mut Model, mut unfinished: Vec<UnfinishedRun>) 
             ),
         );
     }
-    // those of other machines come with the cluster, when somebody may be typing
+    // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
     model.is_calling |= !model.known.is_joined && !unfinished.is_empty();
     let is_new = |known: &UnfinishedRun| unfinished.iter().all(|one| one.run != known.run);
     let known = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
@@ -307,7 +312,7 @@ fn sort_unfinished(model: &mut Model) {
     model.known.unfinished.sort_by_key(|earlier_run| earlier_run.context != *here);
 }
 
-/// What an earlier run left was looked up in the cluster: its journal tells only how it was.
+/// Stores the verified state of an unfinished run's leftover changes. The journal only records their state at the time.
 pub(super) fn stands(model: &mut Model, run: &RunId, left: Vec<OpenChange>) -> Vec<Effect> {
     let Some(earlier_run) = model.known.unfinished.iter_mut().find(|earlier_run| earlier_run.run == *run)
     else {
@@ -326,6 +331,7 @@ pub(super) fn stands(model: &mut Model, run: &RunId, left: Vec<OpenChange>) -> V
     Vec::new()
 }
 
+/// Reports where a recording was saved, or why saving failed.
 pub(super) fn recorded(model: &mut Model, written: Result<(String, usize), Report>) -> Vec<Effect> {
     let (level, text) = match written {
         Ok((path, messages)) => (
@@ -342,6 +348,7 @@ pub(super) fn recorded(model: &mut Model, written: Result<(String, usize), Repor
     Vec::new()
 }
 
+/// Appends a system message to the log.
 pub(super) fn say(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
     let at = model.now;
     model.log.push(LogLine { at, level, origin: Origin::System, op: None, node, text });

@@ -1,4 +1,4 @@
-//! What hosts tell and ask: who answers, who does not, who needs a reboot, and what SSH needs from the engineer.
+//! Handles host probe results, host commands and SSH prompts.
 
 use super::dialogs::{YesNo, may_confirm, simple};
 use super::{boots, feeds, flash, lists, typing};
@@ -19,6 +19,7 @@ use std::time::Duration;
 
 const MORE: Duration = Duration::from_mins(5);
 
+/// Stores the facts of a host that responded, and logs its recovery if it was unreachable.
 pub(super) fn told(model: &mut Model, node: NodeName, facts: HostFacts) -> Vec<Effect> {
     if let Some(away) = model.known.away.remove(&node) {
         let gone = crate::domain::time::brief(model.now.since(away.since));
@@ -33,11 +34,11 @@ pub(super) fn told(model: &mut Model, node: NodeName, facts: HostFacts) -> Vec<E
     Vec::new()
 }
 
-/// A host did not answer. Said once for each cause.
+/// Marks a host as unreachable. Each kind of failure is logged once.
 pub(super) fn away(model: &mut Model, node: NodeName, report: Report) -> Vec<Effect> {
     let since = model.known.away.get(&node).map_or(model.now, |away| away.since);
     let is_new = model.known.away.get(&node).is_none_or(|away| away.report.kind != report.kind);
-    // a cluster without SSH at all is told once, by the source
+    // If no host has ever responded, the SSH source logs the failure once for the whole cluster.
     if is_new && !model.known.hosts.is_empty() {
         feeds::say(model, Level::Warn, Some(node.clone()), format!("{node} over SSH: {}", report.line()));
     }
@@ -45,7 +46,7 @@ pub(super) fn away(model: &mut Model, node: NodeName, report: Report) -> Vec<Eff
     Vec::new()
 }
 
-/// Whether a host needs a reboot, or why that is not known.
+/// Stores whether a host needs a reboot, and logs the reasons if it does.
 pub(super) fn need(model: &mut Model, node: NodeName, need: RebootNeed) -> Vec<Effect> {
     model.known.asked_need.remove(&node);
     if let Need::Needed(reasons) = &need.need {
@@ -60,6 +61,7 @@ pub(super) fn need(model: &mut Model, node: NodeName, need: RebootNeed) -> Vec<E
     Vec::new()
 }
 
+/// Checks whether hosts need a reboot: the given node, else the marked nodes, else all listed nodes.
 pub(super) fn ask_need(model: &mut Model, on: Option<NodeName>) -> Vec<Effect> {
     let marked = &model.lists.nodes.marked;
     let nodes: Vec<NodeName> = match on {
@@ -76,11 +78,13 @@ pub(super) fn ask_need(model: &mut Model, on: Option<NodeName>) -> Vec<Effect> {
     vec![Effect::AskNeed(nodes)]
 }
 
+/// Extends the timeout of the open run's current step.
 pub(super) fn extend(model: &mut Model) -> Vec<Effect> {
     let Some((op, step)) = crate::console::phase::extensible(model) else { return Vec::new() };
     vec![Effect::Command { op, command: RunCommand::Extend { step, by: MORE } }]
 }
 
+/// Queries the BMC of the given node or the current selection for its power state.
 pub(super) fn ask_power(model: &mut Model, on: Option<NodeName>) -> Vec<Effect> {
     let nodes = on.map_or_else(|| lists::targets(model), |node| vec![node]);
     if nodes.is_empty() {
@@ -92,6 +96,7 @@ pub(super) fn ask_power(model: &mut Model, on: Option<NodeName>) -> Vec<Effect> 
     nodes.into_iter().map(Effect::AskPower).collect()
 }
 
+/// Opens a shell on the given node, or else on the selected one.
 pub(super) fn open_shell(model: &mut Model, on: Option<NodeName>) -> Vec<Effect> {
     let node = on.or_else(|| {
         let keys = panes::node_keys(model);
@@ -103,7 +108,7 @@ pub(super) fn open_shell(model: &mut Model, on: Option<NodeName>) -> Vec<Effect>
     node.map(Effect::Shell).into_iter().collect()
 }
 
-/// It has ended. `kubectl debug` leaves its pod behind: that is said with the command that removes it.
+/// Reports the end of a node shell. Logs the command that deletes any pod left behind by `kubectl debug`.
 pub(super) fn shell_ended(model: &mut Model, node: &NodeName, ended: Result<(), Report>) -> Vec<Effect> {
     let left = format!("node-debugger-{node}-");
     let pods = model.known.cluster.pods().on(node).iter().filter(|pod| pod.key.name.starts_with(&left));
@@ -124,6 +129,7 @@ pub(super) fn shell_ended(model: &mut Model, node: &NodeName, ended: Result<(), 
     Vec::new()
 }
 
+/// Stores and reports the result of a power query.
 pub(super) fn power(model: &mut Model, node: NodeName, reading: PowerReading) -> Vec<Effect> {
     let (level, words) = match &reading.state {
         Ok(state) => (Level::Info, format!("power of {node}: {state}")),
@@ -135,7 +141,7 @@ pub(super) fn power(model: &mut Model, node: NodeName, reading: PowerReading) ->
     Vec::new()
 }
 
-/// What SSH asks now. Nothing opens by itself: it is called out in the header and the log.
+/// Stores the pending SSH prompts and logs new ones. They are shown in the header and never open a dialog on their own.
 pub(super) fn questions(model: &mut Model, questions: Vec<HostQuestion>) -> Vec<Effect> {
     for question in &questions {
         if !model.known.questions.contains(question) {
@@ -146,7 +152,7 @@ pub(super) fn questions(model: &mut Model, questions: Vec<HostQuestion>) -> Vec<
     Vec::new()
 }
 
-/// Opens the dialog for the first question.
+/// Opens the dialog for the first pending SSH prompt.
 pub(super) fn answer(model: &mut Model) {
     match model.known.questions.first().cloned() {
         Some(question) => {
@@ -157,7 +163,7 @@ pub(super) fn answer(model: &mut Model) {
     }
 }
 
-/// Something was typed into the passphrase's field: only that, not what.
+/// Updates the number of dots in the passphrase dialog. The model never holds the passphrase itself.
 pub(super) fn masked(model: &mut Model, dots: u8) -> Vec<Effect> {
     if let Some(Dialog::Passphrase(asked)) = model.dialogs.last_mut() {
         asked.dots = dots.min(MOST_DOTS);
@@ -166,7 +172,7 @@ pub(super) fn masked(model: &mut Model, dots: u8) -> Vec<Effect> {
     Vec::new()
 }
 
-/// A key in the passphrase's dialog that is not text.
+/// Handles Enter and Esc in the passphrase dialog.
 pub(super) fn passphrase(model: &mut Model, key: Key) -> Vec<Effect> {
     let Some(Dialog::Passphrase(asked)) = model.dialogs.last_mut() else { return Vec::new() };
     match key.code {
@@ -183,7 +189,7 @@ pub(super) fn passphrase(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-/// A key was opened, or not.
+/// Closes the passphrase dialog and retries failed probes if the key was unlocked, or shows the error.
 pub(super) fn unlocked(model: &mut Model, path: &str, outcome: Result<(), Report>) -> Vec<Effect> {
     match outcome {
         Ok(()) => {
@@ -205,7 +211,7 @@ pub(super) fn unlocked(model: &mut Model, path: &str, outcome: Result<(), Report
     }
 }
 
-/// A host's key was recorded, or not.
+/// Retries failed probes if the host key was recorded, or shows the error.
 pub(super) fn trusted(model: &mut Model, name: &str, outcome: Result<(), Report>) -> Vec<Effect> {
     match outcome {
         Ok(()) => {
@@ -219,6 +225,7 @@ pub(super) fn trusted(model: &mut Model, name: &str, outcome: Result<(), Report>
     }
 }
 
+/// Handles a key in the host key dialog. The key is only trusted if it is still the one the host presents.
 pub(super) fn trust(model: &mut Model, key: Key) -> Vec<Effect> {
     let now = model.now;
     let Some(Dialog::Trust(asked)) = model.dialogs.last_mut() else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! What SSH asks, and what hosts tell, through the core.
+//! Tests for SSH prompts and host probe results.
 
 use super::tests::{enter, keys, press};
 use super::update;
@@ -35,7 +35,7 @@ fn asked(question: HostQuestion) -> Model {
 fn a_passphrase_is_asked_for_by_dots_and_never_known() {
     let mut model = asked(HostQuestion::Passphrase("/k".into()));
     assert!(enter(&mut model).is_empty(), "nothing typed");
-    // letters never come here; if they did, they would do nothing
+    // Typed characters never reach `update`, and would be ignored if they did.
     keys(&mut model, "secret");
     update(&mut model, Msg::Masked(8));
     assert_eq!(enter(&mut model), [Effect::Unlock("/k".into())]);
@@ -66,7 +66,7 @@ fn a_hosts_key_needs_the_assent_that_the_host_is_worth() {
         assert_eq!(trust.level, level);
         assert!(press(&mut model, Key::of(Code::Enter)).is_empty() || level == ConfirmLevel::Key);
         let effects = match &level {
-            // Enter was a no: asked again
+            // Enter canceled the dialog, so reopen it.
             ConfirmLevel::Key => {
                 press(&mut model, Key::char('a'));
                 press(&mut model, Key::char('y'))

@@ -1,4 +1,4 @@
-//! Keys and pasted text: to the dialog on top, to the filter being typed, or to the panes as a command.
+//! Routes keys and pasted text to the topmost dialog, the filter being edited or a pane command.
 
 use super::{actions, dialogs, entries, flash, hosts, lists, pods, resolve, runs, typing};
 use crate::console::alarm;
@@ -17,8 +17,10 @@ use crate::domain::log::Level;
 use crate::domain::run::RunView;
 use std::time::Duration;
 
+/// Characters that follow each other within this time count as one word.
 const BURST: Duration = Duration::from_millis(300);
 
+/// Handles a key press.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     model.flash = None;
     if !is_drawn(model.size) {
@@ -49,13 +51,15 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     }
 }
 
-/// Nothing is drawn but a sentence: a key can only end the console, and only when there is nothing to ask about.
+/// Handles a key while the terminal is too small to draw. The only possible action is to quit, and only if no run is
+/// active.
 fn unseen(model: &mut Model, key: Key) -> Vec<Effect> {
     let ends = key.is(Key::ctrl('c')) || key.is(Key::char('q'));
     if ends && !model.is_at_work() { dialogs::quit_now(model) } else { Vec::new() }
 }
 
-/// Whether a letter belongs to what was typed into a question that its first letter has cancelled.
+/// Returns `true` if the character continues a word whose first letter canceled a dialog, and must therefore be
+/// ignored.
 fn is_late(model: &mut Model, key: Key) -> bool {
     let is_letter = matches!(key.code, Code::Char(_)) && !key.ctrl;
     let follows = model.said_no.is_some_and(|at| model.now.since(at) < BURST);
@@ -63,7 +67,8 @@ fn is_late(model: &mut Model, key: Key) -> bool {
     model.said_no.is_some()
 }
 
-/// A key of another pane. On an etcd member the keys of nodes act on its node; else it is said where the key works.
+/// Handles a key that is bound in another pane. On an etcd member, node keys act on the member's node. Otherwise a hint
+/// names the right pane.
 fn elsewhere(model: &mut Model, key: Key) -> Vec<Effect> {
     use Command as C;
     let known = bindings(model.setup.preset).find(|binding| binding.keys.iter().any(|one| one.is(key)));
@@ -90,7 +95,7 @@ fn member_node(model: &Model) -> Option<NodeName> {
     model.known.cluster.etcd.as_ref()?.all_members().find(|member| member.id == *id)?.node.clone()
 }
 
-/// Text was pasted: it goes where text is typed, and submits nothing.
+/// Appends pasted text to the focused text field. Pasting never submits.
 pub(super) fn paste(model: &mut Model, text: &str) -> Vec<Effect> {
     if !is_drawn(model.size) {
         return Vec::new();
@@ -134,7 +139,7 @@ fn edit(model: &mut Model, pane: Pane, key: Key) {
     }
 }
 
-/// Carries out a command, of a key or of the palette (which may name a node).
+/// Executes a command from a key binding or the command line, which may name a `target` node.
 pub(super) fn execute(model: &mut Model, command: Command, on: Option<NodeName>) -> Vec<Effect> {
     use Command as C;
     if let Some(reason) = obstacle(model, command) {
@@ -197,8 +202,9 @@ fn show_events(model: &mut Model) {
     model.lists.log.selected = None;
 }
 
+/// Moves the focus to `pane`. The run pane only takes it if there is a run to show.
 pub(super) fn focus(model: &mut Model, pane: Pane) {
-    // pressed again, the key of the nodes goes to the one that is wrong
+    // Pressing the key again in the node pane jumps to the node that has a problem.
     if (pane, model.focus) == (Pane::Nodes, Pane::Nodes)
         && let Some(node) = alarm::node(model)
     {
@@ -222,7 +228,7 @@ pub(super) fn focus(model: &mut Model, pane: Pane) {
     }
 }
 
-/// The run to be looked at: one that lives, else the last that was no way out of another's block.
+/// Returns the run to open by default: an active one, else the most recent. Remedy runs are the last resort.
 fn main_run(model: &Model) -> Option<OpId> {
     let is_own = |run: &&RunView| run.kind != Kind::Resolve;
     let live = model.live_runs().filter(is_own).last();
@@ -230,13 +236,13 @@ fn main_run(model: &Model) -> Option<OpId> {
     live.or_else(last).or(model.runs.last()).map(|run| run.op)
 }
 
-/// What earlier runs left; once read, it is not called out any more.
+/// Opens the page of unfinished runs and dismisses their alert.
 fn open_unfinished(model: &mut Model) {
     model.is_calling = false;
     model.dialogs.push(Dialog::Page(Page { subject: Subject::Unfinished, scroll: 0 }));
 }
 
-/// The pane that many places on; the run pane only while a run is open, the rolling update pane only with a roll.
+/// Focuses the next or previous pane, skipping the run and rolling update panes if they are empty.
 fn turn(model: &mut Model, by: isize) {
     let is_there = |pane: &Pane| match pane {
         Pane::Run => model.open_run().is_some(),
@@ -250,8 +256,8 @@ fn turn(model: &mut Model, by: isize) {
     focus(model, next);
 }
 
-/// Escape, step by step: the filter, the marks, what is called out, the log's place, the run that is over, its last line, the
-/// focus.
+/// Handles Esc by clearing the first of these that applies: the filter, the marks, an alert, the zoom, the log
+/// selection, a finished run, its summary line and the focus.
 fn back(model: &mut Model) {
     let pane = model.focus;
     if let Some(filter) = lists::filter(model, pane)
@@ -313,7 +319,7 @@ fn open_page(model: &mut Model) {
         Pane::Etcd => Some(Source::Etcd),
         Pane::Log | Pane::Run => None,
     };
-    // an empty pane has a reason
+    // In an empty pane, show the state of its source, which explains why it is empty.
     match subject.or(source.filter(|_| !is_filtered).map(Subject::Source)) {
         Some(subject) => model.dialogs.push(Dialog::Page(Page { subject, scroll: 0 })),
         None => flash(model, Level::Info, "nothing is selected"),

@@ -1,4 +1,4 @@
-//! Moving in lists, sorting, filtering, marking, copying.
+//! List operations for the panes: navigating, sorting, filtering, marking and copying.
 
 use super::flash;
 use crate::console::keymap::Command;
@@ -10,6 +10,7 @@ use crate::console::panes;
 use crate::domain::ids::NodeName;
 use crate::domain::log::Level;
 
+/// Moves the selection in the focused pane according to a navigation command.
 pub(super) fn go(model: &mut Model, command: Command) {
     let page = isize::try_from(layout::page(model)).unwrap_or(10);
     let by = match command {
@@ -25,6 +26,7 @@ pub(super) fn go(model: &mut Model, command: Command) {
     step(model, model.focus, by);
 }
 
+/// Moves the selection in `pane` by `delta` rows, down if positive.
 pub(super) fn step(model: &mut Model, pane: Pane, by: isize) {
     match pane {
         Pane::Log => go_in_log(model, by),
@@ -43,14 +45,14 @@ pub(super) fn step(model: &mut Model, pane: Pane, by: isize) {
                 _ => lists.rolling_update.place,
             };
             let selected = panes::selected(model, pane);
-            // where the selected row has gone, the next one is in its place
+            // If the selected row was removed, its successor is already at the same index.
             let by = if selected.is_none() && by.unsigned_abs() == 1 { 0 } else { by };
             select(model, pane, selected.unwrap_or(place).saturating_add_signed(by));
         }
     }
 }
 
-/// Selects a row of a pane's list by its place; the last one when there are fewer.
+/// Selects the row at `index`, or the last row if the list is shorter.
 pub(super) fn select(model: &mut Model, pane: Pane, at: usize) {
     match pane {
         Pane::Nodes => {
@@ -89,6 +91,7 @@ fn go_in_log(model: &mut Model, by: isize) {
     }
 }
 
+/// Sorts the focused list by its next column.
 pub(super) fn sort(model: &mut Model) {
     let query = model.lists.query_mut(model.focus);
     query.next(&panes::orders_of(model.focus));
@@ -96,7 +99,7 @@ pub(super) fn sort(model: &mut Model) {
     flash(model, Level::Info, words);
 }
 
-/// Sorts the focused list by a column that is named; `false` when it has no such column.
+/// Sorts the focused list by `column`. Returns `false` if it has no such column.
 pub(super) fn sort_by(model: &mut Model, word: &str) -> bool {
     let is_known = panes::orders_of(model.focus).contains(&word);
     if is_known {
@@ -105,11 +108,12 @@ pub(super) fn sort_by(model: &mut Model, word: &str) -> bool {
     is_known
 }
 
+/// Returns the filter text of `pane`, or `None` if the pane has no filter.
 pub(super) fn filter(model: &mut Model, pane: Pane) -> Option<&mut String> {
     if pane == Pane::Run { None } else { Some(&mut model.lists.query_mut(pane).filter) }
 }
 
-/// A pane that has got rows, or another filter, has a selected row; from then on only keys change it.
+/// Selects a row once a pane has rows or its filter has changed. After that, only the user moves the selection.
 pub(super) fn settle(model: &mut Model, pane: Pane) {
     match pane {
         Pane::Nodes => {
@@ -128,7 +132,7 @@ pub(super) fn settle(model: &mut Model, pane: Pane) {
     }
 }
 
-/// The nodes that a key acts on, whichever key: the marked ones, else the selected one.
+/// Returns the nodes that a command acts on: the marked nodes, or else the selected one.
 pub(super) fn targets(model: &Model) -> Vec<NodeName> {
     let list = &model.lists.nodes;
     if !list.marked.is_empty() {
@@ -137,6 +141,7 @@ pub(super) fn targets(model: &Model) -> Vec<NodeName> {
     list.current(&panes::node_keys(model)).cloned().into_iter().collect()
 }
 
+/// Toggles the mark on the selected node and moves down one row.
 pub(super) fn mark(model: &mut Model) {
     let keys = panes::node_keys(model);
     if let Some(key) = model.lists.nodes.current(&keys).cloned() {
@@ -145,6 +150,7 @@ pub(super) fn mark(model: &mut Model) {
     }
 }
 
+/// Copies the selected row's name, log text or step command to the clipboard.
 pub(super) fn copy(model: &mut Model) -> Vec<Effect> {
     let text = match model.focus {
         Pane::Nodes => selected_of(&panes::node_keys(model), &model.lists.nodes).map(|name| name.0.into()),
@@ -175,6 +181,7 @@ pub(super) fn copy(model: &mut Model) -> Vec<Effect> {
     vec![Effect::Copy(text)]
 }
 
+/// Copies the open run's report to the clipboard.
 pub(super) fn copy_report(model: &mut Model) -> Vec<Effect> {
     let Some(run) = model.open_run().map(|run| run.id.clone()) else { return Vec::new() };
     flash(model, Level::Info, format!("report copied; also: {}", crate::cmd!("pitstop runs report {}", run)));

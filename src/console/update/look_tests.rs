@@ -1,4 +1,4 @@
-//! Messages in, model and effects out: tables, log, lists, filter, command line.
+//! Tests for the read-only parts of the console: tables, the log, lists, filters and the command line.
 
 use super::tests::{confirm, enter, keys, press, seen, select, tell, with_run};
 use super::update;

@@ -1,5 +1,6 @@
-//! `update`: one message in, the model changed, effects out. Synchronous and deterministic: the same messages give the
-//! same model and the same effects.
+//! The console's state machine, which applies one message to the model and returns the effects to execute.
+//!
+//! It is synchronous and deterministic, so the same messages always produce the same model and effects.
 
 mod actions;
 mod away;
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 const FLASH_STAYS: Duration = Duration::from_secs(8);
 
+/// Applies `msg` to `model` and returns the effects to execute.
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
     let effects = take(model, msg);
     tidy(model);
@@ -142,7 +144,7 @@ fn of_terminal(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         Msg::Paste(text) => return keys::paste(model, &text),
         Msg::Resize(columns, lines) => dialogs::resized(model, (columns, lines)),
-        // colours that were chosen meanwhile stay
+        // A theme that the user chose in the meantime takes precedence.
         Msg::Background(is_light) if std::mem::take(&mut model.setup.asks_background) => {
             model.setup.look.theme = if is_light { Theme::Light } else { Theme::Dark };
         }
@@ -199,6 +201,7 @@ fn of_hosts(model: &mut Model, msg: Msg) -> Vec<Effect> {
     }
 }
 
+/// Calls `apply` unless the message comes from a previous connection.
 fn when_current(
     model: &mut Model,
     generation: Generation,
@@ -207,7 +210,7 @@ fn when_current(
     if generation == model.known.generation { apply(model) } else { Vec::new() }
 }
 
-/// Time goes on, never back.
+/// Advances the model's clock, which never goes backwards, and expires the flash message.
 fn advance(model: &mut Model, at: Stamp) {
     model.now = model.now.max(at);
     if model.flash.as_ref().is_some_and(|flash| model.now.since(flash.at) > FLASH_STAYS) {
@@ -215,11 +218,13 @@ fn advance(model: &mut Model, at: Stamp) {
     }
 }
 
+/// Shows a transient status message.
 fn flash(model: &mut Model, level: Level, text: impl Into<String>) {
     model.flash = Some(Flash { level, text: text.into(), at: model.now, refuses: None });
 }
 
-/// What was said of a command that is obeyed by now is not true any more, and a pane that has got its first rows has a selected one.
+/// Clears a flash message whose reason for refusing a command no longer holds, and selects a row in panes that have
+/// none selected.
 fn tidy(model: &mut Model) {
     let said = model.flash.as_ref().and_then(|flash| Some((flash.refuses?, &flash.text)));
     if said.is_some_and(|(command, text)| obstacle(model, command).as_ref() != Some(text)) {

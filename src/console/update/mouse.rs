@@ -1,5 +1,7 @@
-//! Clicks and the wheel. A click selects and focuses, a second one opens. A question can be cancelled and its options turned;
-//! it is confirmed where a key is enough, and never where a name has to be typed.
+//! Handles clicks and the scroll wheel.
+//!
+//! A click selects and focuses, and a double click opens. The mouse can cancel a dialog and toggle its options. It can
+//! confirm one only if a key would be enough, never if a name must be typed.
 
 use super::{keys, lists, pods, resolve};
 use crate::console::dialog::Dialog;
@@ -10,10 +12,11 @@ use crate::console::mouse::{Gesture, Spot};
 use crate::console::msg::Effect;
 use std::time::Duration;
 
-/// A second click counts as one with the first within this time.
+/// The longest gap between the clicks of a double click.
 const DOUBLE: Duration = Duration::from_millis(400);
 const LINES: isize = 3;
 
+/// Handles a mouse gesture on `target`. Does nothing while the terminal is too small to draw.
 pub(super) fn gesture(model: &mut Model, gesture: Gesture, spot: Spot) -> Vec<Effect> {
     if !is_drawn(model.size) {
         return Vec::new();
@@ -31,7 +34,7 @@ fn click(model: &mut Model, spot: Spot) -> Vec<Effect> {
     let before = model.clicked.replace((spot, now));
     let is_second = before.is_some_and(|(last, at)| last == spot && now.since(at) < DOUBLE);
     if is_second {
-        // a third click begins anew
+        // A third click starts a new sequence.
         model.clicked = None;
     }
     match spot {
@@ -57,13 +60,13 @@ fn click(model: &mut Model, spot: Spot) -> Vec<Effect> {
     Vec::new()
 }
 
-/// Scrolls what is under it; where a dialog is open, that.
+/// Scrolls the open dialog, or else the pane under the pointer.
 fn wheel(model: &mut Model, spot: Spot, by: isize) -> Vec<Effect> {
     if !model.dialogs.is_empty() {
         let code = if by < 0 { Code::Up } else { Code::Down };
         let asks = matches!(model.dialog(), Some(Dialog::Confirm(_) | Dialog::Entry(_)));
         let page = if by < 0 { Code::PageUp } else { Code::PageDown };
-        // there the arrows choose
+        // In these dialogs the arrow keys select options, so scroll by page.
         return keys::press(model, Key::of(if asks { page } else { code }));
     }
     if let Spot::Pane(pane) | Spot::Row(pane, _) = spot {

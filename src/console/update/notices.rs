@@ -1,5 +1,7 @@
-//! Who is told of runs while nobody looks: at once when a run stops by itself, fails or ends; a step that waits in a run
-//! that is confirmed step by step only when nobody has pressed a key for a while.
+//! Decides when to send notifications about runs.
+//!
+//! A run that stops on its own, fails or ends is reported immediately. In a run that is confirmed step by step, a
+//! waiting step is reported only after the user has been idle for a while.
 
 use crate::console::ending::ending;
 use crate::console::model::{Model, WaitsForSomebody};
@@ -12,7 +14,7 @@ use std::time::Duration;
 
 const STEADY: Duration = Duration::from_secs(3);
 
-/// A run goes on; the model has the event already.
+/// Sends or defers the notification for an event that has already been applied to the model.
 pub(super) fn hear(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     if matches!(
         event.change,
@@ -37,14 +39,15 @@ pub(super) fn hear(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     Vec::new()
 }
 
-/// The same for a run of a cluster that the console has left: nobody looks at it here.
+/// Sends the notification for an event of a run in another context. It is never deferred, because the run is not on
+/// screen.
 pub(super) fn hear_away(model: &Model, event: &RunEvent) -> Vec<Effect> {
     let away = model.away.iter().find(|away| away.run.op == event.op);
     let notice = away.and_then(|away| notice(&away.run, &away.context, &event.change));
     notice.filter(|notice| model.setup.tells.contains(&notice.cause)).map(Effect::Tell).into_iter().collect()
 }
 
-/// Time goes on: steps that have waited long enough are told.
+/// Sends the deferred notifications whose delay has passed.
 pub(super) fn due(model: &mut Model) -> Vec<Effect> {
     let (now, after) = (model.now, model.setup.tells_after);
     let is_due = |calling: &WaitsForSomebody| now.since(calling.since) >= after;
@@ -56,7 +59,7 @@ pub(super) fn due(model: &mut Model) -> Vec<Effect> {
         .collect()
 }
 
-/// Tells of runs that have been held up for a moment: only a person can bring them on.
+/// Sends one notification for each run that has been blocked for a few seconds and needs the user to intervene.
 pub(super) fn held(model: &mut Model) -> Vec<Effect> {
     let (now, is_wanted) = (model.now, model.setup.tells.contains(&Cause::NeedsYou));
     let context = model.setup.policy.context.clone();
@@ -71,7 +74,7 @@ pub(super) fn held(model: &mut Model) -> Vec<Effect> {
     effects
 }
 
-/// Somebody is there: what waits begins to wait anew.
+/// Restarts the delay of every deferred notification, because the user is present.
 pub(super) fn attended(model: &mut Model) {
     let now = model.now;
     model.calling.values_mut().for_each(|calling| calling.since = now);

@@ -1,4 +1,4 @@
-//! The command line.
+//! Handles keys in the command line and executes the entered commands.
 
 use super::keys::{execute, focus};
 use super::{actions, flash, lists, pods, resolve, typing};
@@ -10,8 +10,10 @@ use crate::console::palette::{PaletteLine, parse, suggestions};
 use crate::domain::ids::OpId;
 use crate::domain::log::Level;
 
+/// The number of suggestions that PageUp and PageDown move by.
 pub const PAGE: usize = 8;
 
+/// Edits, completes or submits the command line.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     let offered = match model.dialogs.last() {
         Some(Dialog::Palette(palette)) => suggestions(model, &palette.text),
@@ -55,8 +57,8 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-/// Enter: the chosen suggestion if one was chosen with the arrows, else the line as it stands. What changes something
-/// still asks in its own dialog.
+/// Runs the selected suggestion, or else the typed line. Commands that make changes still open their own confirmation
+/// dialog.
 fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Palette(mut palette)) = model.dialogs.pop() else { return Vec::new() };
     if let Some(offer) = palette.at.and_then(|at| suggestions(model, &palette.text).into_iter().nth(at)) {
@@ -107,7 +109,7 @@ fn perform(model: &mut Model, line: PaletteLine) -> Vec<Effect> {
     Vec::new()
 }
 
-/// Goes to another cluster. Runs under way keep their own.
+/// Switches to another context. Active runs stay connected to their own cluster.
 fn switch(model: &mut Model, context: String) -> Vec<Effect> {
     if !model.starting.is_empty() {
         flash(model, Level::Warn, "a run is just beginning: retry in a moment");

@@ -1,4 +1,4 @@
-//! Pods: their list, the page of one, its log.
+//! Handles the pod list, the pod details page and the container log viewer.
 
 use super::{flash, resolve, typing};
 use crate::console::browse::{Browse, BrowseScope};
@@ -17,11 +17,13 @@ use std::time::Duration;
 const AGAIN: Duration = Duration::from_secs(5);
 const FRAME: u16 = 8;
 
+/// Opens the list of the pods in `scope`.
 pub(super) fn open(model: &mut Model, scope: BrowseScope) {
     let browse = Browse::new(model, scope);
     model.dialogs.push(Dialog::Pods(Box::new(browse)));
 }
 
+/// Opens the list of pods that the open run has evicted.
 pub(super) fn open_moved(model: &mut Model) {
     if let Some(op) = model.open {
         open(model, BrowseScope::Run(op));
@@ -35,7 +37,7 @@ fn change(model: &mut Model, apply: impl FnOnce(&mut Browse)) {
     model.dialogs.push(Dialog::Pods(browse));
 }
 
-/// Time goes on: what is listed, and what is known of the pod that is looked at.
+/// Refreshes the open pod list, or refetches the open pod if its details are stale.
 pub(super) fn look(model: &mut Model) -> Vec<Effect> {
     if matches!(model.dialog(), Some(Dialog::Pods(_))) {
         change(model, |_| {});
@@ -48,7 +50,7 @@ pub(super) fn look(model: &mut Model) -> Vec<Effect> {
     if is_due { vec![inspect(model, &pod.clone())] } else { Vec::new() }
 }
 
-/// Asks the API for the pod. What is known of it stays until the answer comes.
+/// Requests the pod's details. Any cached details stay visible until the response arrives.
 fn inspect(model: &mut Model, pod: &PodKey) -> Effect {
     let now = model.now;
     match model.inspected.as_mut().filter(|known| known.pod == *pod) {
@@ -58,6 +60,7 @@ fn inspect(model: &mut Model, pod: &PodKey) -> Effect {
     Effect::Inspect(pod.clone())
 }
 
+/// Stores a pod's details and starts the log stream if the viewer was waiting for them.
 pub(super) fn told(model: &mut Model, pod: &PodKey, found: Result<PodDetail, Report>) -> Vec<Effect> {
     let Some(known) = model.inspected.as_mut().filter(|known| known.pod == *pod) else { return Vec::new() };
     known.found = Some(found.clone());
@@ -78,13 +81,14 @@ pub(super) fn told(model: &mut Model, pod: &PodKey, found: Result<PodDetail, Rep
     }
 }
 
+/// Opens the details page of `pod`.
 pub(super) fn open_page(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     let effect = inspect(model, &pod);
     model.dialogs.push(Dialog::Page(Page { subject: Subject::Pod(pod), scroll: 0 }));
     vec![effect]
 }
 
-/// The log of a pod: of the container that kubectl would choose.
+/// Opens the log of the container that kubectl would choose by default.
 fn open_log(model: &mut Model, pod: PodKey) -> Vec<Effect> {
     model.tail.begin();
     let known = model.inspected.as_ref().filter(|known| known.pod == pod);
@@ -103,6 +107,7 @@ fn read(model: &mut Model) -> Vec<Effect> {
     vec![Effect::ReadLog { reading, pod: tail.pod.clone(), container, previous: tail.previous }]
 }
 
+/// Applies a log update, unless it belongs to an earlier stream.
 pub(super) fn heard(model: &mut Model, reading: u64, news: News) {
     if model.tail.reading == reading {
         model.tail.take(news);
@@ -133,6 +138,7 @@ fn way(key: Key, page: isize) -> Option<isize> {
     })
 }
 
+/// Handles a key in the pod list.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     let page = page(model);
     let Some(Dialog::Pods(browse)) = model.dialogs.last_mut() else { return Vec::new() };
@@ -180,6 +186,7 @@ fn type_filter(model: &mut Model, key: Key) {
     });
 }
 
+/// Appends pasted text to the filter being edited in the pod list or log viewer.
 pub(super) fn paste(model: &mut Model, text: &str) {
     match model.dialogs.last_mut() {
         Some(Dialog::Pods(browse)) if browse.is_typing => {
@@ -190,7 +197,7 @@ pub(super) fn paste(model: &mut Model, text: &str) {
     }
 }
 
-/// A pod was clicked; by a second click it is opened.
+/// Selects the clicked pod, and opens it on a double click.
 pub(super) fn clicked(model: &mut Model, at: usize, is_second: bool) -> Vec<Effect> {
     let Some(Dialog::Pods(browse)) = model.dialogs.last_mut() else { return Vec::new() };
     let Browse { list, keys, .. } = &mut **browse;
@@ -214,7 +221,7 @@ fn block(model: &mut Model, pod: &PodKey) -> Vec<Effect> {
     Vec::new()
 }
 
-/// `l` and `B` on the page of a pod; `None` = another key.
+/// Handles `l` and `B` on a pod's details page. Returns `None` for any other key or page.
 pub(super) fn on_page(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
     let Some(Dialog::Page(Page { subject: Subject::Pod(pod), .. })) = model.dialog() else { return None };
     let pod = pod.clone();
@@ -225,6 +232,7 @@ pub(super) fn on_page(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
     }
 }
 
+/// Handles a key in the log viewer.
 pub(super) fn press_log(model: &mut Model, key: Key) -> Vec<Effect> {
     let page = page(model);
     let Some(Dialog::Tail(tail)) = model.dialogs.last_mut() else { return Vec::new() };

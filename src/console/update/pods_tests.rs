@@ -1,4 +1,4 @@
-//! Pods: from a node to a pod to its log, from a run to what it moved, and to another cluster.
+//! Tests for browsing pods, viewing their logs and switching contexts.
 
 use super::tests::{enter, keys, press, seen, select};
 use super::update;

@@ -1,4 +1,4 @@
-//! Whatever is pressed: nothing that changes something leaves the core without its confirmation.
+//! Property tests that no key sequence can trigger a change without its confirmation.
 
 use super::tests::{tell, with_run};
 use super::update;
@@ -45,7 +45,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// What the top dialog would accept, seen from outside, before the key.
+/// The state that decides whether a key may confirm, captured before it is pressed.
 struct BeforeKey {
     dialog: Option<Dialog>,
     is_armed: bool,
@@ -66,7 +66,7 @@ fn is_yes(key: Key) -> bool {
     key.is(Key::char('y')) && !key.repeat
 }
 
-/// `y` where that is enough, else the exact name with Enter.
+/// Asserts that `key` is `y` where a key is enough, or else Enter after the exact name.
 fn check_assent(confirm: &Confirm, key: Key) {
     let is_named = key.is(Key::of(Code::Enter)) && Some(confirm.prompt.typed.as_str()) == confirm.name();
     assert!(is_named || (confirm.level == ConfirmLevel::Key && is_yes(key)), "{key:?}");
@@ -150,8 +150,7 @@ fn perform(model: &mut Model, act: &Act) {
         Act::Word(word) => word.chars().for_each(|ch| press(model, Key::char(ch), 30)),
         Act::Paste(text) => assert!(update(model, Msg::Paste((*text).into())).is_empty()),
         Act::Tick(by) => {
-            // an open page of ways out looks again now and then, hosts on the screen are asked for their boot, a roll is kept
-            // and told; nothing else happens by itself
+            // A tick may only refresh open pages, probe visible hosts, and persist or announce a rolling update.
             let effects = update(model, Msg::Tick(Stamp(model.now.0 + by)));
             assert!(effects.iter().all(|effect| only_reads(effect) || is_of_roll(effect)), "{effects:?}");
         }

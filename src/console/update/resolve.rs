@@ -1,4 +1,4 @@
-//! Ways out of a block: the page that lists them, and from a chosen one to its question.
+//! Handles the remedy page of a blocking PDB, from the diagnosis to the confirmation dialog.
 
 use super::{actions, flash};
 use crate::console::blocks;
@@ -21,11 +21,12 @@ use std::time::Duration;
 
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// `B`: the block that is told at the top of the screen, from every pane.
+/// Opens the remedies for the blocking PDB shown at the top of the screen. Bound to `B` in every pane.
 pub(super) fn open_told(model: &mut Model) -> Vec<Effect> {
     blocks::to_open(model).map(|budget| open(model, budget)).unwrap_or_default()
 }
 
+/// Selects the first blocking PDB in the PDB pane.
 pub(super) fn select_blocking(model: &mut Model) {
     let first = blocks::in_the_way(model).into_iter().next();
     let keys = panes::budget_keys(model);
@@ -34,9 +35,10 @@ pub(super) fn select_blocking(model: &mut Model) {
     }
 }
 
+/// Opens the remedy page for `budget` and requests a new diagnosis.
 pub(super) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
     model.diagnosing.remove(&budget);
-    // the others in the way are looked into meanwhile, for one answer to all
+    // Diagnose the other blocking PDBs too, so that one confirmation can resolve them all.
     let others: Vec<BudgetKey> =
         unsolved(model).into_iter().filter(|other| *other != budget && !is_recent(model, other)).collect();
     let at = start(model, &budget);
@@ -49,7 +51,7 @@ pub(super) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
     effects
 }
 
-/// The way out that is chosen at first: the safest that can be taken now.
+/// Returns the index of the remedy to preselect, which is the safest one that can run now.
 fn start(model: &Model, budget: &BudgetKey) -> usize {
     let safest = safest(model, budget);
     let offers = model.analysis(budget).map_or(&[][..], |analysis| &analysis.offers);
@@ -61,6 +63,7 @@ fn is_recent(model: &Model, budget: &BudgetKey) -> bool {
     model.diagnosing.get(budget).is_some_and(|asked| model.now.since(*asked) < AGAIN)
 }
 
+/// Returns the blocking PDBs for which no remedy is starting or running.
 pub(super) fn unsolved(model: &Model) -> Vec<BudgetKey> {
     let starting = model.starting.values().filter_map(|request| request.resolve.as_ref());
     let running = model.live_runs().filter_map(|run| run.resolve.as_ref());
@@ -68,7 +71,10 @@ pub(super) fn unsolved(model: &Model) -> Vec<BudgetKey> {
     blocks::in_the_way(model).into_iter().filter(|budget| !taken.contains(&budget)).collect()
 }
 
-/// One question for every budget in the way: the safest way out of each. Pods of the others stay on the node where `skips`.
+/// Builds one dialog that applies the safest remedy to every blocking PDB.
+///
+/// If `skips` is set, pods whose PDB has no safe remedy stay on the node. Fails if a diagnosis is still pending or
+/// there is nothing to apply.
 pub(super) fn for_all(model: &Model, skips: bool) -> Result<Confirm, Report> {
     let denied = |words: String| Report::new(FailureKind::Denied, words);
     let budgets = unsolved(model);
@@ -110,6 +116,7 @@ fn count_is(budgets: usize) -> String {
     if budgets == 1 { "1 budget is".to_owned() } else { format!("{budgets} budgets are") }
 }
 
+/// Requests a new diagnosis for the open remedy page if the last one is stale.
 pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     let shown = model.dialogs.iter().rev().find_map(|dialog| match dialog {
         Dialog::Ways(ways) => Some(ways.budget.clone()),
@@ -123,6 +130,7 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     vec![Effect::Diagnose(budget)]
 }
 
+/// Stores a diagnosis and updates the selection on the PDB's remedy page.
 pub(super) fn diagnosed(
     model: &mut Model,
     budget: BudgetKey,
@@ -147,6 +155,7 @@ pub(super) fn diagnosed(
     Vec::new()
 }
 
+/// Handles a key on the remedy page.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     let next = next_block(model);
     let Some(Dialog::Ways(ways)) = model.dialogs.last_mut() else { return Vec::new() };
@@ -195,7 +204,7 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-/// A way was clicked: it is chosen, and by a second click asked about.
+/// Selects the clicked remedy, and chooses it on a double click.
 pub(super) fn clicked(model: &mut Model, at: usize, is_second: bool) -> Vec<Effect> {
     let Some(Dialog::Ways(ways)) = model.dialogs.last_mut() else { return Vec::new() };
     ways.at = at;
@@ -220,7 +229,7 @@ fn choose_at(model: &mut Model, budget: &BudgetKey, at: usize) -> Vec<Effect> {
     Vec::new()
 }
 
-/// A way was chosen: asks about it, or explains it where it cannot be taken.
+/// Opens the confirmation dialog for `remedy`, or a page that explains why it cannot run.
 pub(super) fn choose(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
     let may_run =
         model.analysis(budget).and_then(|analysis| analysis.offer(remedy)).is_some_and(|one| one.may_run());
@@ -255,11 +264,12 @@ fn drain_on<'a>(model: &'a Model, node: &NodeName) -> Option<&'a RunView> {
     model.live_runs().find(|run| run.kind.rules().drains && run.nodes.contains(node))
 }
 
-/// Leaving a node that a run of this console works on is that run's abort, with its undo plan; `true` = it was asked.
+/// Skips a node that this console is draining by prompting to abort the run, which shows its undo plan. Returns `false`
+/// if there is no such run.
 fn abort_instead(model: &mut Model, budget: &BudgetKey) -> bool {
     let Some(run) = drain_of(model, budget).cloned() else { return false };
     model.open = Some(run.op);
-    // a roll goes on with its other nodes
+    // A roll postpones the node and continues with the others.
     let node = node_of(model, budget);
     let view = run.current().and_then(|at| run.steps.get(at));
     let is_turn =
@@ -270,6 +280,8 @@ fn abort_instead(model: &mut Model, budget: &BudgetKey) -> bool {
     true
 }
 
+/// Builds the request that applies `remedy` to `budget`. Fails if the diagnosis is pending or the remedy is not
+/// possible.
 pub(super) fn request(model: &Model, budget: &BudgetKey, remedy: Remedy) -> Result<Request, Report> {
     let denied = |words: String| Report::new(FailureKind::Denied, words);
     let analysis =
@@ -281,7 +293,7 @@ pub(super) fn request(model: &Model, budget: &BudgetKey, remedy: Remedy) -> Resu
         return Err(denied(format!("{remedy} is not possible: {}: {}", missing.what, missing.why)));
     }
     let request = Request::resolving(analysis.choose_all(remedy));
-    // what was confirmed for the drain that waits for the pod holds for the rest of the node too
+    // The options confirmed for the blocked drain also apply to the rest of the node.
     Ok(match drain_of(model, budget) {
         Some(run) if remedy == Remedy::DisableEviction => request.with_drain(&run.drain),
         _ => request,

@@ -1,4 +1,4 @@
-//! Ways out: one answer for every block of a node, and what it leaves to a person.
+//! Tests for choosing remedies, in particular for resolving every blocking PDB with one confirmation.
 
 use super::tests::{confirm, enter, keys, seen, step};
 use super::update;
@@ -16,7 +16,7 @@ use crate::domain::run::{RunChange, RunEvent, RunState};
 use crate::domain::time::Stamp;
 use serde_json::json;
 
-/// A drain of worker-1 that waits for two budgets.
+/// Returns a model in which two PDBs block the drain of worker-1.
 fn model() -> Model {
     model_of(Kind::Drain, StepKind::Drain)
 }
@@ -36,7 +36,7 @@ fn model_of(kind: Kind, of: StepKind) -> Model {
     model
 }
 
-/// What the look into a budget has found: one way that can be taken.
+/// Delivers a diagnosis of `budget` that offers only `remedy`.
 fn found(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
     let pod = samples::pod(budget.namespace.as_str(), budget.name.as_str(), 1, "worker-1").key;
     let offer = json!({
@@ -74,7 +74,7 @@ fn one_answer_solves_every_block_of_a_node() {
     found(&mut model, &budgets[0], Remedy::Surge);
     found(&mut model, &budgets[1], Remedy::Relax);
     keys(&mut model, "a");
-    // the node was confirmed with its drain: here one says how many
+    // The node's name was confirmed with the drain, so this dialog requires the number of remedies.
     assert_eq!(confirm(&model).level, ConfirmLevel::TypeName("2".into()));
     keys(&mut model, "2");
     assert_eq!(solved(&enter(&mut model)), [Remedy::Surge, Remedy::Relax]);

@@ -1,4 +1,4 @@
-//! The rolling update: looked at whenever something that it is read off has changed; announced, logged and kept.
+//! Re-evaluates the rolling update when the cluster changes, and announces, logs and persists it.
 
 use super::feeds::say;
 use crate::console::model::{Model, Pane};
@@ -14,14 +14,14 @@ use crate::domain::secret::scrub;
 use crate::domain::text::clean;
 use std::time::Duration;
 
-/// What is known of a roll is kept for a later process at most this often.
+/// The minimum time between writes of the rolling update to disk.
 const KEEP: Duration = Duration::from_secs(2);
 
-/// So long a cluster in which nothing changes is not looked at again.
+/// How often to re-evaluate a cluster in which nothing changes.
 const REST: Duration = Duration::from_mins(2);
 
-/// Whether a roll may look different after this. Pods matter at once only while some node's pods move; else the next tick is
-/// soon enough.
+/// Returns `true` if the observation must be evaluated right away. Pod and PDB changes can wait for the next tick
+/// unless a node is being updated.
 pub(super) fn is_news(model: &Model, seen: &Observation) -> bool {
     match seen {
         Observation::Nodes(_) | Observation::Lock(_) => true,
@@ -33,7 +33,8 @@ pub(super) fn is_news(model: &Model, seen: &Observation) -> bool {
     }
 }
 
-/// Whether the next tick has to look at the roll because of this. Where nothing rolls, only nodes and the lock can begin one.
+/// Returns `true` if the next tick must evaluate the observation. While idle, only nodes and the lock can start a
+/// rolling update.
 pub(super) fn may_matter(model: &Model, seen: &Observation) -> bool {
     match seen {
         Observation::Nodes(_) | Observation::Lock(_) => true,
@@ -42,7 +43,7 @@ pub(super) fn may_matter(model: &Model, seen: &Observation) -> bool {
     }
 }
 
-/// Time has passed: a look, unless nothing has changed where nothing rolls.
+/// Refreshes the rolling update, unless it is idle, nothing has changed and the last refresh was recent.
 pub(super) fn look_again(model: &mut Model) -> Vec<Effect> {
     let watch = &model.watch;
     let rests =
@@ -50,6 +51,7 @@ pub(super) fn look_again(model: &mut Model) -> Vec<Effect> {
     if rests && model.now.since(watch.looked) < REST { Vec::new() } else { look(model) }
 }
 
+/// Updates the rolling update from the cached cluster state, then logs and announces any changes.
 pub(super) fn look(model: &mut Model) -> Vec<Effect> {
     if !model.known.cluster.has(KeptTable::Nodes) {
         return Vec::new();
@@ -73,6 +75,7 @@ pub(super) fn look(model: &mut Model) -> Vec<Effect> {
     announce(model)
 }
 
+/// Stores the tools that are working on the cluster, and refreshes if they changed.
 pub(super) fn actors(model: &mut Model, actors: Vec<Actor>, report: Option<Report>) -> Vec<Effect> {
     model.watch.trouble = report;
     if actors == model.known.cluster.actors {
@@ -82,7 +85,7 @@ pub(super) fn actors(model: &mut Model, actors: Vec<Actor>, report: Option<Repor
     look(model)
 }
 
-/// What an earlier process kept; it is held against the nodes before it is believed.
+/// Handles a rolling update saved by an earlier process. It is only adopted if it matches the current nodes.
 pub(super) fn recalled(model: &mut Model, context: &str, earlier: Box<RollingUpdate>) -> Vec<Effect> {
     if context != model.setup.policy.context {
         return Vec::new();
@@ -94,7 +97,7 @@ pub(super) fn recalled(model: &mut Model, context: &str, earlier: Box<RollingUpd
     look(model)
 }
 
-/// What the log does not tell by itself already.
+/// Logs the new timeline entries that the log does not already cover.
 fn log(model: &mut Model) {
     if !model.watch.rolling_update.is_roll() {
         return;
@@ -121,7 +124,7 @@ fn log(model: &mut Model) {
     }
 }
 
-/// Tells that there is a roll, that it is stuck, that it is over: once each.
+/// Announces once each that a rolling update was detected, is stuck or has ended.
 fn announce(model: &mut Model) -> Vec<Effect> {
     let due = model.watch.due(model.now);
     let before = std::mem::replace(&mut model.watch.announced, due);
@@ -129,9 +132,9 @@ fn announce(model: &mut Model) -> Vec<Effect> {
         return Vec::new();
     }
     let is_back = before == RollAnnounced::Stuck && due == RollAnnounced::Found;
-    // nothing is announced over a roll that was over before this process began
+    // Do not announce a rolling update that ended before this process started.
     let is_old = before == RollAnnounced::Nothing && due == RollAnnounced::Ended;
-    // the end of a roll of this console is told by its run
+    // If this console ran the roll, the run reports its own end.
     let is_own = due == RollAnnounced::Ended && model.runs.iter().any(|run| run.roll.is_some());
     let is_news = due != RollAnnounced::Nothing && !is_back && !is_old && !is_own;
     model.watch.is_called = due == RollAnnounced::Stuck || is_news && model.focus != Pane::RollingUpdate;
@@ -141,7 +144,7 @@ fn announce(model: &mut Model) -> Vec<Effect> {
         (RollAnnounced::Ended, _) if !is_old => Cause::Failed,
         _ => return Vec::new(),
     };
-    // a run of this console tells for itself
+    // An active run of this console sends its own notifications.
     if model.live_runs().next().is_some() || !model.setup.tells.contains(&cause) {
         return Vec::new();
     }
@@ -152,6 +155,7 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     vec![Effect::Tell(Notice { cause, text })]
 }
 
+/// Persists the rolling update if its timeline has grown, at most once per `SAVE_INTERVAL`.
 pub(super) fn keep(model: &mut Model) -> Vec<Effect> {
     let end = model.watch.rolling_update.timeline.end();
     let (kept, at) = model.watch.kept;

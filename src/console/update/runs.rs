@@ -1,4 +1,4 @@
-//! Runs: their events into the model, and the keys that speak to the open one.
+//! Applies run events to the model and handles the commands for the open run.
 
 use super::{away, flash, notices, story};
 use crate::console::blocks;
@@ -16,20 +16,22 @@ use crate::domain::run::text::name;
 use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
 use crate::domain::undo::{left_unsaid, words};
 
-/// Whether a way out is for what still blocks this run.
+/// Returns `true` if `run` is still active and `remedy_run` works on one of its nodes.
 fn is_helped_by(run: &RunView, way: &RunView) -> bool {
     run.kind != Kind::Resolve && !run.state.is_over() && run.nodes.iter().any(|node| way.nodes.contains(node))
 }
 
-/// A run goes on. A new one is opened, as the engineer has just asked for it, but not a way out of the open run's block; a
-/// reboot takes the focus too.
+/// Applies a run event to the model.
+///
+/// A new run is opened, because the user has just started it, unless it is a remedy for the open run. Step-by-step runs
+/// and remedies also take the focus.
 pub(super) fn event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     if let Some(effects) = away::event(model, event) {
         return effects;
     }
     if let Some(run) = RunView::begin(event) {
         model.starting.remove(&event.op);
-        // one that was taken up again is told by its new process only
+        // A resumed run is reported only by its new process.
         model.known.unfinished.retain(|earlier_run| earlier_run.run != run.id);
         model.unfinished_at = 0;
         model.runs.retain(|known| known.id != run.id);
@@ -79,7 +81,7 @@ fn count_places(model: &mut Model) {
     }
 }
 
-/// Time goes on: what has become of the pods that were moved, and which runs only a person can bring on.
+/// Updates the state of evicted pods and blocked runs, and notifies about runs that need the user.
 pub(super) fn look(model: &mut Model) -> Vec<Effect> {
     count_places(model);
     model.held = held::look(model);
@@ -102,7 +104,7 @@ fn look_at_what_waits(model: &mut Model, event: &RunEvent) {
     }
 }
 
-/// What a step has found is said for a moment: beside all the steps there may be no room for it.
+/// Flashes the result of a step, because its row may be too narrow to show it.
 fn say_result(model: &mut Model, event: &RunEvent) {
     let RunChange::StepEnded { step, outcome, .. } = &event.change else { return };
     let (level, words) = match outcome {
@@ -117,7 +119,7 @@ fn say_result(model: &mut Model, event: &RunEvent) {
     }
 }
 
-/// A way out is over: the run that it was for is what matters now, also when that has ended meanwhile.
+/// Once a remedy finishes, reopens the run it was for, even if that run has also ended.
 fn back_to_the_blocked(model: &mut Model, event: &RunEvent) {
     let is_over = matches!(event.change, RunChange::Finished { .. });
     let way = model.run(event.op).filter(|run| run.kind == Kind::Resolve);
@@ -131,7 +133,7 @@ fn back_to_the_blocked(model: &mut Model, event: &RunEvent) {
     }
 }
 
-/// A run could not start, or ended without a last event.
+/// Handles a run that failed to start or ended without a final event.
 pub(super) fn lost(model: &mut Model, op: OpId, report: &Report) -> Vec<Effect> {
     let was_starting = model.starting.remove(&op).is_some();
     let Model { runs, away, .. } = model;
@@ -161,10 +163,11 @@ pub(super) fn lost(model: &mut Model, op: OpId, report: &Report) -> Vec<Effect> 
     Vec::new()
 }
 
-/// A key of the open run; that it means something now was looked at before. Pausing and a step that only reads need
-/// no question.
+/// Executes a command on the open run, which the caller has checked to be applicable.
+///
+/// Pausing, handing over and starting a read-only step need no confirmation.
 pub(super) fn command(model: &mut Model, command: Command) -> Vec<Effect> {
-    // what a key does is about the present step: that is the one to be read
+    // The command acts on the current step, so show that one.
     model.lists.run.selected = None;
     let Some(run) = model.open_run() else { return Vec::new() };
     let step = run.current();
@@ -185,7 +188,7 @@ pub(super) fn command(model: &mut Model, command: Command) -> Vec<Effect> {
     }
 }
 
-/// The question on top was answered with `y`: it counts only for the step that it was about.
+/// Sends the command that the user confirmed, provided that the run is still at the step the dialog was about.
 pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Ask(ask)) = model.dialogs.pop() else { return Vec::new() };
     let StepQuestion { op, step, command, .. } = *ask;

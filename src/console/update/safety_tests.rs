@@ -1,4 +1,4 @@
-//! What must never mislead: who is acted on, what is confirmed, how a run stands and how it ended.
+//! Tests that the console never misleads about a command's target, what is being confirmed or the state of a run.
 
 use super::tests::{confirm, enter, keys, press, seen, select, tell};
 use super::update;
@@ -20,7 +20,7 @@ use crate::domain::roll::RollAction;
 use crate::domain::run::{Outcome, RunChange, RunState};
 use crate::domain::time::Stamp;
 
-/// What a person is told while the seconds pass.
+/// Ticks once per second and returns the notifications that were sent.
 fn wait(model: &mut Model, secs: i64) -> Vec<Notice> {
     let mut told = Vec::new();
     for _ in 0..secs {
@@ -42,7 +42,7 @@ fn healthy() -> Model {
     model
 }
 
-/// A drain of worker-1 that has begun to move pods.
+/// Returns a model in which a drain of worker-1 has started evicting pods.
 fn draining() -> Model {
     let mut model = healthy();
     model.setup.tells = vec![Cause::NeedsYou, Cause::Ended];

@@ -1,4 +1,4 @@
-//! The log tells the story of a run: which of its events are worth a line.
+//! Writes the significant events of a run to the log.
 
 use crate::console::ending::ending;
 use crate::console::model::Model;
@@ -6,6 +6,7 @@ use crate::domain::log::{Level, LogLine, Origin};
 use crate::domain::run::text::{self, LogEntry};
 use crate::domain::run::{RunChange, RunEvent, RunState, RunView};
 
+/// Appends the log lines for `event`, if it is significant.
 pub(super) fn tell(model: &mut Model, event: &RunEvent) {
     let Some(run) = model.run(event.op) else { return };
     let (of, inner) = of_node(run, event).unwrap_or((run, event));
@@ -23,6 +24,7 @@ pub(super) fn tell(model: &mut Model, event: &RunEvent) {
     }
 }
 
+/// Returns the node run and its own event if `event` wraps one for a roll.
 fn of_node<'a>(run: &'a RunView, event: &'a RunEvent) -> Option<(&'a RunView, &'a RunEvent)> {
     let RunChange::Child { step, child } = &event.change else { return None };
     Some((run.roll.as_ref()?.turn(*step)?.child.as_deref()?, child))
@@ -31,7 +33,7 @@ fn of_node<'a>(run: &'a RunView, event: &'a RunEvent) -> Option<(&'a RunView, &'
 fn is_worth_a_line(event: &RunEvent, told: &LogEntry) -> bool {
     !told.is_detail
         && match &event.change {
-            // a step is one line, at its end; what waits is told at the top of the screen
+            // Each step gets one line, when it ends. The header shows what is waiting.
             RunChange::StepStarted { .. }
             | RunChange::State { .. }
             | RunChange::Progressed { .. }
@@ -49,7 +51,7 @@ fn is_worth_a_line(event: &RunEvent, told: &LogEntry) -> bool {
 fn line(run: &RunView, told: &LogEntry, outer: &RunEvent) -> LogLine {
     let step = told.step.and_then(|step| run.steps.get(step));
     let name = step.map(|view| format!("{}: ", text::name(&view.step))).unwrap_or_default();
-    // the sign before it says how it ended
+    // The line's icon already shows the outcome.
     let words =
         LogEntry { text: told.unlabeled.as_ref().unwrap_or(&told.text).clone(), ..told.clone() }.line();
     LogLine {

@@ -1,4 +1,4 @@
-//! Messages in, model and effects out: what is asked, and what the answers start.
+//! Tests for confirmation dialogs and the effects they start, and helpers shared by the other `update` tests.
 
 use super::update;
 use crate::console::dialog::{Dialog, Subject, Toggle};
@@ -16,7 +16,7 @@ use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState};
 use crate::domain::time::Stamp;
 use std::time::Duration;
 
-/// Presses a key 400 ms after the one before: slow enough for a dialog to arm.
+/// Presses a key 400ms after the previous one, which is long enough for a dialog to arm.
 pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     let at = Stamp(model.now.0 + 400);
     update(model, Msg::Key(key, at))
@@ -64,7 +64,7 @@ pub(super) fn tell(model: &mut Model, change: RunChange) -> Vec<Effect> {
     update(model, Msg::Run(event))
 }
 
-/// A reboot run of cp-1 whose first step waits.
+/// Returns a model with a reboot of cp-1 whose first step awaits confirmation.
 pub(super) fn with_run(kinds: &[StepKind]) -> Model {
     let mut model = samples::model();
     let plan = Plan::new(Kind::Reboot, vec!["cp-1".into()], kinds.iter().map(|kind| step(*kind)).collect());
@@ -367,7 +367,7 @@ fn what_an_earlier_run_left_is_called_out_until_it_is_read() {
     let line = earlier_run.line("here");
     assert!(line.starts_with("Reboot of worker-2 in lab was interrupted"), "{line}");
     let mut model = samples::model();
-    // those of this machine are known before the cluster is
+    // Local unfinished runs are loaded before the console connects.
     model.known.is_joined = false;
     update(&mut model, Msg::Unfinished(vec![earlier_run]));
     model.known.is_joined = true;

@@ -1,8 +1,8 @@
-//! One line that is typed, as every shell has it: for names, reasons, filters and commands.
+//! Shell-style line editing for names, reasons, filters and commands.
 
 use crate::console::keymap::{Code, Key};
 
-/// Takes a key; `false` = it is none that changes a line.
+/// Applies an editing key to `line`. Returns `false` if `key` is not an editing key.
 pub(super) fn edit(line: &mut String, key: Key) -> bool {
     match key.code {
         Code::Char('u') if key.ctrl => line.clear(),

@@ -1,7 +1,8 @@
-//! The calls: up to two lines across the screen. The first says what is wrong in the cluster, the other what the open run waits for. What it
-//! is about comes first, the keys that help stand at the right end.
+//! Draws up to two banner lines across the screen.
 //!
-//! A run that waits for the person is a bar in a style that nothing else has: the most visible thing on the screen.
+//! The first shows the cluster's most serious problem and the second the state of the open run. Each starts with its
+//! subject and has key hints on the right. A run that needs the user gets a style that nothing else uses, so that it
+//! stands out most.
 
 use super::look::FrameStyle;
 use super::text::{columns, cut, width};
@@ -26,7 +27,7 @@ struct AttentionLine {
     urgent: bool,
     tone: Tone,
     text: String,
-    /// `N run`, `X abort`: the first ones that fit, and always the first one.
+    /// Key hints such as `N run` and `X abort`. The first is always shown, the others if they fit.
     keys: Vec<String>,
 }
 
@@ -40,11 +41,12 @@ impl AttentionLine {
     }
 }
 
+/// Returns the number of rows that the banners need.
 pub fn count(look: &FrameStyle, model: &Model) -> u16 {
     columns(calls(look, model).len()).min(CALLS)
 }
 
-/// A call says how the rolling update goes: the header need not.
+/// Returns `true` if a banner shows the rolling update, so that the header can omit it.
 pub fn is_rolling_update_told(look: &FrameStyle, model: &Model) -> bool {
     unfinished(look, model).is_none() && subject(model).is_none() && announcement(look, model).is_some()
 }
@@ -62,6 +64,7 @@ fn calls(look: &FrameStyle, model: &Model) -> Vec<AttentionLine> {
     wrong.into_iter().chain(run).collect()
 }
 
+/// Draws one banner per row of `area`.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     for (row, call) in crate::console::layout::rows(area).zip(calls(look, model)) {
         let wide = usize::from(row.width);
@@ -87,20 +90,20 @@ fn is_urgent(model: &Model, run: &RunView) -> bool {
     matches!(run.state, RunState::Waiting | RunState::Failed) || model.held.contains_key(&run.op)
 }
 
-/// The live run that the line speaks of: one that waits for the person before one that does not.
+/// Returns the active run to show, preferring one that needs the user.
 fn subject(model: &Model) -> Option<&RunView> {
     let urgent = |run: &&RunView| is_urgent(model, run);
     let open = model.open_run().filter(|run| !run.state.is_over());
     open.filter(urgent).or_else(|| model.live_runs().find(urgent)).or(open)
 }
 
-/// The run that has ended and was not dismissed: the open one, else the one whose steps were closed.
+/// Returns the finished run that has not been dismissed: the open one, or else the one last closed.
 fn past(model: &Model) -> Option<&RunView> {
     let closed = || model.run(model.closed?);
     model.open_run().or_else(closed).filter(|run| run.state.is_over())
 }
 
-/// What earlier runs left, until it was read or dismissed; a run that waits for the person goes first.
+/// Builds the banner for unfinished runs until it is viewed or dismissed. A run that needs the user takes precedence.
 fn unfinished(look: &FrameStyle, model: &Model) -> Option<AttentionLine> {
     let mut open = model.known.unfinished.iter().filter(|earlier_run| !earlier_run.is_put_back());
     let first = open.next().filter(|_| model.is_calling)?;
@@ -122,7 +125,7 @@ fn unfinished(look: &FrameStyle, model: &Model) -> Option<AttentionLine> {
     )
 }
 
-/// A roll that was found, is stuck or is over, until it was looked at or dismissed; runs of this console go first.
+/// Builds the banner for a rolling update that was detected, is stuck or has ended, until it is viewed or dismissed.
 fn announcement(look: &FrameStyle, model: &Model) -> Option<AttentionLine> {
     let words = model.watch.announced(model.now).filter(|_| model.focus != Pane::RollingUpdate)?;
     let open = (Command::Focus(Pane::RollingUpdate), "open");
@@ -183,7 +186,7 @@ fn of_run(look: &FrameStyle, model: &Model, run: &RunView) -> AttentionLine {
                 Some(late) => say(format!("{who}: {name} {late}   {rest}")),
                 None => say(format!("{who}: {name}   {rest}")),
             };
-            // it goes on to its end, and does not go on by itself then
+            // A held run finishes its current step but does not continue on its own.
             call.tone = if run.held.is_some() || late.is_some() { Tone::Warn } else { shown.tone };
             call.keys = vec![deadline(model, step)];
             if late.is_some() {
@@ -194,7 +197,7 @@ fn of_run(look: &FrameStyle, model: &Model, run: &RunView) -> AttentionLine {
     }
 }
 
-/// A run that only a person can bring on, although a step is under way.
+/// Builds the banner for a running step that cannot finish until the user intervenes.
 fn held(look: &FrameStyle, model: &Model, run: &RunView, who: &str) -> AttentionLine {
     let ways = model.live_runs().filter(|way| way.nodes.iter().any(|node| run.nodes.contains(node)));
     let ways: Vec<String> = ways
@@ -220,7 +223,7 @@ fn held(look: &FrameStyle, model: &Model, run: &RunView, who: &str) -> Attention
     AttentionLine::new(Tone::Warn, text, keys).urgent()
 }
 
-/// How a run ended: whether its nodes are fit, else what is not well.
+/// Builds the banner for a finished run, which shows whether its nodes are healthy or what is still wrong.
 fn ended(look: &FrameStyle, model: &Model, run: &RunView) -> AttentionLine {
     let shown = words::run(look, run.state);
     let who = run.only_node().map_or_else(|| run.doing(), ToString::to_string);
@@ -251,7 +254,7 @@ fn ended(look: &FrameStyle, model: &Model, run: &RunView) -> AttentionLine {
     AttentionLine::new(tone, text, keys(model, &[(Command::Back, "close")]))
 }
 
-/// Columns for what a roll does now: the others are counted.
+/// The columns available for listing the nodes that a roll is working on. The rest are only counted.
 const ROLL: usize = 60;
 
 fn of_roll(look: &FrameStyle, model: &Model, run: &RunView) -> Option<AttentionLine> {
@@ -279,7 +282,7 @@ fn of_roll(look: &FrameStyle, model: &Model, run: &RunView) -> Option<AttentionL
     }
 }
 
-/// The cause, without how it was found: `the disk is full`. A name alone is none.
+/// Extracts the cause from a failure message, such as `the disk is full`. A bare name does not count as a cause.
 fn short(message: &str) -> &str {
     match message.split_once(": ") {
         Some((tried, cause)) if tried.starts_with("could not ") => cause,
@@ -297,7 +300,7 @@ fn failure(view: &StepView) -> String {
     }
 }
 
-/// `time limit in 03:10`, while a step runs against a deadline.
+/// Returns the time until a running step times out, or an empty string if it has no deadline.
 pub fn deadline(model: &Model, step: Option<&StepView>) -> String {
     let Some(view) = step else { return String::new() };
     let limit = match (&view.state, view.progress.as_ref().and_then(|progress| progress.deadline)) {
@@ -311,7 +314,7 @@ pub fn deadline(model: &Model, step: Option<&StepView>) -> String {
     if rests { format!("looks again in {left}") } else { format!("{usually}limit in {left}") }
 }
 
-/// `, + gives 5 min more`, while that may be done.
+/// Returns the hint for the key that extends the timeout, or an empty string if it cannot be extended.
 pub fn more_time(model: &Model) -> String {
     let may = crate::console::phase::extensible(model).and_then(|_| key(model, Command::Extend));
     may.map_or_else(String::new, |key| format!(", {key} gives 5 min more"))
@@ -328,7 +331,7 @@ fn keys(model: &Model, wanted: &[(Command, &str)]) -> Vec<String> {
     wanted.iter().filter_map(|(command, word)| Some(format!("{} {word}", key(model, *command)?))).collect()
 }
 
-/// What the person can do now: `T retry`, `X abort`.
+/// Returns hints for the commands that apply to `run` now, such as `T retry` and `X abort`.
 fn ways_on(model: &Model, run: &RunView) -> Vec<String> {
     if model.open != Some(run.op) {
         return keys(model, &[(Command::NextRun, "open")]);

@@ -1,4 +1,4 @@
-//! The last two lines: what was just said, and what is being typed or which keys work here and now.
+//! Draws the last two rows: the flash message, and the filter input or key hints.
 
 use super::look::FrameStyle;
 use super::text::{columns, line_width};
@@ -12,9 +12,10 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-/// With fewer columns there is no room for keys.
+/// Key hints are omitted below this width.
 const LEAST: u16 = 14;
 
+/// Draws the filter being edited, or else the key hints.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     if let Some(pane) = model.editing {
         let filter = model.lists.query(pane).filter.as_str();
@@ -27,13 +28,13 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         look.put(buf, area, line);
         return;
     }
-    // a dialog has the keys and says which
+    // An open dialog shows its own key hints.
     if model.dialogs.is_empty() && area.width >= LEAST {
         draw_hints(look, buf, area, &keymap::footer(model));
     }
 }
 
-/// What was just said, in a row of its own: the keys stay where they are.
+/// Draws the flash message on its own row, so that the key hints stay in place.
 pub fn message(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let Some(flash) = &model.flash else { return };
     let (tone, glyph) = match flash.level {
@@ -45,7 +46,7 @@ pub fn message(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     look.put(buf, area, look.line(tone, format!(" {glyph} {}", flash.text)));
 }
 
-/// Key and word; refused keys stay, dimmed.
+/// Renders a key and its label. Unavailable keys are dimmed.
 pub fn hint<'a>(look: &FrameStyle, hint: &Hint) -> Line<'a> {
     if hint.obstacle.is_some() {
         return look.line(Tone::Faint, format!("{} {}", hint.keys, hint.word));
@@ -57,7 +58,7 @@ pub fn hint<'a>(look: &FrameStyle, hint: &Hint) -> Line<'a> {
 }
 
 fn draw_hints(look: &FrameStyle, buf: &mut Buffer, area: Rect, hints: &[Hint]) {
-    // the way to all other keys is always there
+    // The help hint always gets space, because it leads to all other keys.
     let (last, hints): (Vec<&Hint>, Vec<&Hint>) = hints.iter().partition(|hint| hint.word == "help");
     let mut rest = inset(area, 1);
     for hint in last {

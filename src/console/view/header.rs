@@ -1,4 +1,4 @@
-//! The top of the screen: which cluster, how alive the sources are, what etcd can lose, who holds the lock, what runs.
+//! Draws the header: the context, the health of the data sources, the etcd quorum, the lock and the active runs.
 
 use super::call;
 use super::look::FrameStyle;
@@ -18,11 +18,11 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-/// Blank columns between two facts.
+/// The number of blank columns between items.
 const GAP: usize = 3;
 const MOST_CONTEXT: usize = 24;
 
-/// The sources stand at the right and never move.
+/// Draws the first header row. The source indicators keep a fixed position on the right.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let lamps = liveness(look, model);
     let room = usize::from(area.width).saturating_sub(line_width(&lamps) + GAP);
@@ -30,7 +30,7 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     look.put_right(buf, area, lamps);
 }
 
-/// What no pane tells, and the runs; an empty line where there is nothing of it.
+/// Draws the second header row, with the state that no pane shows and the active runs. It may be empty.
 pub fn status(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, has_etcd: bool) {
     let right = fit_right(look, runs(look, model), area, 2);
     let room = usize::from(area.width).saturating_sub(line_width(&right) + GAP);
@@ -40,7 +40,7 @@ pub fn status(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ha
     look.put_right(buf, area, right);
 }
 
-/// The context, what must not be forgotten of it, and the version.
+/// Renders the context name, the read-only and demo badges, and the server version.
 fn identity<'a>(look: &FrameStyle, model: &'a Model, room: usize) -> Line<'a> {
     let context = model.setup.policy.context.as_str();
     let read_only = model.setup.policy.read_only.then(|| look.line(Tone::Warn, "[read-only]"));
@@ -65,12 +65,12 @@ fn identity<'a>(look: &FrameStyle, model: &'a Model, room: usize) -> Line<'a> {
     join([context].into_iter().chain(others).collect(), room)
 }
 
-/// What is known beyond the panes, the more pressing first: what does not fit goes from the end.
+/// Returns the items of the status row, most urgent first. Later items are dropped if they do not fit.
 fn facts<'a>(look: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Line<'a>> {
     let mut facts: Vec<Line<'a>> = questions(look, model).into_iter().collect();
     facts.extend((!has_etcd).then(|| quorum(look, model)));
     facts.extend(rolling_update(look, model));
-    // while it is called out the call says so
+    // Omit unfinished runs while the banner shows them.
     let open = Some(model.known.unfinished.len()).filter(|open| *open > 0 && !model.is_calling);
     facts.extend(open.map(|open| {
         let key = if model.open_run().is_some() { ":orphans" } else { "5" };
@@ -135,7 +135,7 @@ fn lock<'a>(look: &FrameStyle, model: &Model) -> Option<Line<'a>> {
         (Some(_), _) => format!("Lock left behind by {holder}"),
         (None, true) => format!("Lock of {holder} has expired"),
         (None, false) => {
-            // the kind begins the name of a run
+            // A run ID starts with the kind of run.
             let run = lease.run.as_ref().and_then(|run| run.as_str().split('-').next().map(str::to_owned));
             let node = lease.node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
             format!("Locked by {holder}: {}{node}", run.unwrap_or_else(|| "maintenance".to_owned()))
@@ -149,7 +149,7 @@ fn questions<'a>(look: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     (count > 0).then(|| look.line(Tone::Warn, format!("{} SSH asks: a", look.glyphs.warn)))
 }
 
-/// `rolling 4/12, ends about 14:32`, `stuck 6/12`: while a roll is under way.
+/// Renders the progress of a rolling update, such as `rolling 4/12, ends about 14:32`.
 fn rolling_update<'a>(look: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     let roll = &model.watch.rolling_update;
     let words = roll.headline(model.now).filter(|_| !call::is_rolling_update_told(look, model))?;
@@ -160,7 +160,7 @@ fn rolling_update<'a>(look: &FrameStyle, model: &Model) -> Option<Line<'a>> {
     Some(look.line(Tone::Busy, words))
 }
 
-/// The runs that live, the one that waits for the person first.
+/// Renders the active runs, starting with those that need the user.
 fn runs<'a>(look: &FrameStyle, model: &Model) -> Vec<Line<'a>> {
     let mut all: Vec<&RunView> = model.live_runs().collect();
     let waits = |run: &RunView| matches!(run.state, RunState::Waiting | RunState::Failed);
@@ -173,7 +173,7 @@ fn runs<'a>(look: &FrameStyle, model: &Model) -> Vec<Line<'a>> {
     lines
 }
 
-/// `▶ reboot cp-1 7/16 01:42`.
+/// Renders a run, such as `▶ reboot cp-1 7/16 01:42`.
 fn one_run<'a>(look: &FrameStyle, model: &Model, run: &RunView) -> Line<'a> {
     let shown = words::run_now(look, model, run);
     let span = clock(run.ended.unwrap_or(model.now).since(run.started));
@@ -185,7 +185,7 @@ fn one_run<'a>(look: &FrameStyle, model: &Model, run: &RunView) -> Line<'a> {
     ])
 }
 
-/// As many runs as fit into half of the row; the others are counted.
+/// Joins as many runs as fit in `1/divisor` of the row and appends a count of the rest.
 fn fit_right<'a>(look: &FrameStyle, runs: Vec<Line<'a>>, row: Rect, share: u16) -> Line<'a> {
     let room = usize::from(row.width / share);
     let total = runs.len();

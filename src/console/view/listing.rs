@@ -1,4 +1,4 @@
-//! What the listing panes share: title with counts, filter and order, the visible window, words when empty, the veil.
+//! Draws the table panes, including their title, visible rows, empty state and stale state.
 
 use super::look::FrameStyle;
 use super::pane::{self, Title};
@@ -16,8 +16,10 @@ use ratatui::layout::Rect;
 use ratatui::text::Span;
 use std::ops::Range;
 
+/// The message shown when a filter matches no rows.
 pub const NO_MATCH: &str = "No match. Esc clears the filter";
 
+/// Draws the node, etcd or PDB pane.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pane: Pane) {
     let Some(about) = panes::about(model, pane) else { return };
     let marked = &model.lists.nodes.marked;
@@ -65,7 +67,7 @@ impl<R> List<'_, R> {
             return pane::say_empty(look, buf, body, tone, &words);
         }
         let mut body = body;
-        // a word that concerns the whole cluster takes the last row
+        // A cluster-wide warning takes the last row.
         if let Some(words) = about.below.filter(|_| body.height > 3) {
             let (upper, bottom) = split_bottom(body, 1);
             body = upper;
@@ -84,10 +86,10 @@ impl<R> List<'_, R> {
     }
 }
 
-/// The selected row, which are marked, and whether the keys go here.
+/// The selected index, a predicate for marked rows, and whether the pane has focus.
 type RowMarks<'a, R> = (Option<usize>, &'a dyn Fn(&R) -> bool, bool);
 
-/// The heading and those rows that fit; which ones they are.
+/// Draws the header and the rows that fit, and returns their index range.
 #[expect(clippy::too_many_arguments, reason = "what is drawn, where, and how it stands out")]
 pub fn rows<R>(
     look: &FrameStyle,
@@ -100,7 +102,7 @@ pub fn rows<R>(
     pane: Pane,
 ) -> Range<usize> {
     let range = window(selected.or(Some(0)), rows.len(), usize::from(area.height.saturating_sub(1)));
-    // an upgrade is followed by the versions of the nodes
+    // During an upgrade, the VERSION column takes priority.
     let is_upgrade = |roll: &&RollView| matches!(roll.options.action, RollAction::Upgrade(_));
     let upgrade = model.open_run().and_then(|run| run.roll.as_deref()).filter(is_upgrade);
     let head = |column: &&Column<R>| {

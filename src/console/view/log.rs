@@ -1,4 +1,4 @@
-//! The log pane: operations, events and errors as they happen, the newest below.
+//! Draws the log pane, which lists operations, events and errors with the newest last.
 
 use super::look::FrameStyle;
 use super::pane::{self, Title};
@@ -17,11 +17,11 @@ use ratatui::layout::Rect;
 use ratatui::text::Line;
 
 const ROOM_FOR_NODE: u16 = 60;
-/// With less room the time has no seconds and the level no word.
+/// Below this width, the seconds and the level name are omitted.
 const ROOM_FOR_WORDS: u16 = 44;
 const NODE: usize = 18;
 
-/// Columns of the parts of a line; 0 = left out.
+/// The column widths of a log line. A width of 0 hides the column.
 #[derive(Debug, Clone, Copy)]
 struct Widths {
     all: u16,
@@ -40,6 +40,7 @@ impl Widths {
     }
 }
 
+/// Draws the log pane.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let lines = visible_log(model);
     let filter = &model.lists.log.query.filter;

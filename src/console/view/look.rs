@@ -1,4 +1,4 @@
-//! How this frame is drawn: theme and signs together, and the small makers of text that every pane uses.
+//! The theme and glyphs of a frame, with the text and drawing helpers that every pane uses.
 
 use super::text;
 use super::theme::{Palette, Tone};
@@ -13,69 +13,74 @@ use ratatui::text::{Line, Span};
 use std::borrow::Cow;
 use std::cell::RefCell;
 
-/// Theme and signs of one frame.
+/// The theme and glyphs used to draw one frame.
 #[derive(Debug)]
 pub struct FrameStyle {
     pub theme: Palette,
     pub glyphs: &'static Glyphs,
-    /// What is drawn where, the topmost last; `None` = nobody asks.
+    /// The clickable areas in drawing order, or `None` if they are not being collected.
     pub spots: Option<RefCell<Vec<(Rect, Spot)>>>,
 }
 
 impl FrameStyle {
+    /// Registers `area` as clickable, if click targets are being collected.
     pub fn spot(&self, place: Rect, spot: Spot) {
         if let Some(spots) = &self.spots {
             spots.borrow_mut().push((place, spot));
         }
     }
 
+    /// Discards the click targets registered so far, because a dialog covers them.
     pub fn cover(&self) {
         if let Some(spots) = &self.spots {
             spots.borrow_mut().clear();
         }
     }
 
+    /// Returns `text` as a span styled with `tone`.
     pub fn say<'a>(&self, tone: Tone, text: impl Into<Cow<'a, str>>) -> Span<'a> {
         Span::styled(text, self.theme.of(tone))
     }
 
+    /// Returns `text` as a line styled with `tone`.
     pub fn line<'a>(&self, tone: Tone, text: impl Into<Cow<'a, str>>) -> Line<'a> {
         Line::from(self.say(tone, text))
     }
 
-    /// A sign and its word: `● Ready`.
+    /// Returns a glyph followed by its label, such as `● Ready`.
     pub fn state<'a>(&self, tone: Tone, glyph: &str, word: &str) -> Span<'a> {
         self.say(tone, format!("{glyph} {word}"))
     }
 
+    /// Converts a table cell to a styled line.
     pub fn cell<'a>(&self, cell: Cell) -> Line<'a> {
         Line::from(cell.into_iter().map(|(tone, text)| self.say(tone, text)).collect::<Vec<_>>())
     }
 
-    /// A state in one piece: what is in order stands back.
+    /// Renders a state badge. Good states use the plain text tone so that problems stand out.
     pub fn shown<'a>(&self, shown: &Shown) -> Span<'a> {
         let tone = if shown.tone == Tone::Good { Tone::Text } else { shown.tone };
         self.state(tone, shown.glyph, &shown.word)
     }
 
-    /// Draws a line on the first row of `area`.
+    /// Draws `line` on the first row of `area`.
     pub fn put(&self, buf: &mut Buffer, area: Rect, line: Line<'_>) {
         text::put(buf, area, line, self.glyphs.ellipsis);
     }
 
-    /// Draws a line at the right end of the first row of `area`; gives the columns it took.
+    /// Draws `line` right-aligned on the first row of `area` and returns its width.
     pub fn put_right(&self, buf: &mut Buffer, area: Rect, line: Line<'_>) -> u16 {
         text::put_right(buf, area, line, self.glyphs.ellipsis)
     }
 
-    /// Draws lines from the top of `area`, as many as fit.
+    /// Draws as many of `lines` as fit, from the top of `area`.
     pub fn put_all<'a>(&self, buf: &mut Buffer, area: Rect, lines: impl IntoIterator<Item = Line<'a>>) {
         for (row, line) in rows(area).zip(lines) {
             self.put(buf, row, line);
         }
     }
 
-    /// Lays the style of the selection over a row; what has a ground of its own keeps it.
+    /// Applies the selection style to `row`, except for cells that have their own background.
     pub fn select(&self, buf: &mut Buffer, row: Rect, focused: bool) {
         let style = self.theme.selection(focused);
         let row = row.intersection(buf.area);
@@ -83,14 +88,14 @@ impl FrameStyle {
             if let Some(cell) = buf.cell_mut((x, row.y))
                 && cell.bg == Color::Reset
             {
-                // the terminal's own ink may be the colour of this ground
+                // The terminal's default foreground may match the selection background.
                 let ink = if cell.fg == Color::Reset { style.fg } else { None };
                 cell.set_style(Style { fg: ink, ..style });
             }
         }
     }
 
-    /// A gauge of `columns`: only where a total is known.
+    /// Renders a progress bar that is `columns` wide.
     pub fn gauge<'a>(&self, done: u64, total: u64, columns: usize) -> Vec<Span<'a>> {
         let share = u128::from(done.min(total)) * columns as u128 / u128::from(total.max(1));
         let full = usize::try_from(share).unwrap_or(columns);

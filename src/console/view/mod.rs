@@ -1,4 +1,6 @@
-//! Draws the model: one file per region of the screen, nothing kept from frame to frame, only visible rows.
+//! Renders the model, with one module per region of the screen.
+//!
+//! Rendering keeps no state between frames and only processes the visible rows.
 
 mod call;
 mod dialog;
@@ -33,20 +35,23 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 use std::cell::RefCell;
 
+/// Draws the console into `frame`.
 pub fn view(model: &Model, frame: &mut Frame<'_>) {
     let area = frame.area();
     draw(model, frame.buffer_mut(), area);
 }
 
+/// Draws the console into `area` of `buf`.
 pub fn draw(model: &Model, buf: &mut Buffer, area: Rect) {
     draw_as(&look(model), model, buf, area);
 }
 
-/// What can be clicked, in the order in which it was drawn.
+/// The clickable areas of the screen, in drawing order.
 #[derive(Debug, Default)]
 pub struct Spots(Vec<(Rect, Spot)>);
 
 impl Spots {
+    /// Collects the click targets by drawing `model` off screen.
     pub fn of(model: &Model) -> Self {
         let area = Rect::new(0, 0, model.size.0, model.size.1);
         let look = FrameStyle { spots: Some(RefCell::default()), ..look(model) };
@@ -54,6 +59,7 @@ impl Spots {
         Self(look.spots.map(RefCell::into_inner).unwrap_or_default())
     }
 
+    /// Returns the topmost target at the given cell.
     pub fn at(&self, column: u16, line: u16) -> Option<Spot> {
         let is_here = |(place, _): &&(Rect, Spot)| place.contains((column, line).into());
         self.0.iter().rev().find(is_here).map(|(_, spot)| *spot)
@@ -109,7 +115,7 @@ fn regions_of(look: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &Regi
     footer::draw(look, model, buf, regions.footer);
 }
 
-/// The panes by their keys, where only one fits.
+/// Draws a tab bar, for layouts in which only one pane fits.
 fn tabs(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let mut spans = vec![Span::raw(" ")];
     for pane in Pane::ALL {
@@ -145,7 +151,7 @@ fn too_small(look: &FrameStyle, buf: &mut Buffer, area: Rect) {
     look.put_all(buf, area, lines.into_iter().map(|line| look.line(Tone::Text, line)));
 }
 
-/// Texts from elsewhere may hold what an ASCII terminal cannot show.
+/// Replaces non-ASCII symbols, which can come from cluster data, with ASCII equivalents.
 fn only_ascii(buf: &mut Buffer, area: Rect) {
     for y in area.top()..area.bottom() {
         for x in area.left()..area.right() {

@@ -1,4 +1,4 @@
-//! What every pane has: a title row, a body, words when it is empty, a veil when it is old.
+//! Drawing shared by all panes: the title row, the empty state and dimming.
 
 use super::look::FrameStyle;
 use super::text::{columns, cut_line, line_width, wrap};
@@ -11,13 +11,14 @@ use ratatui::layout::Rect;
 use ratatui::style::Modifier;
 use ratatui::text::{Line, Span};
 
+/// The contents of a pane's title row.
 #[derive(Debug, Clone)]
 pub struct Title<'a> {
-    /// Which pane: its key and its name.
+    /// The pane, which determines the number and name shown.
     pub pane: Pane,
-    /// After the name: counts, the run, the margin.
+    /// Items after the name, such as counts.
     pub after: Vec<Span<'a>>,
-    /// At the right end: filter, order, age. The first that fit.
+    /// Right-aligned items, such as the filter and sort order. Later items are dropped if they do not fit.
     pub right: Vec<Span<'a>>,
 }
 
@@ -32,10 +33,12 @@ fn name(pane: Pane) -> &'static str {
     }
 }
 
+/// Returns the digit that focuses `pane`.
 pub fn number(pane: Pane) -> usize {
     Pane::ALL.iter().position(|known| *known == pane).map_or(0, |at| at + 1)
 }
 
+/// Draws the title row and returns the remaining area for the body.
 pub fn open(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, title: Title<'_>) -> Rect {
     look.spot(area, Spot::Pane(title.pane));
     let (row, body) = first_row(area);
@@ -80,13 +83,14 @@ fn right(look: &FrameStyle, buf: &mut Buffer, row: Rect, taken: u16, facts: Vec<
     }
 }
 
+/// Draws `text` as the placeholder of an empty pane.
 pub fn say_empty(look: &FrameStyle, buf: &mut Buffer, body: Rect, tone: Tone, text: &str) {
     let place = inset(body, 2);
     let lines = wrap(text, usize::from(place.width));
     look.put_all(buf, place, lines.into_iter().map(|line| look.line(tone, line)));
 }
 
-/// Takes the colour from a place: what is shown there is old, or something stands in front of it.
+/// Dims an area whose content is stale or covered by a dialog.
 pub fn veil(look: &FrameStyle, buf: &mut Buffer, body: Rect) {
     let body = body.intersection(buf.area);
     for y in body.top()..body.bottom() {

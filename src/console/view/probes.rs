@@ -1,4 +1,4 @@
-//! Probes in one line each: how they are doing, the last minute in bars, and the judgement in words. The worst comes first.
+//! Draws one line per probe, worst first, with its status, a sparkline of the last minute and a summary.
 
 use super::look::FrameStyle;
 use super::text::{columns, cut, width};
@@ -9,13 +9,14 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
 const NAME: usize = 20;
-/// Columns of the bars where there is little room.
+/// The minimum width of the sparkline.
 const LEAST_BARS: usize = 5;
-/// Columns of the bars where there is much room.
+/// The maximum width of the sparkline.
 const MOST_BARS: usize = 40;
-/// The bars reach their full height at so many times the baseline's 95th percentile, or at the slowest answer.
+/// A full bar represents this multiple of the baseline's p95, or the slowest response if that is higher.
 const FULL: u64 = 4;
 
+/// Returns the number of rows to give the probes in a pane of `pane_height` rows.
 pub fn rows(probes: &[ProbeShown], tall: usize) -> u16 {
     let most = match tall {
         ..8 => 0,
@@ -26,6 +27,7 @@ pub fn rows(probes: &[ProbeShown], tall: usize) -> u16 {
     columns(probes.len().min(most))
 }
 
+/// Draws the probes that fit and a count of the rest.
 pub fn draw(look: &FrameStyle, buf: &mut Buffer, area: Rect, probes: &[ProbeShown]) {
     let mut order: Vec<&ProbeShown> = probes.iter().collect();
     order.sort_by_key(|shown| std::cmp::Reverse(shown.reading.verdict.urgency()));
@@ -40,6 +42,7 @@ pub fn draw(look: &FrameStyle, buf: &mut Buffer, area: Rect, probes: &[ProbeShow
     }
 }
 
+/// Returns the glyph and tone for a probe verdict.
 pub fn sign(look: &FrameStyle, verdict: ProbeVerdict) -> (&'static str, Tone) {
     match verdict {
         ProbeVerdict::AsBaseline => (look.glyphs.good, Tone::Good),
@@ -55,7 +58,7 @@ fn line<'a>(look: &FrameStyle, shown: &ProbeShown, name: usize, room: usize) -> 
     let label = cut(&shown.reading.name, name, look.glyphs.ellipsis).into_owned();
     let padding = " ".repeat(name.saturating_sub(width(&label)));
     let mut spans = vec![look.say(tone, glyph), look.say(Tone::Strong, format!(" {label}{padding} "))];
-    // the words come first: the bars take what they leave
+    // The summary has priority, and the sparkline gets the remaining width.
     let left = room.saturating_sub(name + 4 + width(&shown.reading.words));
     spans.extend(bars(look, shown, left.clamp(LEAST_BARS, MOST_BARS)));
     spans.push(
@@ -64,7 +67,7 @@ fn line<'a>(look: &FrameStyle, shown: &ProbeShown, name: usize, room: usize) -> 
     Line::from(spans)
 }
 
-/// The last bars: as high as the slowest answer, a cross where something failed.
+/// Renders the most recent bars. Each shows its slowest response, or a cross if a request failed.
 fn bars<'a>(look: &FrameStyle, shown: &ProbeShown, room: usize) -> Vec<Span<'a>> {
     let skip = shown.bars.len().saturating_sub(room);
     let bars = &shown.bars[skip..];

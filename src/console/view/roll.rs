@@ -1,4 +1,4 @@
-//! A roll at a glance: how far each group is, which nodes are in work and at what, what is next, what is stuck, when it ends.
+//! Summarizes a roll: progress per group, current and upcoming nodes, stuck nodes and the estimated end.
 
 use super::look::FrameStyle;
 use super::steps::said;
@@ -14,7 +14,7 @@ use std::time::Duration;
 const LABEL: usize = 6;
 const NARROW: usize = 60;
 
-/// The lines above the steps of a roll; none for any other run.
+/// Renders the summary above a roll's steps. Returns no lines for other runs.
 pub fn summary<'a>(look: &FrameStyle, model: &Model, run: &RunView, room: usize) -> Vec<Line<'a>> {
     let Some(roll) = &run.roll else { return Vec::new() };
     let mut lines = vec![groups(look, run, roll, room)];
@@ -42,6 +42,7 @@ fn one(mut lines: Vec<Line<'_>>) -> Vec<Line<'_>> {
     lines
 }
 
+/// Joins as many names as fit in `max_width`, at least one, and appends a count of the rest.
 fn listed(names: &[String], between: &str, room: usize) -> String {
     if names.is_empty() {
         return String::new();
@@ -95,7 +96,7 @@ fn groups<'a>(look: &FrameStyle, run: &RunView, roll: &RollView, room: usize) ->
     Line::from(spans)
 }
 
-/// What a node's own run is at: `worker-3 drain 2/5`.
+/// Describes the current step of a node run, such as `worker-3 drain 2/5`.
 fn at_work(turn: &TurnView, now: Stamp) -> String {
     let Some(child) = turn.child.as_deref() else { return turn.node.to_string() };
     let step = child.current().and_then(|at| child.steps.get(at));
@@ -106,7 +107,7 @@ fn at_work(turn: &TurnView, now: Stamp) -> String {
     format!("{} {}{figures}{span}", turn.node, view.step.kind.label())
 }
 
-/// Why a node's run does not go on.
+/// Returns the reason a node run is not progressing.
 pub fn trouble(child: &RunView) -> String {
     if let Some(why) = &child.held {
         return why.clone();
@@ -121,7 +122,7 @@ pub fn trouble(child: &RunView) -> String {
         .unwrap_or_else(|| "waits for your decision".to_owned())
 }
 
-/// What is done now: the nodes in work, and where none is, what the next one waits for.
+/// Lists the nodes in progress. If there are none, describes what the next node is waiting for.
 pub fn now(look: &FrameStyle, run: &RunView, roll: &RollView, at: Stamp, room: usize) -> String {
     let all: Vec<String> = roll.under_way(run).map(|turn| at_work(turn, at)).collect();
     if all.is_empty() && !run.state.is_over() {
@@ -136,7 +137,7 @@ fn paced(roll: &RollView, now: Stamp) -> String {
     format!("{}{left}", roll.paced)
 }
 
-/// The nodes to come; beside nodes in work, what holds the next one back too.
+/// Lists the queued nodes. While others are in progress, also shows what delays the next one.
 fn next(run: &RunView, roll: &RollView, now: Stamp, room: usize) -> String {
     let names: Vec<String> = roll
         .queue
@@ -156,6 +157,7 @@ fn next(run: &RunView, roll: &RollView, now: Stamp, room: usize) -> String {
     }
 }
 
+/// Estimates the remaining time from the median duration of the completed nodes.
 fn ends(run: &RunView, roll: &RollView) -> String {
     let took = |role: Option<PauseRole>| {
         let mut spans: Vec<Duration> = roll
@@ -192,7 +194,7 @@ fn ends(run: &RunView, roll: &RollView) -> String {
     format!("in about {}, {done} of {all} done", brief(left))
 }
 
-/// The steps of the run of the chosen turn's node, in few lines: what ended last, what is under way, what comes.
+/// Renders the previous, current and next step of the node run at step `step_index` of the roll.
 pub fn child<'a>(look: &FrameStyle, model: &Model, run: &RunView, at: usize, room: usize) -> Vec<Line<'a>> {
     let child = run.roll.as_ref().and_then(|roll| roll.turn(at)).and_then(|turn| turn.child.as_deref());
     let Some(child) = child else { return Vec::new() };

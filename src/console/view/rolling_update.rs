@@ -1,5 +1,5 @@
-//! The rolling update pane: what is done, what happens now, what comes next, what is stuck and when it ends, each in a line of its
-//! own; below them the nodes, and what happened since the roll began.
+//! Draws the rolling update pane: a summary of progress, stalls and the estimated end, above the node table and the
+//! timeline.
 
 use super::look::FrameStyle;
 use super::pane::{self, Title};
@@ -20,11 +20,12 @@ use ratatui::layout::Rect;
 use ratatui::text::Line;
 
 const WIDE: u16 = 140;
-/// Columns of a label of the summary.
+/// The width of the labels in the summary.
 const LABEL: usize = 7;
 const GAUGE: usize = 20;
 const NEXT: usize = 4;
 
+/// Draws the rolling update pane.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let body = pane::open(look, model, buf, area, title(look, model));
     let rolling_update = &model.watch.rolling_update;
@@ -90,12 +91,12 @@ fn title<'a>(look: &FrameStyle, model: &Model) -> Title<'a> {
     Title { pane: Pane::RollingUpdate, after, right }
 }
 
-/// The answers: done, now, stuck, next, end; and the pods where there is room.
+/// Renders the summary lines, including the pod counts if `with_pods` is set.
 fn summary<'a>(look: &FrameStyle, model: &Model, with_pods: bool) -> Vec<Line<'a>> {
     let rolling_update = &model.watch.rolling_update;
     let now = model.now;
     let label = |word: &str| look.say(Tone::Muted, format!("{word:<LABEL$}"));
-    // who services single nodes has said nothing of others
+    // A tool that only services single nodes has no overall progress to show.
     if !rolling_update.is_roll() {
         let mut lines = vec![Line::from(vec![label("now"), look.say(Tone::Text, at_work(model))])];
         if let RollPace::Stuck(stall) = rolling_update.pace(now) {
@@ -163,7 +164,7 @@ fn stuck(model: &Model, stall: &crate::domain::rolling_update::Stall) -> String 
     format!("for {span}: {}{more}{way}", stall.why)
 }
 
-/// The nodes at work: `worker-7 draining 3/5 for 2m10s`.
+/// Lists the nodes in progress, such as `worker-7 draining 3/5 2m10s`.
 fn at_work(model: &Model) -> String {
     let rolling_update = &model.watch.rolling_update;
     let busy = rolling_update.at_work();
@@ -182,7 +183,7 @@ fn at_work(model: &Model) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// The nodes to come. In which order they come nobody says, so they stand by role and name.
+/// Lists the waiting nodes by role and name, because their actual order is unknown.
 fn next(model: &Model) -> String {
     let waiting: Vec<&Track> = model
         .watch
@@ -217,7 +218,7 @@ fn draw_nodes(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     }
 }
 
-/// What happened, the newest below.
+/// Draws the most recent timeline entries, newest last.
 fn draw_story(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let (head, body) = first_row(area);
     if body.height == 0 {

@@ -1,4 +1,4 @@
-//! The run pane: every step in a line of its own, and below them what there is to say of one of them.
+//! Draws the run pane: one line per step, with the details of the selected step below.
 
 use super::look::FrameStyle;
 use super::pane::{self, Title};
@@ -20,17 +20,18 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-/// Columns of the longest step's name.
+/// The width of the longest step name.
 const NAME: usize = 17;
 const MOST_NAME: usize = 30;
-/// Columns of all that stands beside a name.
+/// The combined width of all columns except the name.
 const OTHERS: usize = 28;
-/// Columns of a state: sign, blank, the longest word.
+/// The width of the state column: a glyph, a space and the longest label.
 const STATE: usize = 9;
 const SPAN: usize = 7;
-/// A note is not begun with less room than this.
+/// A note is omitted if fewer columns than this remain.
 const LEAST_NOTE: usize = 12;
 
+/// Draws the open run, or a placeholder if there is none.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let Some(run) = model.open_run() else {
         let title = Title { pane: Pane::Run, after: Vec::new(), right: Vec::new() };
@@ -52,7 +53,7 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     look.put_all(buf, inset(above, 1), head);
     let len = run.steps.len();
     let tall = usize::from(body.height);
-    // all steps if they fit; otherwise the details keep a third
+    // Show all steps if they fit. Otherwise reserve a third of the height for the details.
     let listed = if len <= tall { len } else { tall - tall / 3 };
     let (list, below) = split_top(body, super::text::columns(listed));
     let at = shown_step(model, run);
@@ -61,7 +62,7 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     draw_details(look, buf, below, &detail_title(model, run, at), details);
 }
 
-/// Which step the text below is about; and the one that `N` runs, when that is another.
+/// Returns the title of the details section, which also names the step that `N` runs if that is a different one.
 fn detail_title(model: &Model, run: &RunView, at: usize) -> String {
     if run.state.is_over() && model.lists.run.selected.is_none() {
         return "how it ended".to_owned();
@@ -76,7 +77,7 @@ fn detail_title(model: &Model, run: &RunView, at: usize) -> String {
     }
 }
 
-/// The step that the cursor is on: the chosen one, or the current one, or the last.
+/// Returns the index of the selected step, falling back to the current and then the last step.
 fn shown_step(model: &Model, run: &RunView) -> usize {
     let last = run.steps.len().saturating_sub(1);
     model.lists.run.selected.or_else(|| run.current()).unwrap_or(last).min(last)
@@ -129,7 +130,7 @@ fn draw_steps(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ru
     }
 }
 
-/// One step in one line: number, name, state, duration, attempts, and a note where there is room.
+/// Renders a step's number, name, state, duration and attempts, plus a note if it fits.
 fn step_line<'a>(
     look: &FrameStyle,
     model: &Model,
@@ -144,7 +145,7 @@ fn step_line<'a>(
     if view.is_undo {
         name.insert_str(0, "undo: ");
     }
-    // in a run over several nodes each step says whose it is
+    // In a run on several nodes, each step names its node.
     let several = run.nodes.len() > 1;
     if let Some(node) = view.step.node.as_ref().filter(|_| several && view.step.kind != StepKind::Turn) {
         name = format!("{name} {node}");
@@ -201,7 +202,7 @@ fn note(view: &StepView) -> Option<(Tone, String)> {
     }
 }
 
-/// A rule that names the step, then as many lines as fit; how many do not is said (Enter shows all).
+/// Draws a titled rule and as many lines as fit, with a count of the hidden ones. Enter shows them all.
 fn draw_details(look: &FrameStyle, buf: &mut Buffer, area: Rect, title: &str, lines: Vec<Line<'_>>) {
     let (rule, area) = first_row(inset(area, 2));
     look.put(buf, rule, look.line(Tone::Faint, look.glyphs.rule.repeat(usize::from(rule.width))));

@@ -1,4 +1,4 @@
-//! How alive each source is, in signs and words: for the header and for panes whose source fails.
+//! Renders the health of each data source for the header and for the panes that depend on it.
 
 use super::look::FrameStyle;
 use super::theme::Tone;
@@ -16,13 +16,14 @@ fn name(source: Source) -> &'static str {
     }
 }
 
-/// `api ●`: name and sign. Ages stand where the data is, so that nothing here moves.
+/// Renders a source's name and status glyph, such as `api ●`. Ages appear in the panes, so that the badge keeps its
+/// width.
 pub fn badge<'a>(look: &FrameStyle, model: &Model, source: Source) -> [Span<'a>; 2] {
     let glyphs = look.glyphs;
     let (tone, sign) = match pulse(model, source) {
         SourceState::Absent => (Tone::Muted, glyphs.none),
         SourceState::Connecting => (Tone::Unknown, glyphs.unknown),
-        // hosts are asked now and then, and one that is being rebooted does not answer
+        // Hosts are only probed occasionally, and one that is rebooting is expected not to respond.
         SourceState::Lost(Some(_)) | SourceState::Delayed(_) if source == Source::Ssh => {
             (Tone::Muted, glyphs.delayed)
         }
@@ -33,7 +34,7 @@ pub fn badge<'a>(look: &FrameStyle, model: &Model, source: Source) -> [Span<'a>;
     [look.say(Tone::Muted, format!("{} ", name(source))), look.say(tone, sign)]
 }
 
-/// How old what is shown is, when its source does not answer any more: `as of 37s ago`.
+/// Returns the age of the data, such as `as of 37s ago`, if its source has stopped responding.
 pub fn as_of(model: &Model, source: Source) -> Option<String> {
     match pulse(model, source) {
         SourceState::Lost(Some(age)) => Some(format!("as of {} ago", brief(age))),
@@ -42,7 +43,7 @@ pub fn as_of(model: &Model, source: Source) -> Option<String> {
     }
 }
 
-/// Why there is nothing to show from a source, in words; `None` when it answers (then there is nothing).
+/// Explains why a source provides no data. Returns `None` if the source is live or has not reported yet.
 pub fn why_empty(model: &Model, source: Source) -> Option<(Tone, String)> {
     match model.known.sources.get(&source)? {
         Liveness::Absent(why) => Some((Tone::Muted, format!("not available: {why}"))),

@@ -1,4 +1,5 @@
-//! What there is to say of one step, the most pressing first: progress, failure, gates, what is not checked, the command.
+//! Renders the details of a step, most urgent first: progress, failure, checks, skipped checks and the equivalent
+//! command.
 
 use super::call;
 use super::look::FrameStyle;
@@ -19,7 +20,7 @@ const FRESH: Duration = Duration::from_secs(15);
 const VERDICT: usize = 10;
 const GAUGE: usize = 24;
 
-/// The lines, each within `room` columns.
+/// Renders the details of step `index` within `max_width` columns.
 pub fn details<'a>(look: &FrameStyle, model: &Model, run: &RunView, at: usize, room: usize) -> Vec<Line<'a>> {
     let mut lines = super::roll::child(look, model, run, at, room);
     if !lines.is_empty() {
@@ -75,7 +76,7 @@ pub fn details<'a>(look: &FrameStyle, model: &Model, run: &RunView, at: usize, r
     lines
 }
 
-/// What the step before the present one has found: where the list has no room for it, it would never be seen.
+/// Renders the result of the step before the current one, which the step list may be too narrow to show.
 fn before<'a>(look: &FrameStyle, run: &RunView, at: usize, room: usize) -> Vec<Line<'a>> {
     let last = run.steps.get(..at).and_then(<[StepView]>::last).filter(|_| run.current() == Some(at));
     let Some((last, StepState::Ended(outcome, _))) = last.map(|last| (last, &last.state)) else {
@@ -89,7 +90,8 @@ fn before<'a>(look: &FrameStyle, run: &RunView, at: usize, room: usize) -> Vec<L
     said(look, tone, &format!("{}: ", last.step.kind.label()), words, room)
 }
 
-/// The forecast of a node's drain, in at most two lines, until the drain has begun: from then on its progress tells more.
+/// Renders the drain forecast for the step's node in at most two lines, until the step starts and reports its own
+/// progress.
 fn forecast<'a>(look: &FrameStyle, run: &RunView, view: &StepView, room: usize) -> Vec<Line<'a>> {
     let has_begun = !matches!(view.state, StepState::Pending);
     if has_begun || !matches!(view.step.kind, StepKind::Cordon | StepKind::MoveLeader | StepKind::Drain) {
@@ -112,7 +114,7 @@ fn short<'a>(look: &FrameStyle, tone: Tone, text: &str, room: usize) -> Vec<Line
     lines
 }
 
-/// What a run has come to: what is not well, what was checked, and its name.
+/// Renders the result of a finished run: failures, remaining problems, comparisons and the run ID.
 fn ending<'a>(look: &FrameStyle, model: &Model, run: &RunView, room: usize) -> Vec<Line<'a>> {
     let mut lines = Vec::new();
     for view in &run.steps {
@@ -137,7 +139,7 @@ fn ending<'a>(look: &FrameStyle, model: &Model, run: &RunView, room: usize) -> V
     lines
 }
 
-/// The pods that were created in the place of moved ones and do not serve, each with its reason.
+/// Lists the replacements of evicted pods that are not Ready, each with its reason.
 fn without_place<'a>(look: &FrameStyle, model: &Model, run: &RunView, room: usize) -> Vec<Line<'a>> {
     let pods = model.known.cluster.pods().rows();
     let waiting = model.moved.get(&run.op).into_iter().flat_map(|moved| &moved.waiting);
@@ -183,7 +185,7 @@ fn progress<'a>(
     } else if !until.is_empty() {
         lines.push(look.line(Tone::Muted, until + &call::more_time(model)));
     }
-    // the call says it in one line already
+    // The banner already shows this text, so repeat it only if there is nothing else.
     if lines.is_empty() && progress.items.is_empty() {
         lines.extend(said(look, Tone::Text, "", &progress.text, room));
     }
@@ -192,7 +194,7 @@ fn progress<'a>(
     lines
 }
 
-/// What is waited for and why, in one line: `· billing/led…f-27vpf  needs all 3`. Enter shows it in full.
+/// Renders a progress item and its reason on one truncated line. Enter shows it in full.
 fn in_short<'a>(look: &FrameStyle, tone: Tone, item: &str, room: usize) -> Line<'a> {
     let (name, why) = item.split_once(": ").unwrap_or((item, ""));
     let why = why.rsplit(": ").next().unwrap_or_default();
@@ -205,7 +207,7 @@ fn in_short<'a>(look: &FrameStyle, tone: Tone, item: &str, room: usize) -> Line<
     ])
 }
 
-/// Gates that keep the way closed first, each with what its answer rests on.
+/// Renders the step's checks with their evidence, blocking checks first.
 fn gates<'a>(look: &FrameStyle, model: &Model, view: &StepView, room: usize) -> Vec<Line<'a>> {
     let mut lines = Vec::new();
     let (open, closed): (Vec<&Gate>, Vec<&Gate>) = view.gates.iter().partition(|gate| gate.verdict.is_open());
@@ -235,7 +237,7 @@ fn gates<'a>(look: &FrameStyle, model: &Model, view: &StepView, room: usize) -> 
             first.style = look.theme.of(shown.tone);
         }
         lines.extend(said);
-        // each offender by name, with what is known of it
+        // List each offender with its details.
         for offender in gate.offenders.iter().filter(|_| is_blamed) {
             let label = format!("  {} ", look.glyphs.dot);
             lines.extend(self::said(look, Tone::Warn, &label, &offender.line(model.now), room));
@@ -252,6 +254,7 @@ fn or<'t>(text: &'t str, other: &'t str) -> &'t str {
     if text.is_empty() { other } else { text }
 }
 
+/// Wraps `text` after `label`, indenting the continuation lines.
 pub fn said<'a>(look: &FrameStyle, tone: Tone, label: &str, text: &str, room: usize) -> Vec<Line<'a>> {
     let indent = super::text::width(label).min(room / 2);
     let label_tone = if tone == Tone::Text { Tone::Muted } else { tone };

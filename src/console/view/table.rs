@@ -1,4 +1,4 @@
-//! A table that is given only its visible rows, and drops columns by rank when space is short.
+//! Draws a table from its visible rows, dropping columns by rank when space is short.
 
 use super::look::FrameStyle;
 use super::text::{columns, cut_middle, line_width, width};
@@ -9,13 +9,14 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
-/// Blank columns between two columns of the table.
+/// The number of blank cells between columns.
 const GAP: u16 = 2;
 const GUTTER: u16 = 3;
 
-/// A heading, and how much room its column takes.
+/// A column's title and sizing rules.
 pub type Head = (&'static str, Fit);
 
+/// One visible row of a table.
 #[derive(Debug, Clone)]
 pub struct TableRow<'a> {
     pub cells: Vec<Line<'a>>,
@@ -23,7 +24,7 @@ pub struct TableRow<'a> {
     pub marked: bool,
 }
 
-/// Which columns are drawn, and how wide; `None` = dropped.
+/// Distributes `max_width` among the columns by rank. Returns each column's width, or `None` if it is dropped.
 pub fn fit(all: &[Head], natural: &[u16], room: u16) -> Vec<Option<u16>> {
     let mut kept = vec![None; all.len()];
     let mut order: Vec<usize> = (0..all.len()).collect();
@@ -31,7 +32,7 @@ pub fn fit(all: &[Head], natural: &[u16], room: u16) -> Vec<Option<u16>> {
     let wish = |at: usize| natural[at].min(all[at].1.max);
     let mut left = room;
     for &at in &order {
-        // nothing in it
+        // Drop optional columns that are empty.
         if natural[at] == 0 && all[at].1.rank > 0 {
             continue;
         }
@@ -55,7 +56,8 @@ pub fn fit(all: &[Head], natural: &[u16], room: u16) -> Vec<Option<u16>> {
     kept
 }
 
-/// Draws the heading and the visible rows; `sorted` = the heading that has the order, and whether it is turned round.
+/// Draws the header and the visible rows. `sorted` holds the title of the sort column and whether the order is
+/// descending.
 pub fn draw(
     look: &FrameStyle,
     buf: &mut Buffer,

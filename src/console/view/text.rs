@@ -1,4 +1,4 @@
-//! Fitting text into columns: everything is measured by display width and cut, never wrapped by accident.
+//! Measures, truncates and wraps text by display width.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -6,15 +6,17 @@ use ratatui::text::{Line, Span};
 use std::borrow::Cow;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
+/// Returns the display width of `text` in terminal columns.
 pub fn width(text: &str) -> usize {
     text.width()
 }
 
+/// Returns the display width of all spans in `line`.
 pub fn line_width(line: &Line<'_>) -> usize {
     line.spans.iter().map(|span| span.content.width()).sum()
 }
 
-/// The longest head of `text` within `columns`, and the columns it takes.
+/// Returns the longest prefix of `text` that fits in `columns`, and its width.
 fn head(text: &str, columns: usize) -> (&str, usize) {
     let (mut end, mut taken) = (0, 0);
     for (at, ch) in text.char_indices() {
@@ -28,7 +30,7 @@ fn head(text: &str, columns: usize) -> (&str, usize) {
     (&text[..end], taken)
 }
 
-/// The longest tail of `text` within `columns`.
+/// Returns the longest suffix of `text` that fits in `columns`.
 fn tail(text: &str, columns: usize) -> &str {
     let (mut start, mut taken) = (text.len(), 0);
     for (at, ch) in text.char_indices().rev() {
@@ -42,7 +44,7 @@ fn tail(text: &str, columns: usize) -> &str {
     &text[start..]
 }
 
-/// `text` within `columns`; what is cut at the end is marked.
+/// Truncates `text` to `columns`, ending it with `ellipsis` if it was shortened.
 pub fn cut<'a>(text: &'a str, columns: usize, ellipsis: &str) -> Cow<'a, str> {
     if width(text) <= columns {
         return Cow::Borrowed(text);
@@ -54,7 +56,7 @@ pub fn cut<'a>(text: &'a str, columns: usize, ellipsis: &str) -> Cow<'a, str> {
     Cow::Owned(format!("{}{ellipsis}", head(text, room).0))
 }
 
-/// `text` within `columns`, cut in the middle: names of contexts, nodes and pods differ at both ends.
+/// Truncates `text` to `columns` by removing its middle, because context, node and pod names differ at both ends.
 pub fn cut_middle<'a>(text: &'a str, columns: usize, ellipsis: &str) -> Cow<'a, str> {
     if width(text) <= columns {
         return Cow::Borrowed(text);
@@ -67,7 +69,7 @@ pub fn cut_middle<'a>(text: &'a str, columns: usize, ellipsis: &str) -> Cow<'a, 
     Cow::Owned(format!("{front}{ellipsis}{}", tail(text, room - taken)))
 }
 
-/// A line within `columns`; what is cut at the end is marked.
+/// Truncates `line` to `columns`, keeping its styles and ending it with `ellipsis` if it was shortened.
 pub fn cut_line<'a>(line: Line<'a>, columns: usize, ellipsis: &str) -> Line<'a> {
     if line_width(&line) <= columns {
         return line;
@@ -78,7 +80,7 @@ pub fn cut_line<'a>(line: Line<'a>, columns: usize, ellipsis: &str) -> Line<'a> 
     let last = line.spans.len().saturating_sub(1);
     for (at, span) in line.spans.into_iter().enumerate() {
         let wide = width(&span.content);
-        // the mark needs a column, unless this was the last piece
+        // Keep a column for the ellipsis unless this is the last span.
         let fits = if at == last { wide <= left } else { wide < left };
         if fits {
             left -= wide;
@@ -95,14 +97,14 @@ pub fn cut_line<'a>(line: Line<'a>, columns: usize, ellipsis: &str) -> Line<'a> 
     Line::from(spans).style(style)
 }
 
-/// Draws a line on the first row of `area`, cut to it.
+/// Draws `line` on the first row of `area`, truncated to fit.
 pub fn put(buf: &mut Buffer, area: Rect, line: Line<'_>, ellipsis: &str) {
     let area = area.intersection(buf.area);
     if area.is_empty() {
         return;
     }
     let line = cut_line(line, usize::from(area.width), ellipsis);
-    // what was there leaves no style behind
+    // Reset the cells so that they do not keep their previous style.
     let end = area.x + columns(line_width(&line)).min(area.width);
     for x in area.x..end {
         if let Some(cell) = buf.cell_mut((x, area.y)) {
@@ -112,7 +114,7 @@ pub fn put(buf: &mut Buffer, area: Rect, line: Line<'_>, ellipsis: &str) {
     buf.set_line(area.x, area.y, &line, area.width);
 }
 
-/// Draws a line at the right end of the first row of `area`, and gives the columns that it took.
+/// Draws `line` right-aligned on the first row of `area` and returns its width.
 pub fn put_right(buf: &mut Buffer, area: Rect, line: Line<'_>, ellipsis: &str) -> u16 {
     let line = cut_line(line, usize::from(area.width), ellipsis);
     let wide = columns(line_width(&line)).min(area.width);
@@ -120,11 +122,12 @@ pub fn put_right(buf: &mut Buffer, area: Rect, line: Line<'_>, ellipsis: &str) -
     wide
 }
 
+/// Converts a count of cells to `u16`, saturating on overflow.
 pub fn columns(count: usize) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }
 
-/// Breaks a text at blanks into lines of at most `columns`; a longer word is broken. At least one line.
+/// Wraps `text` at spaces into lines of at most `columns`, splitting longer words. Always returns at least one line.
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     let columns = columns.max(1);
     let mut lines = vec![String::new()];
@@ -143,7 +146,7 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
         let mut rest = word;
         loop {
             let (front, front_wide) = head(rest, columns);
-            // a sign wider than the line: nothing can be shown of it
+            // A character that is wider than the line cannot be shown.
             if front.is_empty() {
                 break;
             }

@@ -1,13 +1,14 @@
-//! Colours by meaning: every pane names a [`Tone`], and only this file knows what it looks like.
+//! Maps each semantic `Tone` to a terminal style.
 //!
-//! A state is told by glyph and word first; the tone only repeats it. Good and bad are teal and vermilion, attention is
-//! amber, so that no pair is told apart by red against green. Mono uses no colour at all and is complete: bold, dim,
-//! underlined and reversed. Colours are of the 256-colour cube, which terminals behind old SSH hops know.
+//! States are conveyed by glyph and label first, and color only reinforces them. Good is teal, bad is vermilion and
+//! warnings are amber, so nothing depends on distinguishing red from green. The monochrome theme uses only text
+//! attributes and loses no information. Colors come from the 256-color palette, which also works over old SSH
+//! connections.
 
 pub use crate::console::cell::Tone;
 use ratatui::style::{Color, Modifier, Style};
 
-/// A complete set of styles.
+/// The styles of one theme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Palette {
     text: Style,
@@ -32,6 +33,7 @@ const fn ink(index: u8) -> Style {
 }
 
 impl Palette {
+    /// Returns the palette for dark backgrounds.
     pub const fn dark() -> Self {
         Self {
             text: Style::new(),
@@ -52,6 +54,7 @@ impl Palette {
         }
     }
 
+    /// Returns the palette for light backgrounds.
     pub const fn light() -> Self {
         Self {
             text: Style::new(),
@@ -72,6 +75,7 @@ impl Palette {
         }
     }
 
+    /// Returns a palette that uses text attributes instead of colors.
     pub const fn mono() -> Self {
         let plain = Style::new();
         let dim = plain.add_modifier(Modifier::DIM);
@@ -95,6 +99,7 @@ impl Palette {
         }
     }
 
+    /// Returns the style for `tone`.
     pub const fn of(&self, tone: Tone) -> Style {
         match tone {
             Tone::Text => self.text,
@@ -111,16 +116,17 @@ impl Palette {
         }
     }
 
-    /// Laid over the selected row: of the pane with the focus, or of another.
+    /// Returns the style of the selected row in a focused or unfocused pane.
     pub const fn selection(&self, focused: bool) -> Style {
         if focused { self.selected } else { self.selected_away }
     }
 
-    /// Laid over everything in a pane whose source does not answer.
+    /// Returns the style for content that is stale or covered by a dialog.
     pub const fn stale(&self) -> Style {
         self.stale
     }
 
+    /// Returns the style of text input fields.
     pub const fn field(&self) -> Style {
         self.field
     }

@@ -1,4 +1,4 @@
-//! States in words: sign, word and tone of steps, gates and runs. Nothing here is better than known.
+//! The glyph, label and tone for each state of a step, check or run. An uncertain state is never shown as good.
 
 use super::look::FrameStyle;
 use super::theme::Tone;
@@ -12,10 +12,11 @@ fn is_undoing(run: &RunView) -> bool {
     run.steps.iter().any(|view| view.is_undo)
 }
 
+/// Returns the badge for step `index` of `run`.
 pub fn step(look: &FrameStyle, run: &RunView, at: usize, view: &StepView) -> Shown {
     let glyphs = look.glyphs;
     let is_current = run.current() == Some(at);
-    // a node's turn is what its own run is at
+    // A roll's step shows the state of its node run if that is stuck.
     let stuck = run.roll.as_ref().and_then(|roll| roll.turn(at)).filter(|turn| turn.is_stuck());
     if let Some(child) = stuck.and_then(|turn| turn.child.as_deref()) {
         return match child.state {
@@ -30,11 +31,11 @@ pub fn step(look: &FrameStyle, run: &RunView, at: usize, view: &StepView) -> Sho
         (StepState::Pending, RunState::Paused) if is_current => {
             Shown::new(glyphs.waiting, "paused", Tone::Warn)
         }
-        // begun by a process that was killed, and never gone on with
+        // A process started the step and was killed, and the run was never resumed.
         (StepState::Pending, state) if state.is_over() && view.attempts > 0 => {
             Shown::new(glyphs.stopped, "stopped", Tone::Warn)
         }
-        // while an abort puts back, what lay ahead of the run is not to come
+        // Once an abort is undoing changes, the remaining planned steps will not run.
         (StepState::Pending, state) if state.is_over() || (!view.is_undo && is_undoing(run)) => {
             Shown::new(glyphs.none, "not run", Tone::Muted)
         }
@@ -47,6 +48,7 @@ pub fn step(look: &FrameStyle, run: &RunView, at: usize, view: &StepView) -> Sho
     }
 }
 
+/// Returns the badge for a finished step.
 pub fn outcome(look: &FrameStyle, outcome: &Outcome) -> Shown {
     let glyphs = look.glyphs;
     match outcome {
@@ -58,6 +60,7 @@ pub fn outcome(look: &FrameStyle, outcome: &Outcome) -> Shown {
     }
 }
 
+/// Returns the badge for a check's verdict.
 pub fn verdict(look: &FrameStyle, verdict: &Verdict) -> Shown {
     let glyphs = look.glyphs;
     match verdict {
@@ -69,6 +72,7 @@ pub fn verdict(look: &FrameStyle, verdict: &Verdict) -> Shown {
     }
 }
 
+/// Returns the badge for a run state.
 pub fn run(look: &FrameStyle, state: RunState) -> Shown {
     let glyphs = look.glyphs;
     match state {
@@ -82,7 +86,7 @@ pub fn run(look: &FrameStyle, state: RunState) -> Shown {
     }
 }
 
-/// State of a run in a word; one that only a person can bring on does not look as if it went on.
+/// Returns the badge for a run, marking runs that are blocked or finished with problems.
 pub fn run_now(look: &FrameStyle, model: &Model, view: &RunView) -> Shown {
     match view.state {
         RunState::Running if model.held.contains_key(&view.op) => {
@@ -95,7 +99,7 @@ pub fn run_now(look: &FrameStyle, model: &Model, view: &RunView) -> Shown {
     }
 }
 
-/// How long a step took or has taken; `None` before it began.
+/// Formats how long a step took or has been running. Returns `None` if it has not started.
 pub fn span_of(view: &StepView, run: &RunView, now: Stamp) -> Option<String> {
     match &view.state {
         StepState::Pending => None,
@@ -105,12 +109,12 @@ pub fn span_of(view: &StepView, run: &RunView, now: Stamp) -> Option<String> {
     }
 }
 
-/// Time of day in UTC: `03:12:44`.
+/// Formats `at` as a time of day in UTC, such as `03:12:44`.
 pub fn time_of_day(at: Stamp) -> String {
     at.time_of_day()
 }
 
-/// `reboot cp-1`: kind and nodes of a run.
+/// Returns a run's kind and nodes, such as `reboot cp-1`.
 pub fn title(run: &RunView) -> String {
     match run.nodes.as_slice() {
         [] => run.doing(),
@@ -119,7 +123,7 @@ pub fn title(run: &RunView) -> String {
     }
 }
 
-/// `7/16`: the step that is current, or where the run stopped, of how many; undoing is counted for itself.
+/// Returns the current or stopping step and the total, such as `7/16`. Undo steps are counted separately.
 pub fn place(run: &RunView) -> String {
     let planned = run.steps.iter().filter(|view| !view.is_undo).count();
     let well = |view: &StepView| view.state.has_passed();

@@ -1,4 +1,4 @@
-//! The account as Markdown, for a ticket or a channel.
+//! Renders a run report as Markdown, for use in tickets or chat.
 
 use super::steps::verdict;
 use super::{RunReport, escape};
@@ -20,6 +20,7 @@ fn span(ms: u64) -> String {
     brief(Duration::from_millis(ms))
 }
 
+/// Renders the report as a Markdown document. Empty sections are omitted.
 pub fn markdown(account: &RunReport) -> String {
     let mut page = Markdown::default();
     head(&mut page, account);
@@ -219,7 +220,7 @@ impl Markdown {
 
     /// Writes Markdown as it is. Text from the run must be escaped first.
     fn line(&mut self, text: &str) {
-        // a String takes everything
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.text, "{text}");
     }
 

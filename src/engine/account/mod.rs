@@ -1,7 +1,8 @@
-//! The account of a run: everything that its journal tells, put in order for people and for programs.
+//! Builds the report of a run from its journal.
 //!
-//! It is made from the journal alone, so that it is complete for a run that several processes drove, and the same on the
-//! screen, on the command line and years later. Field names are stable; times are milliseconds since 1970, UTC.
+//! The journal is the only input, so the report is complete even if several processes drove the run, and is identical
+//! in the console, on the command line and years later. Field names are stable. Times are milliseconds since the Unix
+//! epoch.
 
 mod escape;
 mod markdown;
@@ -26,53 +27,55 @@ use serde::Serialize;
 /// A process that drove the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct DrivingProcess {
-    /// Who: `user@host`.
+    /// The user who ran the process, as `user@host`.
     pub by: String,
-    /// How it was confirmed: `key`, `typed` or `flag`.
+    /// How the run was confirmed: `key`, `typed` or `flag`.
     pub confirmed: String,
     pub at: Stamp,
     pub program: String,
     pub pid: u32,
 }
 
-/// Something that somebody decided.
+/// A command that a user gave during the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct DecisionAccount {
     pub at: Stamp,
-    /// Who: `user@host`.
+    /// The user who gave the command, as `user@host`.
     pub by: String,
-    /// Number of the step, from 1.
+    /// One-based step number.
     pub step: usize,
     pub name: &'static str,
     pub order: RunCommand,
     pub words: String,
 }
 
+/// A change that the run requested, and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ChangeAccount {
     pub at: Stamp,
-    /// Number of the step, from 1.
+    /// One-based step number.
     pub step: usize,
     pub change: String,
-    /// When it was answered; `None` = its process ended before the answer.
+    /// When the response arrived, or `None` if the process exited first.
     pub answered: Option<Stamp>,
-    /// Whether it was done; `None` = not known.
+    /// Whether the change succeeded, or `None` if that is unknown.
     pub done: Option<bool>,
-    /// The answer's words when it was not done.
+    /// The error message, if the change failed.
     pub answer: String,
 }
 
-/// What was predicted of a pod, and what happened.
+/// The predicted and actual result of evicting a pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PredictionAccount {
     pub pod: PodKey,
     pub predicted: String,
+    /// Number of requests sent for the pod.
     pub asked: usize,
     pub accepted: Option<Stamp>,
     pub happened: String,
 }
 
-/// What a probe said at a moment that counts.
+/// A probe reading taken at a significant point of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ProbeAccount {
     pub at: Stamp,
@@ -80,41 +83,43 @@ pub struct ProbeAccount {
     pub reading: ProbeReading,
 }
 
+/// One entry in the report's timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ReportLine {
     pub at: Stamp,
     pub text: String,
 }
 
+/// The full report of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RunReport {
     pub id: RunId,
     pub kind: Kind,
-    /// What it did: `reboot`, `upgrade to v1.36.3`.
+    /// The operation, such as `reboot` or `upgrade to v1.36.3`.
     pub what: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
     pub nodes: Vec<NodeName>,
     pub context: String,
-    /// Its state; `interrupted` when its process ended without a word.
+    /// The run's state, which is `interrupted` if its process exited without recording a result.
     pub state: RunState,
     pub started: Stamp,
     pub ended: Option<Stamp>,
-    /// The processes that drove it, in order.
+    /// The processes that drove the run, in order.
     pub sessions: Vec<DrivingProcess>,
     pub decisions: Vec<DecisionAccount>,
     pub steps: Vec<StepAccount>,
-    /// The accounts of the runs of a roll's nodes, in the order of their turns.
+    /// For a roll, the reports of its node runs, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub turns: Vec<Self>,
     pub changes: Vec<ChangeAccount>,
     pub predictions: Vec<PredictionAccount>,
-    /// What the probes said: the baseline, pauses, the last word.
+    /// Probe readings: the baseline, those taken in pauses, and the final one.
     pub probes: Vec<ProbeAccount>,
     pub components: Vec<ExpectedComponent>,
     pub compared: Vec<LeftDifference>,
     pub left: Vec<String>,
-    /// Everything in the order in which it happened.
+    /// All events in chronological order.
     pub timeline: Vec<ReportLine>,
     pub is_torn: bool,
     /// The flags that recorded commands need in order to reach the run's cluster now, if they lack them.
@@ -123,6 +128,7 @@ pub struct RunReport {
 }
 
 impl RunReport {
+    /// Builds the report from a parsed journal.
     pub fn new(record: &Record) -> Self {
         let view = record.view.as_ref();
         let header = &record.header;
@@ -152,7 +158,7 @@ impl RunReport {
         }
     }
 
-    /// How long it took, or has been under way as far as the journal tells, in milliseconds.
+    /// Returns the run's duration in milliseconds. An unfinished run is measured up to its last timeline entry.
     pub fn took_ms(&self) -> u64 {
         let last = self.ended.or_else(|| self.timeline.last().map(|moment| moment.at));
         let took = last.map_or(std::time::Duration::ZERO, |last| last.since(self.started));
@@ -254,7 +260,7 @@ fn timeline(record: &Record) -> Vec<ReportLine> {
     moments
 }
 
-/// What an event says, as far as it is a moment of its own: gates and forecasts have their tables.
+/// Returns the timeline entries for an event. Events that have their own table, such as check results, produce none.
 fn moments(view: &RunView, event: &RunEvent) -> Vec<ReportLine> {
     let has_a_table = matches!(
         event.change,

@@ -1,4 +1,4 @@
-//! The steps of an account: every attempt, and the last reading of every gate.
+//! The per-step part of a run report: every attempt and the last result of every check.
 
 use crate::domain::gate::{Gate, Verdict};
 use crate::domain::ids::NodeName;
@@ -8,31 +8,34 @@ use crate::domain::time::Stamp;
 use crate::engine::journal::Record;
 use serde::Serialize;
 
+/// One attempt to run a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct AttemptAccount {
     pub began: Stamp,
-    /// When it ended; `None` = its process ended first, or it is under way.
+    /// When the attempt ended, or `None` if it is still running or its process exited first.
     pub ended: Option<Stamp>,
-    /// How long it took, in milliseconds.
+    /// Duration in milliseconds.
     pub took_ms: Option<u64>,
     pub outcome: Option<Outcome>,
 }
 
-/// A gate as it was read last in a step.
+/// The last result of a check within a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct GateAccount {
     #[serde(flatten)]
     pub gate: Gate,
+    /// Number of times the check was evaluated.
     pub readings: usize,
-    /// How often it was not open.
+    /// Number of evaluations that did not pass.
     pub closed: usize,
-    /// How old its data was when the step ended, in milliseconds.
+    /// Age of the check's data when the step ended, in milliseconds.
     pub age_ms: Option<u64>,
 }
 
+/// A step's attempts, outcome and checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StepAccount {
-    /// Its number, from 1.
+    /// One-based step number.
     pub number: usize,
     pub name: &'static str,
     #[serde(skip)]
@@ -40,9 +43,9 @@ pub struct StepAccount {
     pub node: Option<NodeName>,
     pub what: String,
     pub is_undo: bool,
-    /// The attempts, in order; none = not begun.
+    /// The attempts in order. Empty if the step never started.
     pub attempts: Vec<AttemptAccount>,
-    /// How long all attempts took that ended, in milliseconds.
+    /// Total duration of all finished attempts, in milliseconds.
     pub took_ms: u64,
     pub outcome: Option<Outcome>,
     pub gates: Vec<GateAccount>,
@@ -50,6 +53,7 @@ pub struct StepAccount {
     pub rehearsed: Option<Said>,
 }
 
+/// Builds a report for every step by replaying the journal's events.
 pub(super) fn all(record: &Record) -> Vec<StepAccount> {
     let Some(view) = &record.view else { return Vec::new() };
     let mut steps = blank(view);
@@ -97,7 +101,7 @@ fn blank(view: &RunView) -> Vec<StepAccount> {
 fn end(step: &mut StepAccount, at: Stamp, outcome: &Outcome, took_ms: u64) {
     step.outcome = Some(outcome.clone());
     step.took_ms += took_ms;
-    // a step that is passed over was not begun
+    // A skipped step has no open attempt.
     if let Some(attempt) = step.attempts.last_mut().filter(|attempt| attempt.ended.is_none()) {
         attempt.ended = Some(at);
         attempt.took_ms = Some(took_ms);
@@ -123,6 +127,7 @@ fn read(step: &mut StepAccount, gate: &Gate) {
     }
 }
 
+/// Returns the text that the report shows for a verdict.
 pub(super) fn verdict(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Passed => "passed".to_owned(),

@@ -1,4 +1,4 @@
-//! The account of a journal that two processes wrote.
+//! Tests for reports built from a journal that two processes wrote.
 
 use super::*;
 use crate::domain::gate::{Gate, Verdict};

@@ -1,4 +1,4 @@
-//! What the API server's answer to an eviction means, told by code, reason and cause (`eviction.go`).
+//! Interprets the API server's response to an eviction by its code, reason and cause (see `eviction.go`).
 
 use super::TICK;
 use super::ledger::{EvictionTurn, LONGEST, Ledger, SLOW, Wait, jittered};
@@ -13,25 +13,26 @@ use crate::engine::job::pause;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What becomes of a refused pod.
+/// The action to take after an eviction is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AfterRefusal {
+    /// Retry this pod at the given time.
     Later(Instant, Wait),
-    /// Its budget says when; without one at hand, later.
+    /// Retry when the PDB's status allows it, or after a delay if the PDB is unknown.
     AtBudget,
-    /// The pod of that uid is not there any more: its removal will be seen.
+    /// The pod with this UID no longer exists, so wait for the watch to report its removal.
     Going,
-    /// Nobody is to be asked anything before that time: the server sheds load.
+    /// The API server is shedding load, so send no requests until the given time.
     Quiet(Instant, Wait),
 }
 
-/// Whether no further eviction can be expected to do better: the drain ends.
+/// Returns whether the error ends the drain, because further evictions would fail too.
 pub(super) fn is_final(error: &Error) -> bool {
     matches!(error.kind, FailureKind::Denied | FailureKind::Unauthorized | FailureKind::Identity)
         || matches!(error.refusal, Some(RefusalClass::Forbidden(_)))
 }
 
-/// What a refused pod does next; `tries` = refusals before this one.
+/// Decides how to proceed after a refused eviction. `tries` is the number of earlier refusals.
 pub(super) fn next(error: &Error, tries: u32, now: Instant) -> AfterRefusal {
     let after = |least: Duration| {
         let asked = error.retry_after.map(|wait| wait.min(LONGEST));
@@ -47,7 +48,7 @@ pub(super) fn next(error: &Error, tries: u32, now: Instant) -> AfterRefusal {
         ) => AfterRefusal::AtBudget,
         Some(RefusalClass::Replaced) => AfterRefusal::Going,
         Some(RefusalClass::NamespaceTerminating) => later(5, Wait::new("its namespace is being deleted")),
-        // an operator may have begun to move it, and says no until that is done
+        // An operator may have started to move the pod and denies evictions until it is done.
         Some(RefusalClass::Webhook { name, says }) => {
             later(5, Wait::new(format!("webhook {name} says: {says}")).unsure())
         }
@@ -62,6 +63,7 @@ pub(super) fn next(error: &Error, tries: u32, now: Instant) -> AfterRefusal {
     }
 }
 
+/// Formats the log message for a refused eviction, including the retry delay if there is one.
 pub(super) fn complaint(
     verb: &str,
     key: &PodKey,
@@ -80,17 +82,22 @@ pub(super) fn complaint(
     format!("error when {verb} pods/\"{}\" -n \"{}\"{again}: {why}", key.name, key.namespace)
 }
 
+/// Releases the in-flight reservation on `budget`, if there is one.
 pub(super) fn clear(ledger: &mut Ledger, budget: Option<&BudgetKey>) {
     if let Some(budget) = budget {
         ledger.cleared(budget);
     }
 }
 
+/// Decides whether the pod can be evicted now. PDBs are ignored if eviction is disabled.
 pub(super) fn ask(options: &DrainOptions, ledger: &Ledger, row: &PodRow, now: Instant) -> EvictionTurn {
     if options.disable_eviction { EvictionTurn::Now(None) } else { ledger.turn(row, now) }
 }
 
-/// Refused on behalf of a budget: its status says when; where the pod was not counted against it, some time does.
+/// Returns the state of a pod whose eviction a PDB refused.
+///
+/// If the eviction was counted against the PDB, the pod waits for a status change. Otherwise it is retried after a
+/// delay.
 pub(super) fn at_budget(
     pod: &PodRow,
     error: &Error,
@@ -127,7 +134,7 @@ pub(super) fn at_budget(
     EvictionState::Held(until, wait)
 }
 
-/// The account of a budget after an eviction that is over: it was let go, or came to nothing.
+/// Updates the ledger after an eviction request has completed, successfully or not.
 pub(super) fn settle(
     ledger: &mut Ledger,
     budget: Option<&BudgetKey>,

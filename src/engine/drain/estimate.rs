@@ -1,4 +1,4 @@
-//! How long the rest of a drain will take, by what was seen so far.
+//! Estimates the remaining time of a drain from its progress so far.
 
 use super::ledger::Ledger;
 use super::node_drain::NodeDrain;
@@ -11,15 +11,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The estimated time until a drain finishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeLeft {
     Unknown,
-    /// So many pods will not go by themselves.
+    /// This many pods will not leave the node without intervention.
     Never(usize),
     About(Duration),
 }
 
 impl TimeLeft {
+    /// Combines the estimates of two drains that run in parallel.
     pub(super) fn with(self, other: Self) -> Self {
         match (self, other) {
             (Self::Never(a), Self::Never(b)) => Self::Never(a + b),
@@ -29,7 +31,7 @@ impl TimeLeft {
         }
     }
 
-    /// In words; nothing when there is nothing to say.
+    /// Returns a suffix for the progress line, which is empty if the estimate is unknown.
     pub(super) fn words(self) -> String {
         match self {
             Self::Unknown => String::new(),
@@ -42,6 +44,7 @@ impl TimeLeft {
     }
 }
 
+/// Estimates the time that one node's drain still needs.
 pub(super) fn rest(drain: &NodeDrain, ledger: &Ledger, now: Instant) -> TimeLeft {
     let at = wall();
     let (mut never, mut longest) = (0, Duration::ZERO);

@@ -1,4 +1,4 @@
-//! What a drain listens to: pods, budgets, and its nodes.
+//! The pod, PDB and node watches that drive a drain.
 
 use crate::backend::error::Error;
 use crate::backend::kube::{Cluster, Feed};
@@ -10,17 +10,17 @@ use crate::domain::pod::PodRow;
 use futures::StreamExt;
 use futures::stream::{BoxStream, select_all};
 
-/// In clusters with more pods only those of the nodes are followed, not where their replacements run.
+/// Above this many pods in the cluster, only pods on the drained nodes are watched, so replacements are not tracked.
 const MOST_PODS: usize = 5_000;
 const TOGETHER: usize = 256;
 
-/// A change, or a failed attempt to hear of one.
+/// A change reported by a watch, or a watch error.
 pub(super) type FeedWord<R> = Result<Delta<R>, Error>;
 
-/// Words about the node of that number, or about all of them.
+/// A watch event and the index of the node it concerns, or `None` if it concerns all nodes.
 pub(super) type FeedNews<R> = (Option<usize>, FeedWord<R>);
 
-/// The streams; they reconnect by themselves and never end.
+/// The watch streams of a drain. They reconnect automatically and never end.
 pub(super) struct Feeds {
     pub(super) pods: BoxStream<'static, Vec<FeedNews<PodRow>>>,
     pub(super) budgets: BoxStream<'static, Vec<FeedWord<BudgetRow>>>,
@@ -32,6 +32,7 @@ fn tagged<R: Send + 'static>(feed: Feed<R>, drain: Option<usize>) -> BoxStream<'
 }
 
 impl Feeds {
+    /// Starts the watches for a drain of `nodes`.
     pub(super) fn open(cluster: &Cluster, nodes: &[NodeName]) -> Self {
         let pods = if cluster.known_pods().is_none_or(|count| count <= MOST_PODS) {
             vec![tagged(cluster.watch_pods(), None)]

@@ -1,9 +1,12 @@
-//! The ledger of budgets: whose turn it is. Pure; instants come from outside.
+//! Tracks PodDisruptionBudgets to decide when each eviction is worth sending.
 //!
-//! The API server decides each eviction (`registry/core/pod/storage/eviction.go`); the ledger only says when it is worth while to
-//! ask. Where a budget has no room for the moment, its status tells. Where it never has, the eviction is asked for all the same, at
-//! a slow pace: webhooks answer before the budget does, and that very request may have the operator move the pod.
-//! Its own spending is counted until the budget's status has caught up. All nodes of a run share one.
+//! The API server has the final say on every eviction (`registry/core/pod/storage/eviction.go`). If a PDB allows no
+//! disruptions at the moment, the ledger waits for its status to change. If it can never allow one, the eviction is
+//! still sent at a slow rate, because webhooks run before the PDB is checked and the request itself may prompt an
+//! operator to move the pod.
+//!
+//! Accepted evictions are counted locally until the PDB's status reflects them. All nodes of a run share one ledger. It
+//! does no I/O, and callers pass in the current time.
 
 use crate::backend::error::{Error, RefusalClass};
 use crate::domain::budget::{BudgetRow, UnhealthyPolicy};
@@ -18,18 +21,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A refused budget that does not change is asked again after this time.
+/// Retry delay after a refusal by a PDB whose status does not change.
 const FLOOR: Duration = Duration::from_secs(5);
-/// A budget whose status lags is asked again after this time, unless the server names another.
+/// Retry delay for a PDB with a stale status, unless the server specifies one.
 const STALE: Duration = Duration::from_secs(10);
-/// A pod that its budget never lets go is asked for again after this time.
+/// Retry delay for a pod whose PDB never allows an eviction.
 pub(super) const SLOW: Duration = Duration::from_secs(20);
+/// Upper limit on a retry delay requested by the server.
 pub(super) const LONGEST: Duration = Duration::from_mins(1);
-/// A status that has not shown an accepted eviction after this time is believed all the same.
+/// How long to wait for an accepted eviction to appear in the PDB's status before trusting the status anyway.
 const UNSEEN: Duration = Duration::from_secs(5);
+/// Number of recent evictions used to measure a PDB's eviction rate.
 const PACE: usize = 6;
 
-/// A pause, up to a quarter longer, so that several clients do not come back in step.
+/// Adds up to 25% of random jitter to `wait`, so that clients do not retry in lockstep.
 pub(super) fn jittered(wait: Duration) -> Duration {
     wait.mul_f64(1.0 + rand::random::<f64>() / 4.0)
 }
@@ -37,11 +42,12 @@ pub(super) fn jittered(wait: Duration) -> Duration {
 /// Whether an eviction may be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EvictionTurn {
-    /// Now; the budget it is counted against.
+    /// Send the eviction now, counting it against the given PDB, if any.
     Now(Option<BudgetKey>),
     Wait(Wait),
 }
 
+/// The reason that a pod's eviction is delayed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Wait {
     pub(super) why: String,
@@ -59,11 +65,12 @@ impl Wait {
         Self { why: why.into(), budget: Some(budget.clone()), ..Self::default() }
     }
 
+    /// Marks the wait as one that will not end without intervention.
     pub(super) fn blocked(self) -> Self {
         Self { waiting: Waiting::Never, ..self }
     }
 
-    /// Somebody else may let the pod go, or move it: nobody knows when.
+    /// Marks the wait as open-ended: another actor may allow the eviction or move the pod at an unknown time.
     pub(super) fn unsure(self) -> Self {
         Self { waiting: Waiting::MayHelp, ..self }
     }
@@ -73,38 +80,43 @@ impl Wait {
     }
 }
 
-/// An eviction that its budget's status may not show yet.
+/// An eviction that its PDB's status may not reflect yet.
 #[derive(Debug)]
 struct SentEviction {
     pod: String,
+    /// Disruptions that were allowed when the eviction was sent.
     room: i32,
     at: Instant,
 }
 
 impl SentEviction {
-    /// Whether a status has it: the server names the pod in `disruptedPods` in the same write in which it takes from the
-    /// budget. One that came before that write shows neither.
+    /// Returns whether the PDB's status reflects this eviction.
+    ///
+    /// The server adds the pod to `disruptedPods` and decrements the allowed disruptions in a single write, so an
+    /// earlier status shows neither.
     fn is_in(&self, row: &BudgetRow) -> bool {
         row.disrupted.contains(&self.pod) || row.allowed < self.room
     }
 }
 
-/// What we did to one budget since its status was last seen.
+/// Local activity on one PDB since its status was last observed.
 #[derive(Debug, Default)]
 struct BudgetDebt {
-    /// The word at the budget and what it is for, while an eviction is on its way; and whether the status has it already.
+    /// The eviction in flight, with its reservation on the PDB and whether the status already reflects it.
     flight: Option<(HeldBudget, SentEviction, bool)>,
     spent: Vec<SentEviction>,
     not_before: Option<(Instant, Wait)>,
+    /// When the most recent evictions were accepted.
     grants: VecDeque<Instant>,
 }
 
+/// Schedules evictions against the PDBs of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// Its budgets, and its pods where all of them are followed.
+    /// The cluster's PDBs, and its pods if all of them are watched.
     pub(super) cluster: ClusterState,
     accounts: BTreeMap<BudgetKey, BudgetDebt>,
-    /// Pods that were refused for a reason that does not pass: each with the time until it is asked for again.
+    /// Pods that were refused for a permanent reason, each with its next retry time.
     refused: BTreeMap<PodKey, Wait>,
     reserved: Reserved,
 }
@@ -114,11 +126,12 @@ impl Ledger {
         Self { reserved, ..Self::default() }
     }
 
+    /// Returns whether the PDBs have been listed.
     pub(super) fn is_known(&self) -> bool {
         self.cluster.has(KeptTable::Budgets)
     }
 
-    /// The status of budgets changed: what we counted ourselves is in it by now, and a refusal is outdated.
+    /// Applies a PDB change, dropping evictions that the new status reflects and any refusal that it supersedes.
     pub(super) fn apply(&mut self, delta: Delta<BudgetRow>) {
         match &delta {
             Delta::Reset(_) => {
@@ -136,6 +149,7 @@ impl Ledger {
         self.cluster.change_budgets(delta);
     }
 
+    /// Decides whether `pod` can be evicted now.
     pub(super) fn turn(&self, pod: &PodRow, now: Instant) -> EvictionTurn {
         if pod.is_finished() || pod.phase == PodPhase::Pending || pod.deleting.is_some() {
             return EvictionTurn::Now(None);
@@ -144,7 +158,7 @@ impl Ledger {
         let budget = match covering.as_slice() {
             [] => return EvictionTurn::Now(None),
             [budget] => *budget,
-            // the API server will refuse it, after its webhooks were asked
+            // The API server will refuse the eviction, but only after calling its webhooks.
             [_, _, ..] => return self.slowly(pod, now).map_or(EvictionTurn::Now(None), EvictionTurn::Wait),
         };
         let is_met = budget.desired > 0 && budget.healthy >= budget.desired;
@@ -157,7 +171,7 @@ impl Ledger {
         }
     }
 
-    /// The pause after a refusal that does not pass.
+    /// Returns the wait that is still in effect for `pod` after a permanent refusal.
     fn slowly(&self, pod: &PodRow, now: Instant) -> Option<Wait> {
         self.refused.get(&pod.key).filter(|wait| wait.again.is_some_and(|until| now < until)).cloned()
     }
@@ -197,7 +211,7 @@ impl Ledger {
         None
     }
 
-    /// An eviction is to be sent on the account of a budget; `false` = another drain or a resolution was faster.
+    /// Reserves `budget` for evicting `pod`. Returns `false` if another drain or a resolution already holds it.
     #[must_use]
     pub(super) fn sent(&mut self, budget: &BudgetKey, pod: &str, now: Instant) -> bool {
         let Some(hold) = self.reserved.try_hold(budget, ReservationPurpose::Eviction) else { return false };
@@ -208,7 +222,7 @@ impl Ledger {
         true
     }
 
-    /// It was accepted: counted until the status shows it.
+    /// Records an accepted eviction, which counts against the PDB until its status reflects it.
     pub(super) fn accepted(&mut self, budget: &BudgetKey, now: Instant) {
         let account = self.accounts.entry(budget.clone()).or_default();
         if let Some((_, spent, false)) = account.flight.take() {
@@ -220,18 +234,20 @@ impl Ledger {
         account.grants.push_back(now);
     }
 
+    /// Releases the reservation on `budget` without counting an eviction.
     pub(super) fn cleared(&mut self, budget: &BudgetKey) {
         self.accounts.entry(budget.clone()).or_default().flight = None;
     }
 
-    /// The server has refused the pod for a reason that does not pass by itself.
+    /// Delays the next attempt for a pod that was refused for a permanent reason.
     pub(super) fn hold_back(&mut self, pod: &PodKey, wait: Wait, now: Instant) -> Wait {
         let wait = Wait { again: Some(now + jittered(SLOW)), ..wait };
         self.refused.insert(pod.clone(), wait.clone());
         wait
     }
 
-    /// What a pod waits for whose budget never lets one go: for the operator that keeps it, where there is one.
+    /// Returns the wait for a pod whose PDB never allows an eviction. If an operator manages the pod, it waits for that
+    /// operator.
     fn never(&self, pod: &PodRow, budget: &BudgetKey) -> Option<Wait> {
         let why = self.cluster.budgets().get(budget)?.never_allows()?;
         let pods = self.cluster.pods();
@@ -245,8 +261,8 @@ impl Ledger {
         })
     }
 
-    /// It was refused on behalf of the budget: not asked again before the status changes, or some time has passed. Returns what
-    /// its pods wait for.
+    /// Records a refusal by `budget`, delaying retries until its status changes or a delay expires. Returns the wait
+    /// for the PDB's pods.
     pub(super) fn refused(&mut self, pod: &PodRow, budget: &BudgetKey, error: &Error, now: Instant) -> Wait {
         let is_stale = matches!(error.refusal, Some(RefusalClass::BudgetStale { .. }));
         if let Some(wait) = self.never(pod, budget).filter(|_| !is_stale) {
@@ -277,12 +293,14 @@ impl Ledger {
         Wait { again: Some(now + pause), ..wait }
     }
 
+    /// Returns the earliest time at which a retry delay expires.
     pub(super) fn next_wake(&self) -> Option<Instant> {
         let accounts = self.accounts.values().filter_map(|account| account.not_before.as_ref());
         let pods = self.refused.values().filter_map(|wait| wait.again);
         accounts.map(|(until, _)| *until).chain(pods).min()
     }
 
+    /// Drops retry delays that have expired.
     pub(super) fn settle(&mut self, now: Instant) {
         for account in self.accounts.values_mut() {
             if account.not_before.as_ref().is_some_and(|(until, _)| *until <= now) {
@@ -292,7 +310,7 @@ impl Ledger {
         self.refused.retain(|_, wait| wait.again.is_some_and(|until| now < until));
     }
 
-    /// How far apart the last evictions of a budget were; `None` = fewer than two so far.
+    /// Returns the average interval between the PDB's recent evictions, or `None` if there were fewer than two.
     pub(super) fn pace(&self, budget: &BudgetKey) -> Option<Duration> {
         let grants = &self.accounts.get(budget)?.grants;
         let steps = u32::try_from(grants.len().checked_sub(1)?).ok().filter(|steps| *steps > 0)?;
@@ -309,7 +327,7 @@ impl BudgetDebt {
         }
     }
 
-    /// Evictions that the status does not show. After some time it is believed anyway.
+    /// Counts accepted evictions that the status does not reflect, ignoring those older than `STATUS_LAG_LIMIT`.
     fn unseen(&self, now: Instant) -> i32 {
         let unseen = self.spent.iter().filter(|spent| now.saturating_duration_since(spent.at) < UNSEEN);
         i32::try_from(unseen.count()).unwrap_or(i32::MAX)

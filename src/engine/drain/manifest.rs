@@ -1,4 +1,4 @@
-//! What nothing creates again is written down before it goes, so that a person can.
+//! Saves the manifest of an unmanaged pod before it is evicted, so that a user can recreate it.
 
 use crate::backend::error::Error;
 use crate::domain::ids::PodKey;
@@ -10,8 +10,9 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Keeps the manifest of a pod beside the journals, and says how to bring it back. That it cannot be kept is said too, and holds
-/// nothing up: the pod was given up with `--force`.
+/// Saves a pod's manifest in the state directory and logs how to recreate the pod.
+///
+/// A failure only logs a warning, because the user accepted losing the pod with `--force`.
 pub(super) async fn keep(job: &Job, key: &PodKey) {
     let place = place(job, key);
     if place.exists() {

@@ -1,13 +1,14 @@
-//! The drain: evictions as fast as budgets allow, driven by what is seen and not by a clock.
+//! Drains nodes, evicting pods as fast as their PodDisruptionBudgets allow.
 //!
-//! One watch on pods, one on budgets, one on each node. At most one eviction per budget is on its way over all nodes of
-//! the run (and over all runs of the process, see [`Reserved`](crate::engine::reserved::Reserved)), and up to [`IN_FLIGHT`] over all; each is for one very
-//! pod (uid). Pods go in waves: ordinary ones first, then by priority, cluster DNS last. A pod is done when that uid is
-//! gone. The API going away stops nothing: the watches come back, and so do the evictions.
+//! The drain is event-driven, with one watch on pods, one on PDBs and one on each node. At most one eviction per PDB is
+//! in flight across all nodes and all runs of the process (see `Reservations`), and at most `MAX_IN_FLIGHT` in total.
+//! Each eviction targets a specific pod UID, and the pod is done once that UID is gone. Pods are evicted in waves:
+//! ordinary pods first, then by priority, and cluster DNS last. An API server outage does not stop the drain: the
+//! watches reconnect and evictions resume.
 //!
-//! The files: `nodes` (the loop over all nodes), `feeds` (what it listens to), `node_drain` and `pod_drain` (the pods of a
-//! node), `ledger` (the budgets), `answer` (what a refusal means), `successor` (where pods run afterwards), `estimate` and
-//! `show` (how far it is).
+//! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods, `ledger`
+//! tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace evicted ones.
+//! `estimate` and `progress` report progress.
 
 mod answer;
 mod estimate;
@@ -28,9 +29,10 @@ mod tests;
 use super::job::{Job, StepEnding};
 use std::time::Duration;
 
+/// Maximum number of concurrent eviction requests.
 pub const IN_FLIGHT: usize = 16;
 
-/// What a drain that did not end says, whichever budget it was.
+/// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
 pub const WAYS_OUT: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
     format!(
         "does a budget hold a pod: {} shows the ways out",
@@ -40,8 +42,7 @@ pub const WAYS_OUT: crate::domain::command::LazyText = crate::domain::command::L
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// Drains the node of the job's step, or all nodes of the plan when the step names none; the step's deadline is enforced
-/// from outside.
+/// Drains the step's node, or all nodes of the plan if the step has none. The caller enforces the step's timeout.
 pub async fn run(job: &Job) -> StepEnding {
     let nodes = match &job.step.node {
         Some(node) => vec![node.clone()],

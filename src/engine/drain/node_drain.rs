@@ -1,4 +1,5 @@
-//! The drain of one node: every pod that has to go, what it waits for, and what the answers mean. Pure but for instants.
+//! The state machine for draining one node: which pods must leave, what each is waiting for, and how responses affect
+//! them. It does no I/O.
 
 use super::answer::{AfterRefusal, ask, at_budget, clear, complaint, is_final, next, settle};
 use super::ledger::{EvictionTurn, Ledger, Wait};
@@ -21,13 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pods that only wait hold the next wave back no longer than this.
+/// How long pods that are merely waiting may delay the next wave.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Whether DaemonSets exist, by namespace and name.
+/// Whether each DaemonSet exists, keyed by namespace and name.
 pub(super) type Daemonsets = BTreeMap<(Text, Text), bool>;
 
-/// What an answer means for the drain.
+/// The action that the drain takes after an eviction response.
 #[derive(Debug)]
 pub(super) enum AfterEviction {
     GoOn,
@@ -35,9 +36,10 @@ pub(super) enum AfterEviction {
     Stop(Report),
 }
 
-/// A line for the log; `true` = a warning.
+/// A log message and whether it is a warning.
 pub(super) type LogNews = (String, bool);
 
+/// The drain state of one node.
 #[derive(Debug)]
 pub(super) struct NodeDrain {
     pub(super) node: NodeName,
@@ -45,23 +47,25 @@ pub(super) struct NodeDrain {
     pub(super) host: PodHost,
     pub(super) pods: BTreeMap<PodKey, PodDrain>,
     is_listed: bool,
-    /// Names and owners of pods that were here, so that one that comes back is known.
+    /// Names of pods seen on the node, used with `owners` to recognize a pod that comes back.
     names: BTreeSet<(Text, Text)>,
     owners: BTreeSet<Text>,
-    /// Pods that are left alone although they are here, and why; `true` = as it always goes with them.
+    /// Pods that arrived after the drain began and are left alone, each with the reason and whether its arrival is
+    /// expected.
     strangers: BTreeMap<PodKey, (String, bool)>,
     excused: BTreeSet<PodKey>,
-    /// Evictions on their way, each on the account of a budget: an answer settles it, also when the pod has vanished before.
+    /// In-flight evictions and the PDB that each counts against. The response settles the entry even if the pod has
+    /// already disappeared.
     sent: BTreeMap<PodKey, BudgetKey>,
-    /// Pods (uid) that an earlier attempt moved, and that are not here any more.
+    /// UIDs of pods that an earlier attempt evicted and that are no longer on the node.
     earlier: BTreeSet<String>,
-    /// Pods (uid) that were let go, or went, since that was last asked.
+    /// UIDs of pods that were evicted or disappeared since the last call to `take_moved`.
     fresh: Vec<String>,
     lost: Vec<PodKey>,
     pub(super) gone: Vec<RemovedPod>,
     pub(super) stops: Stops,
     wave: Option<(Wave, Instant)>,
-    /// Which pods serve admission webhooks: set before the first pod is seen.
+    /// Identifies pods that serve admission webhooks. Must be set before the first pod is observed.
     pub(super) admission: Admission,
     news: Vec<LogNews>,
 }
@@ -76,7 +80,7 @@ fn excused() -> PodClass {
 }
 
 impl NodeDrain {
-    /// An empty drain; `earlier` = pods (uid) that an earlier attempt moved.
+    /// Creates an empty drain. `previously_moved` holds the UIDs of pods that an earlier attempt evicted.
     pub(super) fn new(node: NodeName, options: DrainOptions, earlier: BTreeSet<String>) -> Self {
         Self {
             host: PodHost { name: node.0.clone().into(), ..PodHost::default() },
@@ -100,16 +104,17 @@ impl NodeDrain {
         }
     }
 
+    /// Returns whether the initial pod list has arrived.
     pub(super) fn is_listed(&self) -> bool {
         self.is_listed
     }
 
-    /// Whether pods are deleted past their budgets, and not evicted.
+    /// Returns whether pods are deleted, bypassing their PDBs, instead of evicted.
     pub(super) fn deletes(&self) -> bool {
         self.options.disable_eviction
     }
 
-    /// Pods changed, here or elsewhere; only those of this node count.
+    /// Applies a pod watch event, ignoring pods on other nodes.
     pub(super) fn pods_changed(&mut self, delta: &Delta<PodRow>, daemonsets: &Daemonsets, now: Instant) {
         match delta {
             Delta::Reset(rows) => {
@@ -169,8 +174,10 @@ impl NodeDrain {
         self.pods.insert(row.key.clone(), PodDrain::new(row.clone(), class, wave, now));
     }
 
-    /// Why a pod that came after the drain began is left alone. A pod that was moved and came back would be moved for
-    /// ever; one of another uid is another pod, which nobody has decided about.
+    /// Returns why a pod that arrived after the drain began is left alone, and whether its arrival is expected.
+    ///
+    /// A pod that keeps coming back would be evicted forever, and one with a new UID is a different pod whose eviction
+    /// was never confirmed.
     fn stranger(&self, row: &PodRow, class: &PodClass) -> Option<(String, bool)> {
         let node = &self.node;
         if row.tolerates_cordon && row.owner.as_ref().is_some_and(|owner| self.owners.contains(&owner.uid)) {
@@ -205,13 +212,13 @@ impl NodeDrain {
         self.gone.push(RemovedPod { key: key.clone(), owner: entry.row.owner, is_for_good });
     }
 
-    /// Pods that are to be left where they are by a word that the engineer has just given, unless they are on their way
-    /// already.
+    /// Returns the pods that the user has just chosen to skip, except those whose eviction is already in progress.
     pub(super) fn asked_to_leave(&self, reserved: &Reserved) -> Vec<PodKey> {
         let waiting = self.targets().filter(|(_, entry)| entry.wait().is_some());
         waiting.map(|(key, _)| key).filter(|key| reserved.is_excused(key)).cloned().collect()
     }
 
+    /// Leaves the pod on the node at the user's request.
     pub(super) fn leave(&mut self, key: &PodKey) {
         if let Some(entry) = self.pods.get_mut(key) {
             entry.class = excused();
@@ -220,14 +227,15 @@ impl NodeDrain {
         self.excused.insert(key.clone());
     }
 
-    /// The open wave made progress: its patience begins anew.
+    /// Restarts the current wave's timeout after it made progress.
     fn moved_on(&mut self, now: Instant) {
         if let Some((_, since)) = &mut self.wave {
             *since = now;
         }
     }
 
-    /// Time has passed: a pod that was deleted long ago may count as left alone by now; one may be stuck.
+    /// Re-evaluates terminating pods as time passes. A pod that was deleted long ago may now be skipped, or reported as
+    /// stuck.
     pub(super) fn reclassify(&mut self, daemonsets: &Daemonsets) {
         let now = wall();
         for (key, entry) in self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && entry.is_going()) {
@@ -243,7 +251,7 @@ impl NodeDrain {
         }
     }
 
-    /// The pods that may not be moved, each with the option that allows it.
+    /// Returns a failure that lists the pods that may not be evicted, each with the flag that would allow it.
     pub(super) fn refusal(&self) -> Option<Report> {
         let refused: Vec<String> = self
             .pods
@@ -263,6 +271,7 @@ impl NodeDrain {
         })
     }
 
+    /// Returns the pods that still have to leave the node.
     pub(super) fn targets(&self) -> impl Iterator<Item = (&PodKey, &PodDrain)> {
         self.pods.iter().filter(|(_, entry)| entry.is_target())
     }
@@ -271,28 +280,32 @@ impl NodeDrain {
         self.targets().next().is_none()
     }
 
+    /// Returns how many pods have left the node, including in earlier attempts.
     pub(super) fn gone(&self) -> usize {
         self.earlier.len() + self.gone.len()
     }
 
-    /// A pod is seen: one that an earlier attempt let go is not gone yet.
+    /// Records that a pod is still on the node, even if an earlier attempt evicted it.
     pub(super) fn is_here(&mut self, uid: &str) {
         self.earlier.remove(uid);
     }
 
-    /// Pods (uid) that were let go, or went, since this was last asked.
+    /// Takes the UIDs of pods that were evicted or disappeared since the last call.
     pub(super) fn take_moved(&mut self) -> Vec<String> {
         std::mem::take(&mut self.fresh)
     }
 
+    /// Takes the unmanaged pods removed since the last call. Nothing will recreate them.
     pub(super) fn take_lost(&mut self) -> Vec<PodKey> {
         std::mem::take(&mut self.lost)
     }
 
+    /// Returns how many pods stay on the node, not counting those that the user skipped.
     pub(super) fn staying(&self) -> usize {
         self.pods.len() - self.targets().count() - self.left().count()
     }
 
+    /// Returns the pods that the user chose to skip.
     pub(super) fn left(&self) -> impl Iterator<Item = &PodKey> {
         self.pods
             .iter()
@@ -300,17 +313,18 @@ impl NodeDrain {
             .map(|(key, _)| key)
     }
 
-    /// Pods of which the server was asked, and has not answered.
+    /// Returns the pods whose eviction request has had no response yet.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = &PodKey> {
         self.pods.iter().filter(|(_, entry)| matches!(entry.state, EvictionState::Sent)).map(|(key, _)| key)
     }
 
+    /// Describes either the expected or the unexpected late arrivals.
     pub(super) fn strangers(&self, is_usual: bool) -> impl Iterator<Item = String> {
         let chosen = self.strangers.iter().filter(move |(_, (_, usual))| *usual == is_usual);
         chosen.map(|(key, (why, _))| format!("{key} {why}"))
     }
 
-    /// Takes up to `room` pods whose turn it is, in the order of waves and names, and marks them as sent.
+    /// Selects up to `limit` pods that can be evicted now, by wave and then by name, and marks them as sent.
     pub(super) fn take_ready(
         &mut self,
         room: usize,
@@ -322,7 +336,7 @@ impl NodeDrain {
         self.ask_turns(ledger, now);
         self.open_wave(now);
         let open = self.wave.map(|(wave, _)| wave);
-        // webhooks and DNS that run elsewhere too need not wait until the others are gone
+        // Webhook and DNS pods that also run elsewhere need not wait for earlier waves to terminate.
         let unsent = self.targets().filter(|(_, entry)| !entry.is_passed && !entry.is_going());
         let first_unsent = unsent.map(|(_, entry)| entry.wave).min();
         let mut ready = Vec::new();
@@ -361,13 +375,13 @@ impl NodeDrain {
             ready.push(key.clone());
         }
         let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
-        // one that was refused is asked for again and again
+        // Refused pods are retried repeatedly, so log only the first attempt.
         let first = ready.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| entry.tries == 0));
         self.news.extend(first.map(|key| (format!("{verb} pod {key}"), false)));
         ready
     }
 
-    /// Asks anew for each pod that is not sent; those that could go have no words left.
+    /// Re-evaluates every unsent pod against the ledger. A pod that could be evicted now gets an empty wait reason.
     fn ask_turns(&mut self, ledger: &Ledger, now: Instant) {
         for entry in self.pods.values_mut().filter(|entry| entry.is_sendable()) {
             match &entry.state {
@@ -382,8 +396,9 @@ impl NodeDrain {
         }
     }
 
-    /// The wave that is open: the first with a pod that is to be waited for. What cannot go, and what only waits for too
-    /// long, is waited for no longer, and that is said.
+    /// Advances to the first wave that still has a pod to wait for.
+    ///
+    /// Pods that are blocked, stuck or waiting for too long stop delaying later waves, which is logged as a warning.
     fn open_wave(&mut self, now: Instant) {
         let began = self.wave.map_or(now, |(_, at)| at);
         let is_late = now.saturating_duration_since(began) > PATIENCE;
@@ -416,6 +431,7 @@ impl NodeDrain {
         }
     }
 
+    /// Updates the pod and the ledger with an eviction response, and returns how the drain should proceed.
     pub(super) fn answered(
         &mut self,
         key: &PodKey,
@@ -425,7 +441,7 @@ impl NodeDrain {
     ) -> AfterEviction {
         let budget = self.sent.remove(key);
         let Some(entry) = self.pods.get_mut(key) else {
-            // it vanished before its answer came: what its budget was held for is over all the same
+            // The pod disappeared before the response arrived, but its PDB reservation must still be settled.
             settle(ledger, budget.as_ref(), answer, now);
             return AfterEviction::GoOn;
         };
@@ -441,7 +457,7 @@ impl NodeDrain {
             return AfterEviction::Stop(error.report());
         }
         if entry.row.deleting.is_some() {
-            // it goes anyway, whatever became of the question
+            // The pod is terminating, whatever happened to the request.
             entry.state = EvictionState::Going(now);
             clear(ledger, budget.as_ref());
             return AfterEviction::GoOn;
@@ -472,10 +488,12 @@ impl NodeDrain {
         answer
     }
 
+    /// Takes the log messages produced since the last call.
     pub(super) fn take_news(&mut self) -> Vec<LogNews> {
         std::mem::take(&mut self.news)
     }
 
+    /// Returns the earliest time at which a refused pod is due for a retry.
     pub(super) fn next_wake(&self) -> Option<Instant> {
         let held = self.pods.values().filter_map(|entry| match &entry.state {
             EvictionState::Held(until, _) if entry.is_sendable() => Some(*until),

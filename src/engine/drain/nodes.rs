@@ -1,4 +1,4 @@
-//! The loop over all nodes of a drain: what is seen changes the drains, and the drains say what is sent next.
+//! The main loop of a drain. It feeds watch events to the per-node drains and sends the evictions that they select.
 
 mod seen;
 
@@ -28,9 +28,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Progress is told at most this often.
+/// Minimum interval between progress updates.
 const SHOWN: Duration = Duration::from_millis(100);
-/// A drain that is told to stop waits so long for the answers to what it has sent; the driver gives it hardly more.
+/// How long a cancelled drain waits for outstanding responses. The driver allows only slightly more.
 const LAST_ANSWERS: Duration = Duration::from_millis(900);
 
 type PendingEviction = BoxFuture<'static, (usize, PodKey, Result<Eviction, Error>)>;
@@ -43,32 +43,34 @@ enum NodeState {
     Failed(Report),
 }
 
+/// A drain of one or more nodes.
 pub(super) struct Drain<'a> {
     job: &'a Job,
     options: DrainOptions,
     nodes: Vec<NodeName>,
     drains: Vec<NodeDrain>,
     standing: Vec<NodeState>,
+    /// The UID of each node, once it has been observed cordoned.
     cordoned: Vec<Option<String>>,
     ledger: Ledger,
     elsewhere: Successors,
     daemonsets: Daemonsets,
-    /// Sources that do not answer, in words.
+    /// The latest error of each source that is unavailable.
     trouble: BTreeMap<&'static str, String>,
-    /// Sources that are listed because watching is forbidden.
+    /// Sources that are polled because watching them is forbidden.
     listed: BTreeSet<&'static str>,
-    /// The server sheds load: nothing is sent before.
+    /// No requests are sent until this time, because the API server is shedding load.
     quiet: Option<Instant>,
     has_begun: bool,
     shown: Option<(Instant, Progress)>,
-    /// What is shown is not the newest.
+    /// Whether a progress update was held back by rate limiting.
     is_behind: bool,
 }
 
 impl<'a> Drain<'a> {
     pub(super) fn new(job: &'a Job, nodes: Vec<NodeName>) -> Self {
         let checkpoint = job.checkpoint();
-        // pods that an earlier attempt moved still count as moved
+        // Pods that an earlier attempt evicted still count as evicted.
         let mut earlier = checkpoint.moved.get(&job.index).cloned().unwrap_or_default();
         let options = job.shared.plan.drain.clone();
         let mut drain = |node: &NodeName| {
@@ -95,6 +97,7 @@ impl<'a> Drain<'a> {
         }
     }
 
+    /// Runs the drain until it finishes, fails or is cancelled.
     pub(super) async fn drive(mut self) -> StepEnding {
         let cluster = self.job.backends().cluster.clone();
         let mut holds = self.job.backends().reserved.changes();
@@ -156,11 +159,11 @@ impl<'a> Drain<'a> {
         }
     }
 
-    /// Told to stop: nothing more is sent, and what was sent gets a moment to be answered.
+    /// Stops sending evictions and waits briefly for the outstanding responses.
     async fn stop(mut self, mut flights: FuturesUnordered<PendingEviction>) -> StepEnding {
         let end = Instant::now() + LAST_ANSWERS;
         while let Ok(Some(answer)) = tokio::time::timeout_at(end, flights.next()).await {
-            // whatever it means for the drain: it ends anyway
+            // The drain is ending, so the resulting action does not matter.
             let _ = self.answered(answer);
         }
         self.shown = None;
@@ -174,7 +177,7 @@ impl<'a> Drain<'a> {
         Err(Report::new(FailureKind::Cancelled, "the drain was stopped; nothing more is evicted"))
     }
 
-    /// Heeds the engineer's word about pods that are to stay: it is on the disk before it counts.
+    /// Applies the user's requests to skip pods, saving each to the checkpoint before it takes effect.
     fn leave_excused(&mut self) -> Result<(), Report> {
         let reserved = &self.job.backends().reserved;
         for drain in &mut self.drains {
@@ -218,7 +221,7 @@ impl<'a> Drain<'a> {
                 .all(|(standing, cordoned)| matches!(standing, NodeState::Failed(_)) || cordoned.is_some())
     }
 
-    /// Before anything is sent: the pods of all nodes that may not be moved.
+    /// Fails if any node has pods that may not be evicted. Checks only once, before anything is sent.
     fn begin(&mut self) -> Result<(), Report> {
         if !std::mem::replace(&mut self.has_begun, true)
             && let Some(report) = self.drains.iter().find_map(NodeDrain::refusal)
@@ -234,7 +237,7 @@ impl<'a> Drain<'a> {
         }
     }
 
-    /// Ends what has ended, and lets the next nodes begin; none after a failure.
+    /// Marks nodes as drained or timed out, then starts queued nodes unless one has failed.
     fn check(&mut self) {
         let now = Instant::now();
         for at in 0..self.drains.len() {
@@ -262,7 +265,7 @@ impl<'a> Drain<'a> {
         }
     }
 
-    /// The deadline of one node among several; that of a single one is the step's own.
+    /// Returns whether one of several nodes has timed out. A single node relies on the step's timeout instead.
     fn is_late(&self, since: Instant, now: Instant) -> bool {
         let limit = self.options.timeout;
         self.nodes.len() > 1 && !limit.is_zero() && now.saturating_duration_since(since) >= limit
@@ -340,13 +343,13 @@ impl<'a> Drain<'a> {
     }
 
     fn wake(&self, now: Instant) -> Instant {
-        // nobody asks for the pods of a node that was given up
+        // Pods on a failed node are not retried.
         let active =
             self.drains.iter().zip(&self.standing).filter(|(_, s)| matches!(s, NodeState::Active(_)));
         let held = active.filter_map(|(drain, _)| drain.next_wake());
         let times = held.chain(self.ledger.next_wake()).chain(self.quiet);
         let next = times.min().unwrap_or(now + TICK);
-        // what is due and cannot be sent (the lock, the quiet) is no reason to hurry
+        // Do not spin on retries that are due but blocked by the lock or by a pause.
         let soon =
             if self.quiet.is_some() || self.trouble.contains_key("the lock") { now + TICK } else { now };
         let shows = self.shown.as_ref().filter(|_| self.is_behind).map(|(at, _)| *at + SHOWN);
@@ -354,7 +357,7 @@ impl<'a> Drain<'a> {
         shows.map_or(wake, |shows| wake.min(shows))
     }
 
-    /// What happened since the last time: lines for the log, and pods that are gone for good.
+    /// Emits the log messages and permanently deleted pods accumulated since the last call.
     async fn tell(&mut self) {
         let pods: Vec<PodKey> = self.drains.iter_mut().flat_map(NodeDrain::take_lost).collect();
         if !pods.is_empty() {
@@ -395,7 +398,7 @@ impl<'a> Drain<'a> {
         self.shown = Some((now, progress));
     }
 
-    /// The end, once no node is under way and none will begin.
+    /// Returns the step's result once no node is active and no other will start.
     fn ending(&self) -> Option<StepEnding> {
         let failed = self.standing.iter().position(|standing| matches!(standing, NodeState::Failed(_)));
         let is_open = self.standing.iter().any(|standing| match standing {

@@ -1,4 +1,4 @@
-//! One pod of a node that is drained: its class, its state, and both in words.
+//! Tracks and describes the eviction state of a single pod.
 
 use super::ledger::Wait;
 use crate::domain::drain::PodClass;
@@ -8,14 +8,14 @@ use crate::domain::wave::Wave;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A pod whose grace ended so long ago will not go by itself.
+/// A pod is considered stuck once its grace period has been over for this long.
 const OVERDUE: Duration = Duration::from_secs(10);
 
-/// What is known of the node that a pod runs on.
+/// The state of the node that a pod runs on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct PodHost {
     pub(super) name: String,
-    /// Since when its kubelet does not report; `None` = it does.
+    /// When the kubelet stopped reporting, or `None` if it is reporting.
     pub(super) away: Option<Stamp>,
     pub(super) is_away: bool,
     /// When a complete list last showed the node's terminating pods. A silent watch is no evidence that they still exist.
@@ -24,26 +24,30 @@ pub(super) struct PodHost {
     pub(super) unknown_since: Option<Stamp>,
 }
 
+/// The progress of a pod's eviction.
 #[derive(Debug)]
 pub(super) enum EvictionState {
-    /// Not sent, and why not yet.
+    /// The eviction has not been sent yet, for the given reason.
     Waiting(Wait),
     Sent,
-    /// Refused; not sent again before.
+    /// The eviction was refused and is not retried before the given time.
     Held(Instant, Wait),
-    /// Accepted, or being deleted anyway: only waited for, since.
+    /// The pod has been terminating since the given time, whether evicted or deleted by someone else.
     Going(Instant),
 }
 
+/// A pod on a node that is being drained.
 #[derive(Debug)]
 pub(super) struct PodDrain {
     pub(super) row: PodRow,
     pub(super) class: PodClass,
     pub(super) wave: Wave,
     pub(super) state: EvictionState,
+    /// Number of refused eviction attempts.
     pub(super) tries: u32,
+    /// Whether later waves have stopped waiting for this pod.
     pub(super) is_passed: bool,
-    /// It was said that it will not go by itself.
+    /// Whether the pod has already been reported as stuck.
     pub(super) is_told: bool,
 }
 
@@ -57,14 +61,17 @@ impl PodDrain {
         Self { wave, row, class, state, tries: 0, is_passed: false, is_told: false }
     }
 
+    /// Returns whether the pod has to leave the node.
     pub(super) fn is_target(&self) -> bool {
         !matches!(self.class, PodClass::Skip(_))
     }
 
+    /// Returns whether the pod is unfinished and has no owner to recreate it.
     pub(super) fn is_last(&self) -> bool {
         self.row.owner.is_none() && !self.row.is_finished()
     }
 
+    /// Returns whether the pod's class allows evicting it.
     pub(super) fn is_sendable(&self) -> bool {
         matches!(self.class, PodClass::Evict | PodClass::Finished)
     }
@@ -73,6 +80,7 @@ impl PodDrain {
         matches!(self.state, EvictionState::Going(_))
     }
 
+    /// Returns what the pod is waiting for, unless its eviction is in flight or it is terminating.
     pub(super) fn wait(&self) -> Option<&Wait> {
         match &self.state {
             EvictionState::Waiting(wait) | EvictionState::Held(_, wait) => Some(wait),
@@ -96,7 +104,7 @@ impl PodDrain {
         let is_stopped = self.row.is_finished() || now > end;
         let has_time = over <= OVERDUE;
         let all = || self.row.finalizers.iter().map(String::as_str).collect();
-        // Kubernetes' own controllers remove theirs in a moment
+        // Built-in controllers remove their finalizers quickly, so ignore those at first.
         let holders: Vec<&str> = if has_time { self.row.holders() } else { all() };
         if !holders.is_empty() && is_stopped {
             return Some(format!(
@@ -121,6 +129,7 @@ impl PodDrain {
         })
     }
 
+    /// Describes the pod's state for the progress display.
     pub(super) fn words(&self, host: &PodHost, now: Instant, wall: Stamp) -> String {
         if let Some(why) = self.stuck(host, wall) {
             return format!("stuck: {why}");
@@ -148,7 +157,7 @@ impl PodDrain {
         }
     }
 
-    /// What has to be seen first comes first: stuck, blocked, waiting, on its way, terminating.
+    /// Returns a sort key that puts the most urgent pods first: stuck, blocked, waiting, in flight, terminating.
     pub(super) fn rank(&self, host: &PodHost, now: Stamp) -> u8 {
         match &self.state {
             _ if self.stuck(host, now).is_some() => 0,
@@ -169,6 +178,7 @@ fn with_count_down(wait: &Wait, again: Option<Instant>, now: Instant) -> String 
     }
 }
 
+/// Rounds a duration down to whole seconds.
 pub(super) fn whole(span: Duration) -> Duration {
     Duration::from_secs(span.as_secs())
 }

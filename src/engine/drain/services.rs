@@ -1,4 +1,4 @@
-//! Services that lose their last ready endpoint by a drain: without a probe nothing else says so.
+//! Warns about Services that lose their last ready endpoint in a drain, which would go unnoticed without a probe.
 
 use crate::backend::error::Error;
 use crate::backend::kube::Cluster;
@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const TOGETHER: usize = 8;
 
-/// The nodes of the ready endpoints of each Service, by `namespace/name`.
+/// The nodes that host each Service's ready endpoints, keyed by `namespace/name`.
 type Ready = BTreeMap<String, Vec<NodeName>>;
 
+/// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`.
 pub(super) async fn look(cluster: &Cluster, nodes: &[NodeName]) -> Result<Ready, Error> {
     let mut namespaces = BTreeSet::new();
     for node in nodes {
@@ -33,6 +34,8 @@ async fn again(cluster: &Cluster, namespaces: BTreeSet<String>) -> Result<Ready,
     Ok(found.into_iter().flatten().collect())
 }
 
+/// Saves the ready endpoint count of each Service that has an endpoint on `nodes`. Counts from an earlier attempt are
+/// kept.
 pub(super) fn remember(job: &Job, nodes: &[NodeName], ready: &Ready) -> Result<(), Report> {
     let is_here = |on: &&Vec<NodeName>| on.iter().any(|node| nodes.contains(node));
     let here = ready.iter().filter(|(_, on)| is_here(on)).map(|(name, on)| (name.clone(), on.len()));
@@ -43,7 +46,7 @@ pub(super) fn remember(job: &Job, nodes: &[NodeName], ready: &Ready) -> Result<(
     })
 }
 
-/// Warns of each that had a ready endpoint before, and has none now.
+/// Warns about every Service that had a ready endpoint before and has none now.
 pub(super) async fn compare(job: &Job, before: Result<Ready, Error>) {
     let cluster = &job.backends().cluster;
     let compared = async {

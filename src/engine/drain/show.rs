@@ -1,4 +1,5 @@
-//! How far a drain is: N of M, an estimate, a line per pod that is left, and where the pods that went run now.
+//! Builds a drain's progress report: pod counts, a time estimate, one line per remaining pod, and the state of
+//! replacements.
 
 use super::estimate::{TimeLeft, rest};
 use super::ledger::Ledger;
@@ -11,19 +12,22 @@ use crate::domain::text::count;
 use crate::domain::time::brief;
 use tokio::time::Instant;
 
-/// Pods that went and whose place is taken, shown at most.
+/// Maximum number of successfully replaced pods to list.
 const SETTLED: usize = 12;
 
+/// Drain-wide state that is shown in the progress line.
 #[derive(Debug, Default)]
 pub(super) struct DrainSummary<'a> {
-    /// A source that does not answer, in words.
+    /// The error of a source that is unavailable.
     pub(super) trouble: Option<&'a str>,
-    /// The server sheds load: nothing is sent before.
+    /// No requests are sent until this time, because the API server is shedding load.
     pub(super) quiet: Option<Instant>,
+    /// The finished and total node counts, if several nodes are drained.
     pub(super) nodes: Option<(usize, usize)>,
     pub(super) is_listing: bool,
 }
 
+/// Builds the progress report for all nodes of a drain.
 pub(super) fn progress(
     drains: &[NodeDrain],
     ledger: &Ledger,
@@ -92,7 +96,7 @@ fn budget_wait(drain: &NodeDrain, entry: &PodDrain) -> Option<BudgetWait> {
     })
 }
 
-/// Those whose place is not taken first, then the last of the others.
+/// Lists the pods that still lack a replacement, followed by the most recent of the others.
 fn ended(lines: Vec<SuccessorLine>) -> Vec<String> {
     let (settled, open): (Vec<_>, Vec<_>) = lines.into_iter().partition(|line| line.is_settled);
     let more = settled.len().saturating_sub(SETTLED);
@@ -108,6 +112,7 @@ fn successors(drains: &[NodeDrain], ledger: &Ledger, elsewhere: &Successors) -> 
     elsewhere.lines(&ledger.cluster, &drains.iter().flat_map(|drain| &drain.gone).collect::<Vec<_>>())
 }
 
+/// Describes the evicted pods that have no Ready replacement yet.
 pub(super) fn open_places(drains: &[NodeDrain], ledger: &Ledger, elsewhere: &Successors) -> Vec<String> {
     let lines = successors(drains, ledger, elsewhere);
     lines.into_iter().filter(|line| !line.is_settled).map(|line| line.text).collect()

@@ -1,4 +1,4 @@
-//! Where the pods that went run again: which new pod took the place of which, by owner, and how it is.
+//! Matches evicted pods to their replacements by owner and describes the state of each replacement.
 
 use crate::domain::cluster::ClusterState;
 use crate::domain::feed::Delta;
@@ -8,26 +8,28 @@ use crate::domain::shared::Shared;
 use crate::domain::table::Table;
 use std::collections::BTreeSet;
 
+/// A pod that has left a drained node.
 #[derive(Debug)]
 pub(super) struct RemovedPod {
     pub(super) key: PodKey,
     pub(super) owner: Option<Shared<Owner>>,
-    /// Nothing brings it back: finished, or without an owner.
+    /// Whether nothing will recreate the pod, because it had finished or has no owner.
     pub(super) is_for_good: bool,
 }
 
-/// Tells the pods that came during a drain from those that were there.
+/// Distinguishes pods created during a drain from those that existed before it.
 #[derive(Debug, Default)]
 pub(super) struct Successors {
     drained: Vec<NodeName>,
-    /// The pods as they were first listed; `None` = not all pods are followed, and nothing is known of other nodes.
+    /// The initial pod list, or `None` if only the drained nodes' pods are watched.
     before: Option<Table<PodRow>>,
 }
 
-/// One pod that went, and what came in its place.
+/// Describes one removed pod and its replacement.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SuccessorLine {
     pub(super) text: String,
+    /// Whether there is no replacement left to wait for.
     pub(super) is_settled: bool,
 }
 
@@ -36,7 +38,7 @@ impl Successors {
         Self { drained, before: None }
     }
 
-    /// Takes in a change of the pods of the whole cluster.
+    /// Applies an event from the cluster-wide pod watch.
     pub(super) fn changed(&mut self, cluster: &mut ClusterState, delta: Delta<PodRow>) {
         match delta {
             Delta::Reset(rows) => cluster.put_pods(rows.into_iter().collect()),
@@ -46,7 +48,7 @@ impl Successors {
         self.before.get_or_insert_with(|| cluster.pods().rows().clone());
     }
 
-    /// The pods of a namespace that are on none of the drained nodes.
+    /// Returns the non-DaemonSet pods in `namespace` that are not on a drained node.
     fn elsewhere<'c>(&self, cluster: &'c ClusterState, namespace: &Text) -> impl Iterator<Item = &'c PodRow> {
         let is_here = |row: &PodRow| row.node.as_ref().is_some_and(|node| self.drained.contains(node));
         cluster
@@ -56,7 +58,8 @@ impl Successors {
             .filter(move |row| !row.is_daemon() && !is_here(row))
     }
 
-    /// Whether a Ready pod of the same owner runs elsewhere: the service goes on without this one.
+    /// Returns whether a Ready pod with the same owner runs on another node, so that the workload stays available
+    /// without `pod`.
     pub(super) fn has_ready_sibling(&self, cluster: &ClusterState, pod: &PodRow) -> bool {
         let Some(owner) = &pod.owner else { return false };
         self.elsewhere(cluster, &pod.key.namespace).any(|other| {
@@ -66,8 +69,9 @@ impl Successors {
         })
     }
 
-    /// A line for each pod that went, in the order given. Pods of one owner are paired in the order in which they went
-    /// and came; a StatefulSet's by name.
+    /// Returns one line per removed pod, in the given order.
+    ///
+    /// Pods with the same owner are paired in order of removal and creation. StatefulSet pods are paired by name.
     pub(super) fn lines(&self, cluster: &ClusterState, gone: &[&RemovedPod]) -> Vec<SuccessorLine> {
         let namespaces: BTreeSet<&Text> = gone.iter().map(|gone| &gone.key.namespace).collect();
         let is_new =

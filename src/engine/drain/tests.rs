@@ -1,4 +1,4 @@
-//! The ledger and the drain, with answers made by hand.
+//! Tests for the ledger and the per-node drain, using hand-written API responses.
 
 mod late;
 mod never;
@@ -134,7 +134,7 @@ async fn a_status_from_before_the_eviction_does_not_give_its_room_back() {
     let now = Instant::now();
     let first = bench.take(16, now);
     bench.answer(&first[0], Ok(Eviction::Accepted), now);
-    // written before the server took from the budget, heard after its answer
+    // This status was written before the server decremented the PDB, but arrives after the response.
     bench.ledger.apply(Delta::Upsert(budget("web", 2)));
     let second = bench.take(16, now);
     assert_eq!(names(&second), ["b"]);
@@ -309,7 +309,7 @@ async fn a_drain_that_cannot_list_says_so() {
 
 fn with_priority(name: &str, priority: i32) -> PodRow {
     let mut row = PodRow { priority, labels: Shared::default(), ..pod(name) };
-    // no budget is there
+    // This namespace has no PDB.
     row.key.namespace = "infra".into();
     row
 }
@@ -382,7 +382,7 @@ async fn a_pod_that_comes_back_here_is_not_touched() {
     bench.see(Delta::Upsert(again.clone()));
     assert!(bench.take(16, now).is_empty());
     assert!(bench.news().contains("came back on w1 as another pod"));
-    // nor is one that an owner whose pods tolerate the cordon puts here anew
+    // A replacement that tolerates the cordon is ignored too.
     let mut other = pod("web-2");
     other.tolerates_cordon = true;
     bench.see(Delta::Upsert(other));
@@ -391,7 +391,7 @@ async fn a_pod_that_comes_back_here_is_not_touched() {
     assert!(
         bench.drain.is_done() && bench.drain.strangers(false).chain(bench.drain.strangers(true)).count() == 2
     );
-    // a pod that was bound here at the very moment of the cordon has to go
+    // A pod that was bound just as the node was cordoned must be evicted.
     let late = PodRow { owner: None, ..pod("late") };
     bench.see(Delta::Upsert(PodRow { owner: pod("x").owner, ..late }));
     assert_eq!(names(&bench.take(16, now)), ["late"]);

@@ -1,4 +1,4 @@
-//! One attempt at one step: its deadline, orders that arrive meanwhile, and what becomes of a panic.
+//! Runs one attempt at a step, enforcing its timeout, handling commands that arrive meanwhile and catching panics.
 
 use super::{Driver, probes};
 use crate::backend::clock::now;
@@ -16,20 +16,22 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A step that is told to stop gets this long to end in good order; it can start nothing new meanwhile.
+/// How long a cancelled step may take to shut down cleanly. It cannot start anything new in that time.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// Maximum number of pending items listed in a timeout failure.
 const NAMED: usize = 10;
 
+/// How an attempt at a step ended.
 pub(super) enum Attempt {
     Ended(Outcome),
-    /// The engineer aborts; whatever the step came to.
+    /// The user aborted the run, regardless of the step's outcome.
     Aborted,
     Interrupted,
 }
 
 impl Driver {
-    /// One attempt at a step: deadline, orders, panics.
+    /// Runs step `index` once and records its start and end.
     pub(super) async fn attempt(&mut self, index: usize) -> Attempt {
         let Some(job) = self.job(index) else {
             return Attempt::Ended(Outcome::Failed(Report::new(FailureKind::Unexpected, "no such step")));
@@ -49,6 +51,7 @@ impl Driver {
         stop.unwrap_or(Attempt::Ended(outcome))
     }
 
+    /// Builds the context for step `index`, or returns `None` if there is no such step.
     pub(in crate::engine) fn job(&self, index: usize) -> Option<Job> {
         let mut step = self.shared.events.view()?.steps.get(index)?.step.clone();
         if step.kind == StepKind::Settle {
@@ -102,7 +105,7 @@ impl Driver {
                 ended = &mut work => return (settled(job, ended), None),
                 () = tokio::time::sleep_until(began + limit + job.extra()), if !limit.is_zero() => {
                     let all = limit + job.extra();
-                    // the step itself may have found a reason to wait longer
+                    // The step may have extended its own timeout in the meantime.
                     if began.elapsed() >= all {
                         job.cancel.cancel();
                         return (Outcome::Failed(self.too_late(job, all)), None);
@@ -112,7 +115,7 @@ impl Driver {
         }
     }
 
-    /// The gates of a step that are not open, each with what its answer rests on.
+    /// Describes the step's checks that did not pass, each with its evidence.
     fn closed_gates(&self, step: usize) -> Vec<String> {
         let of = |view: &RunView| {
             let gates = view.steps.get(step).into_iter().flat_map(|view| &view.gates);
@@ -124,7 +127,7 @@ impl Driver {
 
     fn too_late(&self, job: &Job, limit: Duration) -> Report {
         let what = format!("{} took longer than {}", job.step.kind.label(), brief(limit));
-        // gates that did not pass in time are a finding, as any gate is
+        // Checks that do not pass in time count as failed checks, not as a timeout.
         let is_gate = job.step.kind == StepKind::Verify;
         let kind = if is_gate { FailureKind::Denied } else { FailureKind::Timeout };
         let mut report = Report::new(kind, what);
@@ -143,7 +146,7 @@ impl Driver {
     }
 }
 
-/// Tells a step to stop, and gives it a moment to end in good order; what is still under way then is dropped.
+/// Cancels a step and waits up to `SHUTDOWN_GRACE` for it to finish before abandoning it.
 async fn wind_down(
     job: &Job,
     work: &mut (impl Future<Output = std::thread::Result<StepEnding>> + Unpin),

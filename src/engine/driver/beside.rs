@@ -1,4 +1,4 @@
-//! The probes beside one run: its guard, what it tells of them, and the alarm that it waits for.
+//! Runs the probes for the duration of a run, publishing their readings and exposing the error budget alarm.
 
 use crate::domain::probe::{Moment, ProbeReading};
 use crate::domain::run::{RunChange, RunEvent};
@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 const PACE: Duration = Duration::from_secs(1);
 
-/// What a run has of the probes; dropped with it.
+/// A run's handle on the probes. Dropping it ends the run's use of them.
 pub struct RunProbes {
     probes: ProbeRunner,
     alarms: watch::Receiver<Option<String>>,
@@ -21,7 +21,7 @@ pub struct RunProbes {
 }
 
 impl RunProbes {
-    /// Begins to ask and to tell; `None` = there is no probe.
+    /// Starts probing and publishing readings. Returns `None` if no probes are configured.
     pub fn begin(shared: &Arc<RunContext>, known: &Baselines) -> Option<Self> {
         let probes = shared.backends.probes.clone();
         if probes.is_idle() {
@@ -29,7 +29,7 @@ impl RunProbes {
         }
         let guard = probes.start(known);
         let stop = CancellationToken::new();
-        // the run that this one is a part of tells of them
+        // The parent run publishes the readings for its node runs.
         if shared.plan.parent.is_none() {
             tokio::spawn(tell(shared.clone(), probes.clone(), stop.clone()));
         }
@@ -37,7 +37,7 @@ impl RunProbes {
         Some(Self { probes, alarms, _guard: guard, _stop: stop.drop_guard() })
     }
 
-    /// Waits until the error budget becomes spent; says why.
+    /// Waits until the error budget is exhausted and returns the reason.
     pub async fn alarm(&mut self) -> String {
         loop {
             if self.alarms.changed().await.is_err() {
@@ -49,10 +49,12 @@ impl RunProbes {
         }
     }
 
+    /// Returns why the error budget is currently exhausted, if it is.
     pub fn trouble(&self) -> Option<String> {
         self.probes.trouble()
     }
 
+    /// Returns the readings to record at `moment`. At the end of the run they cover the whole run.
     pub fn account(&self, moment: Moment) -> Vec<ProbeReading> {
         match moment {
             Moment::End => self.probes.account(),
@@ -83,6 +85,7 @@ async fn tell(shared: Arc<RunContext>, probes: ProbeRunner, stop: CancellationTo
     }
 }
 
+/// Recovers the probe baselines from a run's events.
 pub fn baselines(events: &[RunEvent]) -> Baselines {
     let taken = events.iter().filter_map(|event| match &event.change {
         RunChange::Measured { moment: Moment::Baseline, probes } => Some(probes),

@@ -1,4 +1,4 @@
-//! How a run ends: what an abort puts back, and the lock that is given back or left marked.
+//! Ends a run: undoes its changes after an abort, reports what is left, and releases or marks the lock.
 
 use super::Driver;
 use super::attempt::Attempt;
@@ -21,23 +21,24 @@ const PARTING: Duration = Duration::from_secs(5);
 const READING: Duration = Duration::from_secs(10);
 
 impl Driver {
-    /// An abort of a run under way: it ends the automatic mode, so that each step of the undo waits for its confirmation.
+    /// Aborts a run in progress. Turns off automatic mode, so that each undo step waits for confirmation.
     pub(super) async fn abort(&mut self) -> RunState {
         self.is_automatic = false;
         self.is_paused = false;
         self.put_back().await
     }
 
-    /// Carries out what an abort puts back, one step after the other, each with its confirmation unless the run goes on by
-    /// itself. Trouble with one part does not keep the others from being put back; the run of a roll's node has failed then, so
-    /// that its roll does not take the node for put back, and can do it again.
+    /// Runs the undo steps in order, each after a confirmation unless the run is in automatic mode.
+    ///
+    /// A failed step does not stop the others. A roll's node run then ends as failed, so that the roll does not
+    /// consider the node reverted and can retry the undo.
     pub(super) async fn put_back(&mut self) -> RunState {
         let Some(view) = self.shared.events.view() else { return RunState::Aborted };
         if self.shared.heir().await.is_some() {
             return RunState::Interrupted;
         }
         self.is_undoing = true;
-        // what was ordered for the steps of the plan does not concern those of the undo
+        // Commands queued for the plan's steps do not apply to the undo steps.
         while self.orders.try_recv().is_ok() {}
         let plan = undo(&view);
         let first = view.steps.len();
@@ -69,6 +70,7 @@ impl Driver {
         if has_failed && self.shared.plan.parent.is_some() { RunState::Failed } else { RunState::Aborted }
     }
 
+    /// Saves the state of the nodes before the run to the checkpoint. Failures are only logged.
     pub(super) async fn find(&self) {
         let plan = &self.shared.plan;
         if !plan.kind.rules().changes_cluster {
@@ -94,7 +96,7 @@ impl Driver {
         }
     }
 
-    /// Where the backups of a run are that did not end well, and how the node gets its files back.
+    /// If the run did not succeed, logs where its backups are and how to restore them.
     pub(super) async fn tell_backups(&self, end: RunState) {
         let (plan, known) = (&self.shared.plan, self.shared.checkpoint());
         let Some(step) = plan.steps.iter().position(|step| step.kind == StepKind::Backup) else { return };
@@ -105,7 +107,7 @@ impl Driver {
             let restore = crate::cmd!("pitstop plan restore --from {}", path.display());
             format!("etcd's snapshot of this run: {}; should etcd lose its quorum: {restore}", path.display())
         });
-        // old manifests under a control plane that kubeadm has upgraded would break it
+        // Restoring old manifests would break a control plane that kubeadm has upgraded.
         let is_upgrade =
             plan.roll.as_ref().is_some_and(|roll| matches!(roll.options.action, RollAction::Upgrade(_)));
         let archive = known.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
@@ -120,8 +122,8 @@ impl Driver {
         }
     }
 
-    /// Reads the world again and tells how it differs from how it was found. A run that stopped in the middle has no
-    /// end to look at.
+    /// Reads the cluster again and reports how it differs from the initial state. Does nothing for a run that stopped
+    /// midway.
     pub(super) async fn compare(&self, end: RunState) {
         let plan = &self.shared.plan;
         let borrowed = self.shared.checkpoint().all_borrowed();
@@ -140,7 +142,7 @@ impl Driver {
         .await;
         let left = left.ok().and_then(Result::ok);
         let found = self.shared.checkpoint().found;
-        // one that was aborted did not get to what it was made for, or not to all of it
+        // An aborted run made none or only some of its intended changes.
         let purpose = if end == RunState::Done { purpose(plan) } else { IntendedChanges::default() };
         let mut differences = compare(&plan.nodes, found.as_ref(), left.as_ref(), purpose);
         for change in &borrowed {
@@ -151,13 +153,15 @@ impl Driver {
         self.shared.events.emit(RunChange::Compared { differences }).await;
     }
 
-    /// What is left changed. A run that ends otherwise than well leaves its lock marked, so that the next engineer sees
-    /// who, what and when; when it left nothing else, the lock is given back instead.
+    /// Returns the changes that the run leaves behind, and settles the lock.
+    ///
+    /// A failed or interrupted run leaves a note on the lock, so that the next user sees who did what and when. If
+    /// nothing else is left over, the lock is released instead.
     pub(super) async fn left_at_end(&mut self, end: RunState) -> Vec<LeftChange> {
         let Some(view) = self.shared.events.view() else { return Vec::new() };
         let others = self.left_by_the_clusters_word(&view, end).await;
         if self.shared.plan.parent.is_some() {
-            // the lock is the roll's
+            // The lock belongs to the roll.
             self.shared.keep(None);
             return others.into_iter().chain(marked_lock(&view)).collect();
         }
@@ -188,8 +192,10 @@ impl Driver {
         others.into_iter().chain(marked_lock(&view)).collect()
     }
 
-    /// What is left changed, without the lock. What is said of a cordon is what the node says now: one of which no answer tells
-    /// may never have come to be, and somebody may have taken another back.
+    /// Returns the leftover changes other than the lock.
+    ///
+    /// Cordons are verified against the cluster, because an unconfirmed one may never have been applied and someone may
+    /// have removed another.
     async fn left_by_the_clusters_word(&self, view: &RunView, end: RunState) -> Vec<LeftChange> {
         let mut open = Vec::new();
         for mut one in left(view, end) {

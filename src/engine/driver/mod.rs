@@ -1,7 +1,7 @@
-//! Drives a plan: asks before each step, carries it out, and waits for a decision when one fails.
+//! Executes a plan: waits for confirmation before each step, runs it, and waits for a decision if it fails.
 //!
-//! The driver knows nothing of what a step does. It owns the order, the confirmations, the deadlines, and what an
-//! abort puts back.
+//! The driver is independent of what the steps do. It owns their order, confirmations and timeouts, and the undo after
+//! an abort.
 
 mod attempt;
 mod beside;
@@ -45,25 +45,26 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+/// A handle to a run in progress.
 #[derive(Debug)]
 pub struct Run {
     pub id: RunId,
-    /// For decisions. When this end is dropped, a step that waits or failed ends the run as it is.
+    /// Sends commands to the run. If this is dropped, the run ends as it is once a step is waiting or has failed.
     pub commands: mpsc::Sender<RunCommand>,
-    /// What happens; ends with `Finished`.
+    /// The run's events, ending with `Finished`.
     pub events: mpsc::Receiver<RunEvent>,
-    /// Stops the run where it is, without putting anything back (`Interrupted`).
+    /// Interrupts the run without undoing anything.
     pub cancel: CancellationToken,
 }
 
-/// Starts a run as one task. It goes on when nobody listens, and ends by itself, by an abort, or by `cancel`.
+/// Spawns a run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
 pub fn start(backends: Backends, mut plan: Plan, permit: Permit, op: OpId, is_automatic: bool) -> Run {
     let id = run_id(&plan);
     rehearsals::recall(&backends.settings.state_dir, &backends.settings.context, &mut plan);
     begin(backends, plan, permit, op, id, is_automatic, None)
 }
 
-/// Starts the run of a node that is a part of a roll; it goes on by itself until something is not green.
+/// Starts a node run within a roll. It runs in automatic mode until a step fails or warns.
 pub(super) fn begin_within(
     backends: Backends,
     plan: Plan,
@@ -89,12 +90,12 @@ fn begin(
     let cancel = CancellationToken::new();
     let target = backends.cluster.command_target();
     let driver = RunStart { backends, plan, permit, op, id: id.clone(), tell, of_roll };
-    // a roll begins runs in its own: the type must not contain itself
+    // Boxed because a roll starts nested runs, which would make the future's type recursive.
     tokio::spawn(target.scope(driver.run(orders, is_automatic, cancel.clone()).boxed()));
     Run { id, commands, events, cancel }
 }
 
-/// `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`
+/// Generates a run ID of the form `KIND-NODE-YYYYMMDDTHHMMSS-xxxx`.
 pub(super) fn run_id(plan: &Plan) -> RunId {
     let time = jiff::Timestamp::from_millisecond(now().0)
         .map_or_else(|_| "0".to_owned(), |at| at.strftime("%Y%m%dT%H%M%S").to_string());
@@ -112,10 +113,10 @@ pub(super) fn run_id_prefix(plan: &Plan) -> String {
     format!("{}-{object}-", plan.kind)
 }
 
-/// The first line of a journal, or of another process in it.
+/// Builds the header that each process writes to the journal when it starts or takes over a run.
 fn header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit) -> journal::JournalHeader {
     let settings = &backends.settings;
-    // the run that this one is a part of keeps the probes of all
+    // The parent run stores the probes for its node runs.
     let probes = if plan.parent.is_none() { backends.probes.by_hand() } else { Vec::new() };
     journal::JournalHeader {
         probes,
@@ -176,22 +177,25 @@ impl RunStart {
     }
 }
 
+/// The state machine that executes one run.
 pub(super) struct Driver {
     pub(super) shared: Arc<RunContext>,
     pub(super) orders: mpsc::Receiver<RunCommand>,
     pub(super) is_automatic: bool,
     pub(super) is_paused: bool,
-    /// An abort is carried out: another one adds nothing.
+    /// Whether an abort is in progress, in which case further aborts are ignored.
     is_undoing: bool,
-    /// A step of an action ended with a warning: unless it goes on by itself, the next change waits for a confirmation.
+    /// Whether a step ended with a warning. The next change then needs confirmation unless the run is in automatic
+    /// mode.
     is_doubtful: bool,
-    /// What is done about each step of the plan; the ones that are not in it are carried out.
+    /// How to treat each step when resuming. Steps without an entry run normally.
     course: Vec<OnResume>,
+    /// Whether a user confirmed the whole run outside the maintenance windows, which exempts it from them.
     is_by_hand: bool,
     window: Option<Opening>,
-    /// The probes; `None` = there are none.
+    /// The run's probes, if any are configured.
     pub(super) beside: Option<RunProbes>,
-    /// Their error budget was spent while a step ran: the next one says why it waits.
+    /// Why the error budget was exhausted during a step. The next step reports this as its reason for waiting.
     alarm: Option<String>,
     pub(super) cancel: CancellationToken,
     pub(super) state: Option<(RunState, bool)>,
@@ -220,7 +224,7 @@ impl Driver {
     async fn finish(mut self, end: RunState) {
         let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
         if let Some(words) = self.shared.heir().await {
-            // what it left is with whoever goes on with it
+            // The leftover changes now belong to whoever resumed the run.
             let text = taken(&words).line();
             self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
             let end =
@@ -257,7 +261,7 @@ impl Driver {
         RunState::Failed
     }
 
-    /// All steps of the plan, in order.
+    /// Runs all steps of the plan in order and returns the final state.
     async fn steps(&mut self) -> RunState {
         self.restore_stop_reason().await;
         self.look_at_window().await;
@@ -283,7 +287,7 @@ impl Driver {
                 index += 1;
                 continue;
             }
-            // what ended well in an earlier process was confirmed there
+            // A step that succeeded in an earlier process was already confirmed there.
             is_decided |= again == OnResume::Look;
             let decision = self.decision(index, std::mem::take(&mut is_decided)).await;
             match decision {
@@ -318,7 +322,7 @@ impl Driver {
         end
     }
 
-    /// A step that was decided about before needs no other word.
+    /// Decides whether to run a step, without prompting if it has already been confirmed.
     async fn decision(&mut self, index: usize, is_decided: bool) -> Decision {
         match is_decided {
             _ if self.shared.hand_over.is_cancelled() => Decision::Interrupt,
@@ -334,7 +338,8 @@ impl Driver {
         }
     }
 
-    /// How the roll stands after its turns: to go on with, or (an error) to end with.
+    /// Runs a roll's node runs. Returns `Ok` with the state so far if the remaining steps should run, or `Err` with the
+    /// final state.
     async fn after_turns(&mut self) -> Result<RunState, RunState> {
         if self.shared.hand_over.is_cancelled() {
             return Err(RunState::Interrupted);
@@ -359,8 +364,10 @@ impl Driver {
         }
     }
 
-    /// Warnings of a roll that its nodes meet again in their own runs (the forecast, when nobody is there to read it), or after
-    /// which only marks and the lock are given back.
+    /// Returns whether a warning from this roll step leaves automatic mode on.
+    ///
+    /// This applies to the forecast of an unattended roll, which each node run repeats, and to steps followed only by
+    /// cleanup of the taints and the lock.
     fn is_told_only(&self, index: usize) -> bool {
         let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
         let kind = self.shared.plan.steps.get(index).map(|step| step.kind);
@@ -372,11 +379,13 @@ impl Driver {
             }
     }
 
-    /// Whether the steps of this run wait for a confirmation each; for single actions the dialog was the confirmation.
+    /// Returns whether each step needs its own confirmation. For single actions, the initial dialog is the
+    /// confirmation.
     fn asks(&self) -> bool {
         self.shared.plan.kind.rules().goes_in_steps || self.shared.plan.parent.is_some()
     }
 
+    /// Emits a state event if the state or the automatic mode has changed.
     pub(super) async fn enter(&mut self, state: RunState) {
         let now = (state, self.is_automatic);
         if self.state != Some(now) {
@@ -386,8 +395,9 @@ impl Driver {
         }
     }
 
+    /// Ends a step with `outcome` without running it.
     pub(super) async fn pass_over(&mut self, step: usize, outcome: Outcome) {
-        // the next step waits anew: whoever listens has to hear of it although the state is the same
+        // Force a state event, so that listeners see the next step waiting even though the state is unchanged.
         self.state = None;
         self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms: 0 }).await;
     }

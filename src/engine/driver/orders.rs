@@ -1,4 +1,4 @@
-//! What the engineer decides: the confirmation before a step, the decision after a failure, and orders in between.
+//! Handles user commands: confirmation before a step, the decision after a failure, and commands at any other time.
 
 use super::Driver;
 use crate::backend::clock::now;
@@ -8,28 +8,30 @@ use crate::domain::run::{RunChange, RunCommand, RunState};
 use crate::domain::time::spoken;
 use std::time::Duration;
 
-/// What to do with the step that waits, or that failed.
+/// The decision on a step that is waiting or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
     Go,
     LeaveOut,
     Abort,
+    /// The command channel was closed, so the run ends as it is.
     Leave,
     Interrupt,
 }
 
 impl Driver {
-    /// Whether a step begins only when somebody says so.
+    /// Returns whether a step must be confirmed before it starts.
     fn waits_for_a_word(&self, kind: Option<StepKind>) -> bool {
         let is_doubtful = self.is_doubtful && kind.is_some_and(StepKind::changes);
-        // the undo of a turn is part of its roll's, which was confirmed
+        // Undoing a node run is part of the roll's undo, which is already confirmed.
         let asks =
             if self.is_undoing { self.shared.plan.parent.is_none() } else { self.asks() || is_doubtful };
-        // what is done by hand, nobody else can say to be done
+        // Only the user can confirm that a manual step is done.
         kind == Some(StepKind::ByHand)
             || !kind.is_some_and(StepKind::follows) && (self.is_paused || (asks && !self.is_automatic))
     }
 
+    /// Applies pending commands, then waits for confirmation of step `index` if it needs one.
     pub(super) async fn before(&mut self, index: usize) -> Decision {
         loop {
             let order = match self.orders.try_recv() {
@@ -91,6 +93,7 @@ impl Driver {
         }
     }
 
+    /// Turns off automatic mode and waits for the user to retry, skip or abort a failed step.
     pub(super) async fn after_failure(&mut self, index: usize) -> Decision {
         self.is_automatic = false;
         self.enter(RunState::Failed).await;
@@ -110,7 +113,7 @@ impl Driver {
         }
     }
 
-    /// Orders that do not move the run on; the ones that mean nothing here are not heard.
+    /// Handles a command that does not advance the run, ignoring any that do not apply.
     pub(super) async fn aside(&mut self, index: usize, order: RunCommand) {
         match order {
             RunCommand::Skip => {
@@ -126,7 +129,7 @@ impl Driver {
         }
     }
 
-    /// The next order that is not too little for the step.
+    /// Receives the next command, rejecting confirmations that do not meet the step's requirements.
     async fn enough(&mut self, index: usize) -> Result<RunCommand, Decision> {
         loop {
             let order = self.order().await?;
@@ -137,7 +140,7 @@ impl Driver {
         }
     }
 
-    /// Why a step does not begin at this word: it comes too early, or the name was not typed.
+    /// Returns why `command` cannot start the step: it is too early, or the required name was not typed.
     fn too_little(&self, index: usize, order: &RunCommand) -> Option<String> {
         let begins =
             matches!(order, RunCommand::Confirm(_) | RunCommand::Named { .. } | RunCommand::Automatic);
@@ -166,13 +169,14 @@ impl Driver {
         Some(self.shared.events.view()?.steps.get(index)?.step.clone())
     }
 
+    /// Records `command` as a decision and returns `decision`.
     pub(in crate::engine) async fn decided<T>(&self, step: usize, order: RunCommand, decision: T) -> T {
         let by = self.shared.backends.settings.holder.clone();
         self.shared.events.emit(RunChange::Decided { step, order, by }).await;
         decision
     }
 
-    /// Takes a gate for open that was read and is not, when it is one that can be accepted and there is a reason.
+    /// Overrides a failed check, provided that it can be overridden and `reason` is not blank.
     pub(in crate::engine) async fn accept(&mut self, index: usize, gate: GateId, reason: String) {
         let Some(view) = self.shared.events.view() else { return };
         let found = view.findings().filter(|(_, gates)| gates.iter().any(|read| read.name == gate));
@@ -188,12 +192,13 @@ impl Driver {
         }
     }
 
+    /// Sets the settle time and records the decision.
     pub(super) async fn settle(&mut self, index: usize, quiet: Duration) {
         self.shared.settle.send_replace(quiet);
         self.decided(index, RunCommand::Settle(quiet), ()).await;
     }
 
-    /// The next order; an error = nobody can give one any more, or the run is interrupted.
+    /// Receives the next command. Fails if the channel is closed or the run is interrupted.
     async fn order(&mut self) -> Result<RunCommand, Decision> {
         tokio::select! {
             biased;
@@ -203,7 +208,7 @@ impl Driver {
         }
     }
 
-    /// Says no, and in which state the run still is: whoever asks the engineer then asks again.
+    /// Rejects a command with a warning and re-emits the current state, so that the front end prompts again.
     async fn refuse(&mut self, index: usize, text: String) {
         self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
         if let Some((state, _)) = self.state.take() {
@@ -211,12 +216,14 @@ impl Driver {
         }
     }
 
+    /// Turns off automatic mode and pauses the run before its next step.
     pub(in crate::engine) async fn pause(&mut self, index: usize) {
         self.is_automatic = false;
         self.is_paused = true;
         self.decided(index, RunCommand::Pause, ()).await;
     }
 
+    /// Turns on automatic mode, clearing any pause and probe alarm.
     pub(in crate::engine) async fn go_on(&mut self, index: usize) {
         self.is_automatic = true;
         self.is_paused = false;

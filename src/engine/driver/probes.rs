@@ -1,5 +1,5 @@
-//! The probes beside a run: their baseline before anything is touched, and the end of the automatic mode when their error
-//! budget is spent.
+//! Takes the probes' baseline before a run changes anything, and turns off automatic mode when their error budget is
+//! exhausted.
 
 use super::Driver;
 use super::beside::RunProbes;
@@ -9,7 +9,7 @@ use crate::domain::probe::{Moment, longer};
 use crate::domain::run::{RunChange, RunCommand, RunView};
 use crate::engine::probe::Baselines;
 
-/// Waits until the error budget is spent; for ever where there are no probes.
+/// Waits until the error budget is exhausted. Never completes if there are no probes.
 pub(in crate::engine) async fn alarm(beside: &mut Option<RunProbes>) -> String {
     match beside {
         Some(beside) => beside.alarm().await,
@@ -18,7 +18,8 @@ pub(in crate::engine) async fn alarm(beside: &mut Option<RunProbes>) -> String {
 }
 
 impl Driver {
-    /// Takes the baseline, unless it is known; a probe that fails already ends the automatic mode before it begins.
+    /// Starts the probes and measures any baseline that is not yet known. A probe that is already failing turns off
+    /// automatic mode from the start.
     pub(super) async fn measure(&mut self, known: &Baselines) {
         if self.shared.plan.kind == Kind::Unlock {
             return;
@@ -38,8 +39,10 @@ impl Driver {
         }
     }
 
-    /// Probes that were asked in an earlier process of this run, and are not any more: one whose address may hold a secret is not
-    /// kept, and one may have left the configuration.
+    /// Warns about probes that an earlier process of this run used but this one lacks.
+    ///
+    /// A probe whose address may contain a secret is not stored, and a probe may have been removed from the
+    /// configuration.
     async fn tell_lost(&self, known: &Baselines) {
         let names = self.shared.backends.probes.names();
         let lost: Vec<&str> =
@@ -51,12 +54,13 @@ impl Driver {
         }
     }
 
+    /// Returns whether the probes' error budget is currently exhausted.
     pub(in crate::engine) fn is_alarmed(&self) -> bool {
         self.beside.as_ref().is_some_and(|beside| beside.trouble().is_some())
     }
 
     async fn account(&self, moment: Moment) {
-        // the run that this one is a part of tells of the beginning and the end
+        // The parent run records the readings at the start and the end.
         let is_told = moment == Moment::Spent || self.shared.plan.parent.is_none();
         if let Some(beside) = self.beside.as_ref().filter(|_| is_told) {
             let probes = beside.account(moment);
@@ -64,7 +68,7 @@ impl Driver {
         }
     }
 
-    /// The error budget was spent while a step runs: the step goes on to its end, the next one waits.
+    /// Handles the error budget running out during a step. The step finishes, and the next one waits.
     pub(in crate::engine) async fn alarmed(&mut self, index: usize, why: String) {
         self.account(Moment::Spent).await;
         if let Some(words) = self.advice(index) {
@@ -73,7 +77,7 @@ impl Driver {
         if self.goes_on() {
             self.is_automatic = false;
             self.held(index, &why).await;
-            // the state is the same, the automatic mode is not
+            // Publish the change of automatic mode, although the state is unchanged.
             self.enter(crate::domain::run::RunState::Running).await;
         } else {
             let text = format!("{why}; the automatic mode is off");
@@ -106,21 +110,21 @@ impl Driver {
         self.is_automatic || by_flag || !self.asks()
     }
 
-    /// Whether the probes have a say before a step: not over what waits for a reboot that was asked for, nor over what only
-    /// looks, or gives back, at the end.
+    /// Returns whether the probes can delay a step. They do not delay the wait for a requested reboot, or the final
+    /// steps that only observe or release.
     fn heeds_probes(&self, index: usize) -> bool {
         let Some(kind) = self.shared.plan.steps.get(index).map(|step| step.kind) else { return false };
         let is_let = kind.follows() || matches!(kind, StepKind::Settle | StepKind::Unlock);
         !self.is_undoing && !is_let && (self.asks() || kind.changes())
     }
 
-    /// Why a step that would begin by itself waits: the application is slow. That ends nothing.
+    /// Returns why a step that would start automatically must wait for a slow application. Automatic mode stays on.
     pub(in crate::engine) fn slowness(&self, index: usize) -> Option<String> {
         let is_heeded = self.heeds_probes(index) && !self.is_paused && self.goes_on();
         self.beside.as_ref().filter(|_| is_heeded)?.probes().slow().borrow().clone()
     }
 
-    /// Waits until the application is as fast as before; an order that comes first is given back.
+    /// Waits until the application's latency recovers. Returns a command if one arrives first.
     pub(super) async fn outwait(&mut self, index: usize) -> Option<RunCommand> {
         let why = self.slowness(index)?;
         let mut slow = self.beside.as_ref()?.probes().slow();
@@ -139,7 +143,7 @@ impl Driver {
         order
     }
 
-    /// Ends the automatic mode before a step, because of the probes; `true` = it did.
+    /// Turns off automatic mode before a step if the probes require it, and returns whether it did.
     pub(in crate::engine) async fn hold_by_probes(&mut self, index: usize) -> bool {
         if !self.heeds_probes(index) {
             return false;
@@ -158,7 +162,7 @@ impl Driver {
         true
     }
 
-    /// Why the automatic mode may not begin now.
+    /// Returns why automatic mode cannot be turned on now, if it cannot.
     pub(in crate::engine) async fn closed(&mut self, index: usize) -> Option<String> {
         if let Some(why) = self.shut(index).await {
             return Some(why);
@@ -167,6 +171,7 @@ impl Driver {
         Some(why)
     }
 
+    /// Records the final probe readings and stops the probes.
     pub(super) async fn judge_probes(&mut self) {
         self.account(Moment::End).await;
         self.beside = None;

@@ -1,7 +1,7 @@
-//! Going on with a run that another process left, and putting back what it left changed.
+//! Resumes or undoes a run that another process left unfinished.
 //!
-//! The same journal goes on, under the same run id: its lock and its cordon are ours, because they carry that id. At most one
-//! process has a journal, so that no two can drive one run.
+//! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process. Only one
+//! process can hold a journal open, so two processes never drive the same run.
 
 use super::imported::{distrust, open_with_settings, verified_plan};
 use super::{Driver, Run, header};
@@ -26,9 +26,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The nodes must be readable within this time; a control plane may be on its way back.
+/// How long to wait for the API server, which may be restarting.
 const PATIENCE: Duration = Duration::from_mins(2);
 
+/// Resumes the run in `record`. Fails if its journal cannot be opened or the run cannot be resumed here.
 pub fn resume(
     backends: Backends,
     record: &Record,
@@ -40,7 +41,7 @@ pub fn resume(
     take_over(backends, record, permit, op, ways)
 }
 
-/// The run of a node within its roll: it goes on by itself, or is put back.
+/// Takes over a node run within its roll, either to resume it in automatic mode or to undo it.
 pub(in crate::engine) fn take_over_within(
     backends: Backends,
     record: &Record,
@@ -58,14 +59,14 @@ pub(in crate::engine) fn take_over_within(
     )
 }
 
-/// How a run is taken over.
+/// Options for taking over a run.
 struct TakeoverWays {
     is_automatic: bool,
     aborts: bool,
     of_roll: Option<RollContext>,
 }
 
-/// Puts back what such a run left changed; each step of that waits for its confirmation unless it is automatic.
+/// Undoes the changes of an unfinished run. Each step waits for confirmation unless `is_automatic` is set.
 pub fn put_back(
     backends: Backends,
     record: &Record,
@@ -76,7 +77,7 @@ pub fn put_back(
     take_over(backends, record, permit, op, TakeoverWays { is_automatic, aborts: true, of_roll: None })
 }
 
-/// Why a run cannot be gone on with, or put back, here.
+/// Checks that the run can be resumed here, or aborted if `aborts` is set.
 pub fn may_take_over(record: &Record, settings: &Settings, aborts: bool) -> Result<(), Report> {
     deny_part_of_roll(record, settings)?;
     may_be_taken(record, settings, aborts)
@@ -181,7 +182,7 @@ fn hold_to(shared: &RunContext, record: &Record, view: &RunView) {
         match &event.change {
             RunChange::Decided { order: RunCommand::Accept { step, gate, reason }, .. } => {
                 if let Some(step) = view.steps.get(*step) {
-                    // one that this version does not let be accepted any more is read again
+                    // If this version no longer allows overriding the check, it is evaluated again.
                     let _ = shared.accepted.add(gate, step.step.kind, reason);
                 }
             }
@@ -215,7 +216,7 @@ impl Driver {
         if self.cancel.is_cancelled() { RunState::Interrupted } else { RunState::Failed }
     }
 
-    /// The lock that an earlier process of this run had is ours before anything is changed.
+    /// Reacquires the lock that an earlier process of this run held, before anything is changed.
     async fn take_lock(&self) -> Result<(), Report> {
         let plan = &self.shared.plan;
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
@@ -232,7 +233,7 @@ impl Driver {
     }
 
     async fn same_nodes(&self) -> Result<(), Report> {
-        // in a roll the run of each node looks at its own
+        // In a roll, each node run verifies its own node.
         if self.shared.plan.kind.rules().may_replace_nodes {
             return Ok(());
         }
@@ -254,7 +255,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The uid of a node; the API may be away while a control plane comes back.
+    /// Fetches a node's UID, retrying transient errors because the control plane may be restarting.
     async fn read(&self, node: &NodeName) -> Result<String, Error> {
         let end = Instant::now() + PATIENCE;
         let mut tries = 0;

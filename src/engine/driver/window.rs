@@ -1,4 +1,4 @@
-//! The maintenance window: outside of it, nothing that changes something begins without somebody who says so.
+//! Enforces maintenance windows. Outside a window, a step that makes changes starts only after a user confirms it.
 
 use super::Driver;
 use crate::backend::clock::now;
@@ -8,20 +8,23 @@ use crate::domain::time::brief;
 use crate::domain::window::Opening;
 use std::time::Duration;
 
+/// Divisor for the safety margin that is added to duration estimates.
 const MARGIN: u32 = 4;
 
 impl Driver {
-    /// Looks at the clock at the beginning. A drain that a person confirms outside of the windows is by hand as a whole,
-    /// as there is nobody at its single steps.
+    /// Evaluates the window at the start of the run.
+    ///
+    /// A drain that a user confirms outside the windows is exempt as a whole, because its steps are not confirmed
+    /// individually.
     pub(super) async fn look_at_window(&mut self) {
         let opening = self.opening().await;
         let is_by_person = !matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
-        // the run of a node was confirmed as a whole with its turn
+        // A node run is confirmed as a whole when the roll starts it.
         let is_whole = !self.asks() || self.shared.plan.parent.is_some();
         self.is_by_hand = is_by_person && is_whole && !opening.is_open();
     }
 
-    /// How the window is now; told when it is another than before.
+    /// Returns the current state of the window, emitting an event if it has changed.
     async fn opening(&mut self) -> Opening {
         let opening = self.shared.backends.settings.timing.windows.at(now());
         if opening != Opening::Always && self.window.as_ref() != Some(&opening) {
@@ -31,13 +34,14 @@ impl Driver {
         opening
     }
 
-    /// Whether nobody is asked before the steps: automatic, or confirmed beforehand by a flag.
+    /// Returns whether the run is subject to the windows and proceeds without prompts, in automatic mode or confirmed
+    /// by a flag.
     fn is_alone(&self) -> bool {
         let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
         self.shared.plan.kind.rules().heeds_windows && !self.is_by_hand && (self.is_automatic || is_by_flag)
     }
 
-    /// Why the step may not begin by itself now.
+    /// Returns why the window prevents the step from starting automatically, if it does.
     pub(in crate::engine) async fn shut(&mut self, index: usize) -> Option<String> {
         if !self.shared.plan.steps.get(index).is_some_and(|step| step.kind.changes()) {
             return None;
@@ -46,8 +50,9 @@ impl Driver {
         (!opening.is_open()).then(|| opening.words())
     }
 
-    /// Ends the automatic mode before something that takes so long that it would not end while the window is open; `true` = it
-    /// did. `takes` says how long, and on what that rests.
+    /// Turns off automatic mode if an operation would not finish before the window closes, and returns whether it did.
+    ///
+    /// `duration` is the expected duration, and `estimate` describes it along with its basis.
     pub(in crate::engine) async fn hold_for_end(
         &mut self,
         index: usize,
@@ -59,7 +64,7 @@ impl Driver {
         }
         let Opening::Open(closes) = self.opening().await else { return false };
         let at = now();
-        // no two take the same time
+        // Add a margin, because durations vary.
         if at.plus(span + span / MARGIN) <= closes.at {
             return false;
         }
@@ -74,9 +79,9 @@ impl Driver {
         true
     }
 
-    /// Ends the automatic mode before a step that may not begin by itself; `true` = it did.
+    /// Turns off automatic mode if the window prevents the step from starting, and returns whether it did.
     pub(in crate::engine) async fn hold(&mut self, index: usize) -> bool {
-        // putting back is no change that could wait for the next night
+        // An undo cannot wait for the next window.
         if self.is_undoing || !self.is_alone() {
             return false;
         }

@@ -1,4 +1,4 @@
-//! The applications beside what the cluster itself stands on.
+//! Checks the health of applications other than the cluster's own critical components.
 
 use super::pods::is_critical;
 use super::{GateInput, Judged, judged};
@@ -9,10 +9,10 @@ use crate::domain::text::count;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A pod that is not Ready for less time just starts, unless it says what keeps it.
+/// A pod that has been unready for less than this is assumed to be starting, unless it reports a waiting reason.
 pub(super) const STARTS: Duration = Duration::from_mins(2);
 
-/// Every application has as many Ready pods as it wants. Pods of the system have a gate of their own.
+/// Checks that every application has its desired number of Ready pods. System pods have their own check.
 pub(super) fn applications(scene: &GateInput) -> Judged {
     let pods = scene.pods()?;
     let mut apps: BTreeMap<Application, AppPods<'_>> = by_app(pods.all());

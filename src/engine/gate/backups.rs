@@ -1,11 +1,11 @@
-//! Whether the backups of etcd that the cluster makes by itself are fresh.
+//! Checks that the cluster's scheduled etcd backups are recent.
 
 use super::{GateInput, Judged, judged, needless};
 use crate::domain::etcd::scheduled::{ScheduledBackup, newest};
 use crate::domain::gate::Offender;
 
-/// The newest scheduled backup that succeeded is no older than the configuration allows. Where it names no age, what is
-/// known is told and nothing is demanded.
+/// Checks that the newest successful scheduled backup is within the configured maximum age. Without a maximum age, only
+/// reports what is known.
 pub(super) fn backups(scene: &GateInput) -> Judged {
     let limit = scene.settings.backup.max_age;
     let backups = match (&scene.backups, limit) {
@@ -39,7 +39,7 @@ fn hint(backup: &ScheduledBackup) -> String {
     if backup.kind != "CronJob" {
         return LOG.to_owned();
     }
-    // a Job's name has 63 characters at most
+    // Job names are limited to 63 characters.
     let job: String = backup.name.chars().take(50).collect();
     let create = crate::cmd!(
         "kubectl -n {} create job --from=cronjob/{} {}-by-hand",

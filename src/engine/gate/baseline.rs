@@ -1,7 +1,7 @@
-//! What a reading finds out of order before anything is touched, and whom that excuses later.
+//! Records the problems that exist before a run, so that later checks can ignore them.
 //!
-//! It holds as little as it can: a pod of a DaemonSet that failed on one node excuses no pod on another node, and one
-//! failing pod of a Deployment excuses one.
+//! The baseline is as narrow as possible. A DaemonSet pod that failed on one node does not excuse one on another node,
+//! and each failing pod of a Deployment excuses only one pod.
 
 use super::GateInput;
 use super::pods::{is_critical, is_off, is_unplaced, whose};
@@ -12,7 +12,8 @@ use crate::domain::ids::NodeName;
 use crate::domain::pod::PodRow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often a node may stop being Ready within [`FLAP_SPAN`](super::world::FLAP_SPAN) and still be steady: a reboot is one.
+/// How often a node may become NotReady within the flap detection period and still count as stable. A reboot counts
+/// once.
 pub(super) const ONCE: u32 = 1;
 
 fn group(pod: &PodRow) -> String {
@@ -26,9 +27,9 @@ fn is_out_of_order(pod: &PodRow) -> bool {
     is_critical(pod) && (is_off(pod) || is_unplaced(pod))
 }
 
-/// Of a reading before anything is touched. What cannot be read excuses nothing.
+/// Builds the baseline from data gathered before any change. Data that could not be read excuses nothing.
 pub fn baseline_of(scene: &GateInput) -> Baseline {
-    // what was wrong on a node that is replaced excuses nothing on the new one
+    // Problems on a node that is being replaced do not carry over to its replacement.
     let lost = scene.lost().map(|row| &row.name);
     let stays = |node: Option<&NodeName>| node.is_none() || node != lost;
     let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -59,9 +60,10 @@ pub fn baseline_of(scene: &GateInput) -> Baseline {
     }
 }
 
-/// Those of the pods that are not excused: the ones that were out of order themselves are, and as many others of their
-/// workload as have taken the place of one that is gone by now (`all` are the pods that there are). One that has recovered
-/// excuses no other.
+/// Returns the pods in `failing` that the baseline does not excuse.
+///
+/// A pod is excused if it was already failing, or if it replaces a failing pod of the same workload that is no longer
+/// in `all`. A pod that has recovered excuses no other.
 pub(super) fn blamed<'a>(baseline: &Baseline, off: &[&'a PodRow], all: &Pods) -> Vec<&'a PodRow> {
     let mut groups: BTreeMap<String, Vec<&'a PodRow>> = BTreeMap::new();
     for pod in off.iter().filter(|pod| !baseline.owners.contains(&whose(pod))) {

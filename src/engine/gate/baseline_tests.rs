@@ -1,4 +1,4 @@
-//! What was not in order before is kept apart, and nothing else is: pods, workers, nodes that come and go.
+//! Tests that checks ignore pre-existing problems with pods, workers and flapping nodes, and nothing else.
 
 use super::tests::{NOW, back, before, only_closed, pod, set, set_pods};
 use super::*;
@@ -31,7 +31,7 @@ fn with(mut scene: GateInput, pods: Vec<PodRow>) -> GateInput {
     scene
 }
 
-/// The return of cp-2 after a beginning with these pods.
+/// Builds the input for the return of cp-2, with `first` as the pods at the start of the run.
 fn after(first: Vec<PodRow>, now: Vec<PodRow>) -> GateInput {
     let baseline = baseline_of(&with(back(before()), first));
     with(back(Checkpoint { baseline, ..before() }), now)
@@ -46,10 +46,10 @@ fn blamed(scene: &GateInput) -> Vec<String> {
 fn exactly_what_is_new_is_named() {
     let first = || vec![dns("dns-a", false), dns("dns-b", true), proxy("worker-1", false)];
     assert!(blamed(&after(first(), first())).is_empty(), "as before");
-    // the failing pod was replaced by another that fails: still one
+    // The failing pod was replaced by another failing pod, so there is still only one.
     let replaced = vec![dns("dns-c", false), dns("dns-b", true), proxy("worker-1", false)];
     assert!(blamed(&after(first(), replaced)).is_empty());
-    // a second one of the same workload is new, and so is the same DaemonSet's pod on another node
+    // A second failure in the same workload is new, as is the same DaemonSet failing on another node.
     let more = vec![dns("dns-a", false), dns("dns-b", false), proxy("worker-1", false), proxy("cp-3", false)];
     assert_eq!(blamed(&after(first(), more)), ["kube-system/proxy-cp-3-false", "kube-system/dns-b"]);
 }
@@ -89,7 +89,7 @@ fn workers_that_were_away_before_are_kept_apart_and_others_are_not() {
     set(&mut new, "worker-1", gone);
     let (name, _, words) = only_closed(&new);
     assert_eq!((name.as_str(), words.as_str()), ("workers", "worker-1 is not Ready"));
-    // in the same roll, on purpose
+    // The same roll took this node down on purpose.
     let ReadingPurpose::Return { checkpoint, .. } = new.purpose.clone() else { panic!("a return") };
     new.purpose =
         ReadingPurpose::Return { checkpoint, steady: None, beside: BTreeSet::from(["worker-1".into()]) };
@@ -139,11 +139,11 @@ fn how_often_a_node_went_is_counted_from_the_beginning() {
     let (name, _, words) = only_closed(&now(7));
     assert_eq!(name, "steady");
     assert!(words.contains("is unstable: it was not Ready 2 times since the beginning"), "{words}");
-    // Ready for two minutes: the run goes on
+    // A node that has been Ready for two minutes passes.
     let last = Stamp(NOW.0 - 120_000);
     let calm = [("worker-1".into(), NotReadyCount { total: 7, recent: 3, last })];
     assert!(closed(&judge(&GateInput { flaps: Some(Ok(calm.into())), ..now(7) })).is_empty());
-    // one that came and went before is nobody's doing
+    // A node that was already flapping is ignored.
     let unsteady = baseline_of(&at(back(before()), 5, 4));
     assert_eq!(unsteady.words(), ["worker-1 is unstable"]);
     assert!(closed(&judge(&at(back(Checkpoint { baseline: unsteady, ..before() }), 30, 9))).is_empty());

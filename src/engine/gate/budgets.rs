@@ -1,4 +1,4 @@
-//! Disruption budgets that no drain gets past.
+//! Detects PodDisruptionBudgets that would block any drain.
 
 use super::{GateInput, Judged, judged};
 use crate::domain::budget::{BudgetRow, UnhealthyPolicy, overlaps};
@@ -10,10 +10,10 @@ use crate::domain::pod::PodRow;
 use crate::domain::text::count;
 use std::collections::BTreeSet;
 
-/// No budget forbids every disruption, none is broken already, and no pod is under two.
+/// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
 ///
-/// A budget that merely has no room now (an eviction is under way, a rollout goes on) is no finding: waiting helps. One whose
-/// pod no node takes is. One that an operator keeps, and releases by itself once a node is drained, is as it should be.
+/// A PDB that only temporarily allows no disruptions, as during an eviction or a rollout, passes because waiting helps.
+/// It fails if one of its pods is unschedulable. A PDB that an operator relaxes on its own during a drain also passes.
 pub(super) fn budgets(scene: &GateInput) -> Judged {
     let (budgets, pods) = (scene.cluster.knowing(KeptTable::Budgets)?.budgets(), scene.pods()?);
     let mut offenders: Vec<Offender> =
@@ -75,13 +75,14 @@ fn blocked(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
     )
 }
 
-/// A pod that no node takes, of a budget without room: waiting does not help it.
+/// Returns an unschedulable pod of a PDB that allows no disruptions. Waiting does not help in that case.
 fn unplaced<'a>(budget: &BudgetRow, mut pods: impl Iterator<Item = &'a PodRow>) -> Option<&'a str> {
     let is_full = budget.is_current() && budget.allowed == 0 && budget.disrupted.is_empty();
     pods.find(|pod| pod.unplaced().is_some()).filter(|_| is_full).map(|pod| pod.key.name.as_str())
 }
 
-/// Fewer are healthy than it needs, so that not even those that are not Ready may go; with `AlwaysAllow` they may.
+/// Returns whether the PDB has fewer healthy pods than it requires, so that even unready pods cannot be evicted.
+/// `AlwaysAllow` lifts that restriction.
 fn is_broken(budget: &BudgetRow) -> bool {
     budget.is_current()
         && budget.allowed == 0

@@ -1,4 +1,4 @@
-//! The API servers and their leaders, and our rights.
+//! Checks the API servers, the control plane's leader leases and the user's RBAC permissions.
 
 use super::scene::absent;
 use super::{GateInput, Judged, judged, needless};
@@ -9,11 +9,11 @@ use crate::domain::report::FailureKind;
 use crate::domain::text::count;
 use crate::domain::time::brief;
 
-/// Every API server says by its own endpoint that it is ready.
+/// Checks that every API server reports ready on its own endpoint.
 ///
-/// One that cannot be reached from here is named, and passes only by the word of another witness: its kubelet asks the
-/// same `/readyz` of it every second (kubeadm's readiness probe of the static pod). A managed control plane names
-/// servers that nobody but its provider can reach: there the one address that answers is all that can be asked.
+/// A server that is unreachable from here is listed, and passes only if its kubelet reports the pod Ready. The kubelet
+/// probes the same `/readyz` every second (kubeadm's readiness probe for the static pod). A managed control plane lists
+/// servers that only its provider can reach, so there the one responding address is sufficient.
 pub(super) fn api(scene: &GateInput) -> Judged {
     let endpoints = scene.endpoints.as_ref().map_err(Clone::clone)?;
     let (mut ready, mut offenders, mut silent) = (Vec::new(), Vec::new(), Vec::new());
@@ -43,7 +43,7 @@ pub(super) fn api(scene: &GateInput) -> Judged {
             .push_str(&format!("; managed by others, and not to be asked one by one: {}", silent.join(", ")));
         silent.clear();
     }
-    // where the one address that answers is one of those listed, that one has been asked
+    // If only one server is listed and the only probed address is ready, they are the same server.
     if let ([_], [only]) = (listed, endpoints.as_slice())
         && only.1.is_ok()
     {
@@ -64,6 +64,7 @@ pub(super) fn api(scene: &GateInput) -> Judged {
     judged(offenders, evidence)
 }
 
+/// Returns whether `address` belongs to the node that is being replaced.
 pub(super) fn is_of_lost(scene: &GateInput, address: &str) -> bool {
     let lost = scene.lost().map(|row| &row.name);
     lost.is_some() && host_of(scene, address).map(|row| &row.name) == lost
@@ -85,8 +86,8 @@ fn is_vouched_for(scene: &GateInput, address: &str) -> bool {
         })
 }
 
-/// The Service `kubernetes` has exactly one address per control-plane node: a missing one takes no traffic, a stale one
-/// takes traffic to nowhere.
+/// Checks that the `kubernetes` Service has exactly one address per control-plane node. A missing server receives no
+/// traffic, and a stale address drops it.
 pub(super) fn endpoints(scene: &GateInput) -> Judged {
     let masters = scene.control_planes().ok_or_else(|| absent("the nodes are unknown"))?;
     if masters.is_empty() {
@@ -125,10 +126,10 @@ pub(super) fn endpoints(scene: &GateInput) -> Judged {
     judged(offenders, String::new())
 }
 
-/// The controller manager and the scheduler have leaders that renew their leases.
+/// Checks that the controller manager and the scheduler have leaders that renew their leases.
 ///
-/// A leader renews every 2 s and gives up after 10 (`leader-elect-retry-period`, `-renew-deadline`); a lease that is
-/// older than its own duration (15 s) is one that nobody keeps.
+/// A leader renews every 2s and gives up after 10s (`leader-elect-retry-period`, `leader-elect-renew-deadline`). A
+/// lease that is older than its own duration (15s) has no active holder.
 pub(super) fn leaders(scene: &GateInput) -> Judged {
     let masters = scene.control_planes().ok_or_else(|| absent("the nodes are unknown"))?;
     if masters.is_empty() {
@@ -145,7 +146,7 @@ pub(super) fn leaders(scene: &GateInput) -> Judged {
     let offenders: Vec<Offender> = leaders.iter().filter_map(|leader| stale(scene, leader)).collect();
     let mut led: Vec<String> =
         leaders.iter().map(|leader| format!("{} by {}", leader.component, short(&leader.holder))).collect();
-    // a lease that never was is no leader that was lost: this distribution elects its leaders in another way, or none
+    // A lease that never existed is not a lost leader. The distribution elects leaders differently or not at all.
     if !missing.is_empty() {
         led.push(format!(
             "no namespace has a lease of {}: whether it works is told by its pods alone",
@@ -155,7 +156,7 @@ pub(super) fn leaders(scene: &GateInput) -> Judged {
     judged(offenders, led.join(", "))
 }
 
-/// `cp-1_1c7f…` is `cp-1`.
+/// Returns the node name in a holder identity, such as `cp-1` for `cp-1_1c7f…`.
 fn short(holder: &str) -> &str {
     holder.split_once('_').map_or(holder, |(node, _)| node)
 }
@@ -175,6 +176,7 @@ fn stale(scene: &GateInput, leader: &Leader) -> Option<Offender> {
     Some(if leader.holder.is_empty() { offender } else { offender.of(short(&leader.holder)) })
 }
 
+/// Checks that the user has every required RBAC permission.
 pub(super) fn rights(scene: &GateInput) -> Judged {
     let mut offenders = Vec::new();
     for right in &scene.rights {

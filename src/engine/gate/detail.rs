@@ -1,7 +1,7 @@
-//! What is told of an offender beside what is wrong with it: the last Event about it, and the last line of its log.
+//! Adds the latest Event and the last log line to the offenders of a check.
 //!
-//! Asked only for what keeps a gate closed, for a few of them, and not again for a while; what does not answer at once is
-//! left out. Nothing is judged by it.
+//! Details are fetched only for checks that did not pass and only for a few offenders, and they are cached briefly.
+//! Slow responses are skipped. Details never affect a verdict.
 
 use crate::backend::kube::Cluster;
 use crate::domain::gate::{Gate, Offender};
@@ -22,7 +22,7 @@ struct PodEvidence {
     log: Option<String>,
 }
 
-/// Remembers what was told, while the same gates are read again and again.
+/// Caches offender details while the same checks are evaluated repeatedly.
 #[derive(Debug, Default)]
 pub struct Details {
     known: BTreeMap<DetailKey, (Instant, PodEvidence)>,
@@ -37,7 +37,7 @@ fn is_object(offender: &Offender) -> bool {
 }
 
 impl Details {
-    /// Adds event and log line to the offenders of gates that are not open.
+    /// Fills in the Event and log line for offenders of checks that did not pass.
     pub async fn add(&mut self, cluster: &Cluster, gates: &mut [Gate]) {
         let closed = || gates.iter().filter(|gate| !gate.verdict.is_open()).flat_map(|gate| &gate.offenders);
         let mut asked: Vec<Offender> = Vec::new();

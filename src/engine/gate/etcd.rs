@@ -1,4 +1,5 @@
-//! etcd: quorum without the node, health on two samples, a read through the others, the member's return.
+//! The etcd checks: quorum without the node, health across two samples, a quorum read, the member's return, and
+//! keyspace hashes.
 
 use super::nospace;
 use super::scene::{Samples, absent};
@@ -12,6 +13,7 @@ use crate::domain::table::Table;
 use crate::domain::time::brief;
 use crate::engine::checkpoint::MemberBefore;
 
+/// Returns the latest etcd sample. Fails if etcd is not configured, could not be read, or has no known members.
 pub(super) fn view(scene: &GateInput) -> Result<&EtcdView, Report> {
     let samples = scene.etcd.as_ref().ok_or_else(|| absent("etcd is not configured"))?;
     let view = samples.second.as_ref().map_err(Clone::clone)?;
@@ -26,8 +28,10 @@ pub(super) fn view(scene: &GateInput) -> Result<&EtcdView, Report> {
     Ok(view)
 }
 
-/// For the check of the whole cluster: etcd is not to be reached, and no node of the cluster could host it (a managed
-/// control plane). Where there are control-plane nodes, an etcd that is not asked is unknown, never good.
+/// Returns whether cluster-wide checks skip etcd, because it is not configured and no node could host it (a managed
+/// control plane).
+///
+/// If there are control-plane nodes, an etcd that was not queried is unknown, never healthy.
 fn is_left_out(scene: &GateInput) -> bool {
     let has_masters = |nodes: &Table<NodeRow>| nodes.values().any(NodeRow::is_control_plane);
     scene.etcd.is_none()
@@ -35,21 +39,24 @@ fn is_left_out(scene: &GateInput) -> bool {
         && scene.nodes().is_ok_and(|nodes| !has_masters(nodes))
 }
 
-/// Every member is on another node, or at an endpoint that the configuration names: the node hosts no etcd.
+/// Returns whether the node hosts no etcd member, because each is on another node or at an endpoint named in the
+/// configuration.
 pub(super) fn hosts_none(scene: &GateInput, view: &EtcdView) -> bool {
     let Some(node) = &scene.node else { return false };
     let is_placed = |member: &MemberRow| member.node.is_some() && !is_adrift(scene, member);
     !view.is_host(node) && view.all_members().all(is_placed)
 }
 
-/// Known only by an address that no node answers to: it may be on a node that does not know this address of its own.
+/// Returns whether a member is known only by an address that matches no node. It may still run on a node that does not
+/// report that address.
 fn is_adrift(scene: &GateInput, member: &MemberRow) -> bool {
-    // the name of a node holds no colon, an address with its port does
+    // Node names cannot contain a colon, whereas an address with a port does.
     let is_node = |name| scene.nodes().is_ok_and(|nodes| nodes.contains_key(name));
     member.node.as_ref().is_some_and(|name| name.as_str().contains(':') && !is_node(name))
 }
 
-/// The node may host any of the members that are adrift: all of them have to be safe to lose, one at a time. `None` = none is.
+/// Checks that any one member can be lost, since the node may host any unmapped member. Returns `None` if all members
+/// are mapped.
 fn quorum_anyway(scene: &GateInput, view: &EtcdView) -> Option<(Vec<Offender>, String)> {
     let adrift: Vec<String> =
         view.members.iter().filter(|member| is_adrift(scene, member)).map(MemberRow::label).collect();
@@ -66,6 +73,7 @@ fn quorum_anyway(scene: &GateInput, view: &EtcdView) -> Option<(Vec<Offender>, S
     Some((offenders.into_iter().map(|offender| offender.hint(hint)).collect(), sum))
 }
 
+/// Checks that every etcd cluster keeps quorum without the node's member.
 pub(super) fn quorum(scene: &GateInput) -> Judged {
     if is_left_out(scene) {
         return needless("etcd is not configured");
@@ -101,7 +109,7 @@ pub(super) fn quorum(scene: &GateInput) -> Judged {
             quorum.needed()
         );
         if !quorum.may_lose(member) {
-            // all members are well, and there are too few to spare one
+            // All members are healthy, but there are too few to lose one.
             let is_accepted = accepts && is_planned(quorum);
             is_outage |= is_accepted;
             offenders.extend(if is_accepted { Vec::new() } else { lost(cluster, &sum) });
@@ -114,7 +122,7 @@ pub(super) fn quorum(scene: &GateInput) -> Judged {
     judged(offenders, sums.join("; "))
 }
 
-/// For the check of the whole cluster: each etcd can lose a member. One that has too few for it had so before a run too.
+/// Checks that every etcd cluster can lose a member. A cluster that is too small for that already was before the run.
 fn spare(scene: &GateInput, view: &EtcdView) -> Judged {
     let words = view.words().unwrap_or_default();
     let mut offenders = Vec::new();
@@ -137,12 +145,12 @@ fn spare(scene: &GateInput, view: &EtcdView) -> Judged {
     judged(offenders, words)
 }
 
-/// `main: ` where there is more than one cluster.
+/// Returns a prefix such as `main: ` if there are several etcd clusters.
 pub(super) fn prefix(view: &EtcdView) -> String {
     if view.name.is_empty() { String::new() } else { format!("{}: ", view.name) }
 }
 
-/// The voters that are missed, each with what that means; the cluster itself when none is ill.
+/// Returns an offender for each unhealthy voter, or one for the cluster if all voters are healthy.
 pub(super) fn lost(view: &EtcdView, sum: &str) -> Vec<Offender> {
     let ill = view.members.iter().filter(|member| !member.learner && !member.health.is_healthy());
     let missed = ill.filter(|member| !member.has_only_nospace());
@@ -164,6 +172,7 @@ const DIFFER: crate::domain::command::LazyText = crate::domain::command::LazyTex
 });
 const LOOK: &str = "etcdctl endpoint status --cluster -w table";
 
+/// Builds the offender for a member, with a hint on how to fix it.
 pub(super) fn about(member: &MemberRow, what: String) -> Offender {
     let offender = Offender::new("EtcdMember", member.label(), what)
         .since(member.status.as_ref().filter(|_| !member.speaks()).map(|status| status.at))
@@ -178,14 +187,15 @@ fn whole(view: &EtcdView, what: String) -> Offender {
     Offender::new("EtcdCluster", view.label(), what).hint(view.cure().unwrap_or_else(|| LOOK.to_owned()))
 }
 
-/// Before its reboot, what is wrong with the node's own member and concerns no other is no obstacle: it is the one that goes.
+/// Returns whether `member` is the one about to go down with the node. Problems that affect only that member do not
+/// fail the check.
 fn goes(scene: &GateInput, view: &EtcdView, member: &MemberRow) -> bool {
     let is_its_own = member.node.is_some() && member.node == scene.node && !member.learner;
     let goes = matches!(scene.purpose, ReadingPurpose::Before { .. } | ReadingPurpose::Loss { .. });
     is_its_own && view.alarms().is_empty() && goes
 }
 
-/// What is wrong with a member that concerns others too; all of it, unless it goes.
+/// Returns a member's problems. For the member that is going down, returns only those that also affect others.
 fn concerns(scene: &GateInput, view: &EtcdView, member: &MemberRow) -> Vec<String> {
     if goes(scene, view, member) {
         MemberRow { health: MemberHealth::Healthy, lag: None, ..member.clone() }.concerns()
@@ -194,6 +204,7 @@ fn concerns(scene: &GateInput, view: &EtcdView, member: &MemberRow) -> Vec<Strin
     }
 }
 
+/// Checks that all members are healthy and that the leader and term are stable across two samples.
 pub(super) fn healthy(scene: &GateInput) -> Judged {
     if is_left_out(scene) {
         return needless("etcd is not configured");
@@ -257,7 +268,8 @@ fn standing(scene: &GateInput, view: &EtcdView) -> String {
     })
 }
 
-/// Alarms of members that are listed no more: etcd keeps them, and refuses writes because of them.
+/// Returns offenders for alarms of members that no longer exist. etcd keeps such alarms and rejects writes because of
+/// them.
 fn alarms_of_nobody(view: &EtcdView) -> Vec<Offender> {
     let is_listed = |alarm: &Alarm| view.members.iter().any(|row| alarm.names(row.id));
     let orphans = view.alarms().into_iter().filter(|alarm| !is_listed(alarm));
@@ -266,7 +278,7 @@ fn alarms_of_nobody(view: &EtcdView) -> Vec<Offender> {
         .collect()
 }
 
-/// What is no reason to stop, and yet worth a word: each once.
+/// Formats the members' advisories, which do not fail the check, without duplicates.
 fn advice(view: &EtcdView) -> String {
     let mut words: Vec<String> = view.all_members().flat_map(MemberRow::advice).collect();
     words.sort();
@@ -310,7 +322,8 @@ fn between(scene: &GateInput, first: &EtcdView, second: &EtcdView) -> Vec<Offend
     offenders
 }
 
-/// A read with the consent of a quorum works: before the reboot through a member that stays, after it through the node's own.
+/// Checks that a quorum read succeeds, through a remaining member before the reboot and through the node's own member
+/// after it.
 pub(super) fn read(scene: &GateInput) -> Judged {
     if let Some(why) = &scene.other_store {
         return needless(why);
@@ -332,7 +345,7 @@ pub(super) fn read(scene: &GateInput) -> Judged {
     }
 }
 
-/// The member of the node is back: the same one, healthy, and at least as far as the others were.
+/// Checks that the node's member has returned with the same ID, is healthy and has caught up with the others.
 pub(super) fn member(scene: &GateInput) -> Judged {
     let Some(checkpoint) = scene.checkpoint() else {
         return Err(absent("the member before is unknown"));
@@ -373,7 +386,7 @@ fn returned(scene: &GateInput, view: &EtcdView, before: &MemberBefore) -> (Vec<O
     if let Some(behind) = first.and_then(|view| lag_of(view, row.id)).filter(|lag| *lag >= LAG_LIMIT) {
         offenders.push(format!("was {behind} entries behind at the sample before"));
     }
-    // all that there was before the reboot, and all that the others had at the sample before
+    // It must have every entry from before the reboot and every entry that the others had in the first sample.
     let head = first.and_then(head).map_or(before.index, |head| head.max(before.index));
     if applied < head {
         offenders.push(format!("has applied {applied} of the {head} entries that there were"));
@@ -382,7 +395,7 @@ fn returned(scene: &GateInput, view: &EtcdView, before: &MemberBefore) -> (Vec<O
     (offenders, format!("{}{:x}, applied {applied}", prefix(view), row.id))
 }
 
-/// Signs that a member came back without its data. Waiting mends none of them.
+/// Returns the signs that a member came back without its data. Waiting resolves none of them.
 fn losses(view: &EtcdView, row: &MemberRow, before: &MemberBefore) -> Vec<String> {
     let mut signs = Vec::new();
     if row.id != before.id {
@@ -394,7 +407,7 @@ fn losses(view: &EtcdView, row: &MemberRow, before: &MemberBefore) -> Vec<String
     if view.cluster_id.is_some() && before.cluster_id.is_some() && view.cluster_id != before.cluster_id {
         signs.push("belongs to another etcd cluster now, stop here".to_owned());
     }
-    // it has every entry, and yet fewer changes of keys than before
+    // The member has applied every entry, yet its revision is lower than before.
     let status = row.status.as_ref().filter(|status| row.speaks() && status.applied >= before.index);
     if let Some(revision) = status.map(|status| status.revision).filter(|now| *now < before.revision) {
         signs.push(format!(
@@ -405,7 +418,7 @@ fn losses(view: &EtcdView, row: &MemberRow, before: &MemberBefore) -> Vec<String
     signs
 }
 
-/// What says that the node's member came back without its data; `None` = nothing does.
+/// Describes the evidence that the node's member came back without its data, if there is any.
 pub fn lost_data(scene: &GateInput) -> Option<String> {
     let ReadingPurpose::Return { checkpoint, .. } = &scene.purpose else { return None };
     let (view, node) = (view(scene).ok()?, scene.node.as_ref()?);
@@ -426,6 +439,7 @@ fn lag_of(view: &EtcdView, id: u64) -> Option<u64> {
     view.members.iter().find(|member| member.id == id)?.lag
 }
 
+/// Checks that the members of each cluster have identical keyspace hashes.
 pub(super) fn hash(scene: &GateInput) -> Judged {
     if let Some(why) = &scene.other_store {
         return needless(why);
@@ -443,7 +457,7 @@ pub(super) fn hash(scene: &GateInput) -> Judged {
     }
 }
 
-/// Each cluster by itself; one with a single member has nothing to compare.
+/// Compares hashes within each cluster, skipping clusters that have a single member.
 fn compared(all: &[KeyspaceHash]) -> Judged {
     let (mut offenders, mut words) = (Vec::new(), Vec::new());
     for hash in all.iter().filter(|hash| all.len() == 1 || hash.readings.len() > 1) {

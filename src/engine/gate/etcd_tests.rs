@@ -1,4 +1,4 @@
-//! What of etcd closes a gate before a reboot of cp-2, and after it.
+//! Tests for the etcd checks before and after a reboot of cp-2.
 
 use super::scene::Samples;
 use super::tests::{back, before, fails, gone, only_closed, scene, view};
@@ -35,7 +35,7 @@ fn whatever_is_wrong_with_a_member_that_stays_closes_the_gate() {
     for (wrong, words) in cases {
         fails(&seen(scene(), |view| wrong(&mut view.members[CP_3])), "etcd-healthy", words);
     }
-    // wherever a join is under way
+    // A learner fails the check on any node.
     for at in [CP_2, CP_3] {
         let gate = healthy(&seen(scene(), |view| view.members[at].learner = true));
         assert_eq!(gate.verdict, Verdict::Failed);
@@ -54,7 +54,7 @@ fn a_member_that_goes_may_be_silent_or_behind_but_not_under_an_alarm() {
     );
     let behind = seen(scene(), |view| view.members[CP_2].lag = Some(9_000));
     assert!(closed(&judge(&behind)).is_empty(), "{:?}", only_closed(&behind));
-    // what it says of all, and what it would say of itself after the reboot
+    // Problems that affect the whole cluster still count, as do the member's own after the reboot.
     let alarm = "memberID:2 alarm:NOSPACE".to_owned();
     let full = seen(scene(), |view| {
         view.members[CP_2].health = MemberHealth::Unhealthy(vec![alarm.clone()]);
@@ -189,7 +189,7 @@ fn a_member_that_is_back_and_serves_no_reads_closes_the_gate() {
     fails(&scene, "etcd-read", "read failed");
     let gate = judge(&scene).into_iter().find(|gate| gate.name == "etcd-read").unwrap();
     assert!(gate.asks.contains("the node's own member"), "{}", gate.asks);
-    // a node whose members are on other hosts has none to ask
+    // A node that hosts no member has nothing to read through.
     let mut checkpoint = before();
     checkpoint.member_before = None;
     let scene = GateInput { quorum_read: Some(Err(gone())), ..back(checkpoint) };

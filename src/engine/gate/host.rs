@@ -1,4 +1,4 @@
-//! The host behind the node: is it the one we think, may it reboot, did it.
+//! Checks the host behind a node: that it is the right machine, that it can be rebooted, and that it did reboot.
 
 use super::scene::absent;
 use super::{GateInput, Judged, judged, needless};
@@ -12,7 +12,7 @@ fn no_ssh() -> Report {
         .hint("enable [cluster.CONTEXT.ssh], or configure another method in [cluster.CONTEXT.reboot]")
 }
 
-/// The host that answers over SSH is the node: same boot id, same machine id.
+/// Checks that the host reached over SSH is the node, by comparing boot IDs and machine IDs.
 pub(super) fn identity(scene: &GateInput) -> Judged {
     let facts = match &scene.host {
         Some(Ok(facts)) => facts,
@@ -39,6 +39,7 @@ pub(super) fn identity(scene: &GateInput) -> Judged {
     judged(of_host(scene, offenders), format!("both say boot {}", facts.boot_id))
 }
 
+/// Checks that pitstop can reboot the host and that nothing on it blocks a reboot.
 pub(super) fn ready(scene: &GateInput) -> Judged {
     if let RebootMethod::Command(argv) = &scene.settings.service.executor
         && let Some(why) = missing(argv)
@@ -55,7 +56,7 @@ pub(super) fn ready(scene: &GateInput) -> Judged {
     let mut evidence = match &readiness.privilege {
         Privilege::Root => "the login is root".to_owned(),
         Privilege::Sudo | Privilege::RebootOnly => "sudo allows the reboot".to_owned(),
-        // what blocks is known, and tells more
+        // A known blocker is more informative than uncertain privileges.
         Privilege::Doubtful(why) if offenders.is_empty() => {
             let report = Report::new(FailureKind::Denied, "could not verify sudo permission to reboot");
             return Err(report.because(why).hint("allow /usr/bin/systemctl reboot with NOPASSWD in sudoers"));
@@ -68,6 +69,7 @@ pub(super) fn ready(scene: &GateInput) -> Judged {
     judged(of_host(scene, offenders), evidence)
 }
 
+/// Checks that the node reports a new boot ID and that its host agrees.
 pub(super) fn boot(scene: &GateInput) -> Judged {
     let Some(checkpoint) = scene.checkpoint() else {
         return Err(absent("the boot before is unknown"));
@@ -94,13 +96,14 @@ pub(super) fn boot(scene: &GateInput) -> Judged {
         None if scene.settings.service.executor == RebootMethod::Ssh => {
             return Err(no_ssh());
         }
-        // the same word from both, or the kubelet's alone
+        // Both report the same boot ID, or only the kubelet's is available.
         Some(Ok(_)) | None => {}
     }
     judged(of_host(scene, offenders), format!("boot {} instead of {before}", row.boot_id))
 }
 
-/// Where somebody else reboots the node, its host need not be reached; then it is not looked at either, and that is said.
+/// Returns the result of a host check when SSH is not configured. The check does not apply if the node is rebooted by
+/// other means.
 fn without_ssh(scene: &GateInput) -> Judged {
     match &scene.settings.service.executor {
         RebootMethod::Ssh => Err(no_ssh()),

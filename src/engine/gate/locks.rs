@@ -1,4 +1,5 @@
-//! Who else maintains the cluster: the maintenance lock, marks of other tools on nodes, their objects, and cordons.
+//! Detects other maintenance in the cluster from the maintenance lock, other tools' node markers and objects, and
+//! cordons.
 
 use super::{GateInput, Judged, ReadingPurpose, judged};
 use crate::domain::actor::Actor;
@@ -9,18 +10,21 @@ use crate::domain::lock::{LeaseRow, LockChoice};
 use crate::domain::mark::NodeMark;
 use crate::domain::node::NodeRow;
 
-/// What a run may begin beside.
+/// The current run's relationship to the maintenance lock.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct OwnLock<'a> {
-    /// Our run; `None` = no run asks.
+    /// The current run, or `None` if the check runs outside of one.
     pub run: Option<&'a RunId>,
-    /// The run took the lock, so that it must still be there, and the run's.
+    /// Whether the run has acquired the lock, in which case it must still hold it.
     pub is_locked: bool,
     pub choice: LockChoice,
 }
 
-/// Nobody else maintains the cluster: our own lock, other tools' objects, and their marks on the nodes that matter. Only who works
-/// on a node now closes the gate; what somebody wants to do some day, or has left behind, is told with what clears it.
+/// Checks that no other maintenance is in progress, using the maintenance lock, other tools' objects and their markers
+/// on relevant nodes.
+///
+/// The check fails only if another tool is actively working on a node. Planned work and stale markers are reported
+/// along with the command that clears them.
 pub(super) fn locks(scene: &GateInput) -> Judged {
     let own = match &scene.purpose {
         ReadingPurpose::Before { run, is_locked, lock, .. }
@@ -29,7 +33,7 @@ pub(super) fn locks(scene: &GateInput) -> Judged {
         }
         _ => OwnLock::default(),
     };
-    // where the engineer goes on without it, what cannot be read cannot be held against the run
+    // If the user chose to run without the lock, being unable to read it is not a failure.
     if let Some(report) = scene.cluster.trouble(KeptTable::Lock).filter(|_| own.choice != LockChoice::Without)
     {
         return Err(report.clone());
@@ -105,7 +109,7 @@ fn held(scene: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option
     let what = if own.is_locked {
         format!("(the maintenance lock) was lost to {words}")
     } else {
-        // the check tells of every lock, also of our own
+        // A cluster-wide check reports every lock, including the user's own.
         let choice = if own.run.is_none() && scene.node.is_none() { LockChoice::Without } else { own.choice };
         row.in_the_way(&scene.settings.holder, choice, scene.at)?;
         format!("(the maintenance lock) is held by {words}")
@@ -140,7 +144,7 @@ fn seen(actor: &Actor) -> Offender {
     }
 }
 
-/// No node is cordoned: one that is takes no pods, and nobody may remember why.
+/// Checks that no node is cordoned, other than those in the baseline. A forgotten cordon keeps a node unschedulable.
 pub(super) fn cordons(scene: &GateInput) -> Judged {
     let nodes = scene.nodes()?;
     let is_known =

@@ -1,4 +1,4 @@
-//! Who closes the gate of the locks, and who is only told.
+//! Tests for which locks and markers fail the `locks` check and which are only reported.
 
 use super::tests::{fails, scene, set};
 use super::*;

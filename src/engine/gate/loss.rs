@@ -1,7 +1,8 @@
-//! Whether a node is lost: by its kubelet, its host and its power, and whether etcd and the provisioner can do without it.
+//! Checks that a node is really lost, using its kubelet, host and power state, and that etcd and the provisioner can do
+//! without it.
 //!
-//! A machine that still runs keeps its identity: to remove its member and make another one beside it would lose data. So
-//! whatever answers closes the gate, and so does whatever cannot be told.
+//! A machine that is still running keeps its identity, so removing its member and creating another alongside it would
+//! lose data. Any sign of life therefore fails the check, and so does any source that cannot be read.
 
 use super::cluster::is_of_lost;
 use super::etcd::{about, hosts_none, lost, prefix, view};
@@ -18,8 +19,10 @@ use crate::domain::time::brief;
 use crate::engine::settings::Backends;
 use futures::FutureExt;
 
+/// Maximum number of other nodes probed to rule out a network problem.
 const WITNESSES: usize = 4;
 
+/// Whether a node's host responds over SSH.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Presence {
     Answers(String),
@@ -27,19 +30,19 @@ pub enum Presence {
     Unclear(Report),
 }
 
-/// What tells that a node is lost.
+/// The evidence on whether a node is lost.
 #[derive(Debug, Clone)]
 pub struct Evidence {
-    /// Its host over SSH; `None` = SSH is not configured.
+    /// The result of probing the host, or `None` if SSH is not configured.
     pub host: Option<Presence>,
-    /// Its power; `None` = no management controller is configured for it.
+    /// The power state, or `None` if the node has no BMC configured.
     pub power: Option<Result<PowerState, Report>>,
-    /// What the provisioner's check ended with, and its last lines; `None` = none is configured.
+    /// The exit code and last output lines of the provisioner's check, or `None` if no check is configured.
     pub check: Option<Result<(i32, Vec<String>), Report>>,
 }
 
 impl Evidence {
-    /// Asks for all of it at once; nothing without a node.
+    /// Queries all sources concurrently. Returns `None` if there is no target node.
     pub(super) async fn read(backends: &Backends, target: Option<&NodeRow>) -> Option<Self> {
         let row = target?;
         let (host, power, check) =
@@ -62,7 +65,8 @@ impl Evidence {
         host.into_iter().chain(power).collect()
     }
 
-    /// What could not be found out. Power that is off is proof enough for a host that cannot be asked.
+    /// Returns the failure that makes the evidence inconclusive, if any. A powered-off machine is sufficient proof even
+    /// if its host cannot be probed.
     fn untold(&self) -> Option<Report> {
         match (&self.power, &self.host) {
             (Some(Err(report)), _) | (None, Some(Presence::Unclear(report))) => Some(report.clone()),
@@ -75,6 +79,7 @@ impl Evidence {
     }
 }
 
+/// Probes the host and its power state again, and fails if the node shows signs of life or the result is inconclusive.
 pub async fn still_silent(backends: &Backends, row: &NodeRow) -> Result<(), Report> {
     let (host, power) = futures::join!(presence(backends, row), power(backends, row));
     let evidence = Evidence { host, power, check: None };
@@ -92,13 +97,13 @@ async fn power(backends: &Backends, row: &NodeRow) -> Option<Result<PowerState, 
     Some(bmc.status(&row.name).await.map_err(Report::from))
 }
 
-/// Whether the host of a node answers over SSH; `None` = SSH is not configured.
+/// Probes a node's host over SSH. Returns `None` if SSH is not configured.
 async fn presence(backends: &Backends, row: &NodeRow) -> Option<Presence> {
     let hosts = backends.hosts.as_ref()?;
     Some(match hosts.boot_id(row).await {
         Ok(boot) => Presence::Answers(format!("its host answers over SSH, in boot {boot}")),
         Err(error) => match error.kind {
-            // a jump host that cannot be reached tells nothing of the node behind it
+            // An unreachable jump host implies nothing about the node behind it.
             FailureKind::Unreachable | FailureKind::Timeout
                 if error.target.starts_with(row.name.as_str()) =>
             {
@@ -121,8 +126,8 @@ async fn presence(backends: &Backends, row: &NodeRow) -> Option<Presence> {
     })
 }
 
-/// Whether SSH gets through to another node now: only then the silence of this one is its own. A few are asked, those that are
-/// Ready first.
+/// Returns whether SSH reaches any of a few other nodes, preferring Ready ones. If none responds, the network may be at
+/// fault rather than the node.
 async fn is_way_open(backends: &Backends, hosts: &Hosts, row: &NodeRow) -> bool {
     let Ok(mut others) = backends.cluster.node_objects().await else { return false };
     others.retain(|other| other.name != row.name);
@@ -132,7 +137,7 @@ async fn is_way_open(backends: &Backends, hosts: &Hosts, row: &NodeRow) -> bool 
     !others.is_empty() && futures::future::select_ok(asked).await.is_ok()
 }
 
-/// Something may have power at the node's address; only a management controller can tell that it is not this machine.
+/// Builds the failure for a host that may still be powered on. Only a BMC can prove that the machine is off.
 fn doubt(row: &NodeRow, what: &str) -> Report {
     let words = format!("{} refuses SSH logins, and {what}", row.name);
     Report::new(FailureKind::Unexpected, words)
@@ -148,6 +153,7 @@ async fn check(backends: &Backends, row: &NodeRow) -> Option<Result<(i32, Vec<St
     Some(answer.map_err(Report::from))
 }
 
+/// Checks that the node's kubelet, host, power state and API server show no sign of life.
 pub(super) fn node(scene: &GateInput) -> Judged {
     scene.nodes()?;
     let (Some(row), Some(evidence)) = (scene.target(), &scene.loss) else {
@@ -181,7 +187,7 @@ pub(super) fn node(scene: &GateInput) -> Judged {
     judged(offenders.collect(), words.join("; "))
 }
 
-/// Why its kubelet counts as silent; an error = it does not.
+/// Returns `Ok` with the evidence that the kubelet is down, or `Err` with the evidence that it is alive.
 fn silence(scene: &GateInput, row: &NodeRow) -> Result<String, String> {
     if row.is_ready() {
         return Err("it is Ready".to_owned());
@@ -195,7 +201,7 @@ fn silence(scene: &GateInput, row: &NodeRow) -> Result<String, String> {
     }
 }
 
-/// The member is not healthy, and the others have a quorum of their own once it is removed.
+/// Checks that the node's member is down and that the others keep quorum once it is removed.
 pub(super) fn quorum(scene: &GateInput) -> Judged {
     let view = view(scene)?;
     let Some(node) = &scene.node else { return Err(absent("no node")) };
@@ -225,6 +231,7 @@ pub(super) fn quorum(scene: &GateInput) -> Judged {
     judged(offenders, sums.join("; "))
 }
 
+/// Checks that the provisioner's check command, if configured, exits 0.
 pub(super) fn provisioner(scene: &GateInput) -> Judged {
     let check = scene.loss.as_ref().and_then(|evidence| evidence.check.as_ref());
     match check {

@@ -1,4 +1,4 @@
-//! The gates before a node that is lost is removed, each on a scene made by hand.
+//! Tests for the checks that run before a lost node is removed.
 
 use super::loss::{Evidence, Presence};
 use super::scene::absent;
@@ -15,7 +15,7 @@ fn silent() -> Presence {
     Presence::Silent("no SSH connection within 10 s".into())
 }
 
-/// cp-2 died five minutes ago, and everything else is well.
+/// Builds an input in which cp-2 died five minutes ago and everything else is healthy.
 fn lost() -> GateInput {
     let mut scene = scene();
     scene.purpose = ReadingPurpose::Loss { run: None, is_locked: false, lock: LockChoice::Take };

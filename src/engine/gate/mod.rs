@@ -1,7 +1,7 @@
-//! Gates: what must be true before something irreversible, judged from one reading of the world.
+//! Safety checks that must pass before an irreversible step, evaluated against one snapshot of the cluster.
 //!
-//! [`scene`] reads, the other files judge; judging is pure, so each rule has a plain test. A source that did not
-//! answer gives an [`Unknown`](Verdict::Unknown) gate, and an unknown gate is not open.
+//! The `input` module gathers the snapshot. The rules in the other modules are pure functions of it, so each can be
+//! unit tested. If a source is unavailable, the check's verdict is `Unknown`, which does not pass.
 
 mod apps;
 mod backups;
@@ -49,25 +49,26 @@ pub use watched::findings_now;
 use crate::domain::gate::{Gate, Offender, Persistence, Verdict};
 use crate::domain::report::Report;
 
+/// Returns the checks that did not pass.
 pub fn closed(gates: &[Gate]) -> Vec<&Gate> {
     gates.iter().filter(|gate| !gate.verdict.is_open()).collect()
 }
 
-/// Whether a gate stays closed until somebody does something about it: waiting does not open it.
+/// Returns whether a check failed in a way that waiting cannot fix.
 pub fn lasts(gate: &Gate) -> bool {
     gate.verdict == Verdict::Failed && gate.name.persistence() == Persistence::Lasting
 }
 
-/// What a rule says of a scene.
+/// The result of a rule whose data was available.
 enum Judgement {
     Passed(String),
     Failed(Vec<Offender>),
     NotApplicable(String),
-    /// Not passed, and accepted beforehand: the reason, and what it rests on.
+    /// Failed, but overridden in advance. Holds the reason and the evidence.
     Accepted(String, String),
 }
 
-/// `Err` = a source did not answer, which counts as not passed.
+/// The result of a rule. `Err` means that a source was unavailable, which counts as not passed.
 type Judged = Result<Judgement, Report>;
 
 #[expect(clippy::unnecessary_wraps, reason = "the last word of a rule, which may fail before")]

@@ -1,4 +1,4 @@
-//! Network and name service: without them a node takes pods that cannot speak.
+//! Checks the pod network and cluster DNS, without which pods on a node cannot communicate.
 
 use super::{GateInput, Judged, judged, needless, pods};
 use crate::domain::actor::DaemonRow;
@@ -9,7 +9,7 @@ use crate::domain::node::NodeRow;
 use crate::domain::pod::PodRow;
 use crate::domain::shared::Shared;
 
-/// Names of DaemonSets, or of their pods' `k8s-app`, that make a node's pod network, or beginnings of them.
+/// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
 const NETWORKS: [&str; 16] = [
     "kube-flannel",
     "calico-node",
@@ -28,15 +28,16 @@ const NETWORKS: [&str; 16] = [
     "rke2-calico",
     "multus",
 ];
-/// DaemonSets that look like a network's and are none.
+/// DaemonSets that resemble a CNI agent but are not one.
 const OTHERS: [&str; 2] = ["kube-proxy", "node-local-dns"];
 
-/// Whether a DaemonSet makes the pod network: a known name, else one of the node's own network and priority.
+/// Returns whether the DaemonSet's name or app label matches a known CNI.
 fn is_network(daemon: &DaemonRow) -> bool {
     let is_known = |name: &str| NETWORKS.iter().any(|known| name.starts_with(known));
     is_known(&daemon.name) || is_known(&daemon.app)
 }
 
+/// Returns whether the DaemonSet resembles a CNI agent by its host networking, priority class and name.
 fn is_likely_network(daemon: &DaemonRow) -> bool {
     daemon.host_network
         && daemon.priority_class == "system-node-critical"
@@ -49,7 +50,7 @@ fn networks(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
     if known.is_empty() { daemons.iter().filter(|daemon| is_likely_network(daemon)).collect() } else { known }
 }
 
-/// Of the node that a run is about, or of all nodes: the pods of the network's DaemonSets are there and Ready.
+/// Checks that the CNI pods exist and are Ready on the target node, or on all nodes if there is no target.
 pub(super) fn network(scene: &GateInput) -> Judged {
     let (daemons, pods, nodes) =
         (scene.daemons.as_ref().map_err(Clone::clone)?, scene.pods()?, scene.nodes()?);
@@ -57,7 +58,7 @@ pub(super) fn network(scene: &GateInput) -> Judged {
     if networks.is_empty() {
         return needless("no DaemonSet of a known pod network: it is built in, or another one");
     }
-    // a node that was away before, or is in its own turn, has none
+    // A node that was already down, or that the same roll is working on, may lack its CNI pod.
     let is_excused = |row: &NodeRow| {
         scene.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name))
             || scene.is_beside(&row.name)
@@ -68,7 +69,7 @@ pub(super) fn network(scene: &GateInput) -> Judged {
     });
     let mut offenders = Vec::new();
     for row in asked {
-        // one that belongs here has a pod here, or pods on every other node
+        // A DaemonSet is expected here if it has a pod here or on every other node.
         offenders.extend(networks.iter().filter_map(|daemon| lacking(daemon, row, pods, nodes.len())));
     }
     let list: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
@@ -93,6 +94,7 @@ fn lacking(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) -> Opti
     (!pod.ready).then(|| pods::unwell(pod))
 }
 
+/// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is Ready.
 pub(super) fn dns(scene: &GateInput) -> Judged {
     let found = scene.dns.as_ref().map_err(Clone::clone)?;
     let Some((ready, all)) = found else {

@@ -1,4 +1,4 @@
-//! The nodes: the one that is worked on, the other control planes, the workers.
+//! Checks the target node, the other control-plane nodes and the workers.
 
 use super::baseline::ONCE;
 use super::scene::absent;
@@ -12,18 +12,20 @@ use crate::domain::text::count;
 use crate::domain::time::brief;
 use std::time::Duration;
 
-/// A node that has been Ready for so long is steady again. Each change of etcd's version on a control plane keeps its API server
-/// from answering for up to a minute, and the kubelets that talk to it report late, once in each such turn.
+/// A node counts as stable again once it has been Ready for this long.
+///
+/// Each etcd version change on a control-plane node makes its API server unavailable for up to a minute. The kubelets
+/// connected to it then report late, once per such node run.
 const CALM: Duration = Duration::from_mins(2);
 
-/// Why a node is not in order; `None` = Ready, with a network, and its kubelet gave a sign of life lately.
+/// Returns the node's problem, or `None` if it is Ready, has a network and has a recent heartbeat.
 ///
-/// Ages are told against the API server's clock, and signs of life are dated by it where it noted them: neither the clock
-/// of this machine nor one node's clock that is ahead makes others look stale. A sign of life from the future proves
-/// nothing about now.
+/// Ages are measured against the API server's clock, which also dates the heartbeats that it recorded. Clock skew on
+/// this machine or on one node therefore cannot make other nodes appear stale. A heartbeat from the future proves
+/// nothing.
 pub(super) fn complaint(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
     let name = &row.name;
-    // a machine that is on answers there, and its kubelet says why it is not in order
+    // If the machine is up, the kubelet's log explains the problem.
     let look =
         format!("on {name}: sudo systemctl restart kubelet; sudo journalctl -u kubelet -n 50 says why");
     let about = |what: String| Offender::new("Node", name.as_str(), what).hint(&look);
@@ -63,7 +65,7 @@ pub(super) fn complaint(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
         .then(|| about(format!("is Ready, but its last heartbeat is {} old", brief(age))).since(Some(beat)))
 }
 
-/// The rule's answer, which needs the kubelets' leases unless something speaks against the nodes anyway.
+/// Returns the rule's result, which is unknown if the node leases are unreadable and there are no offenders anyway.
 fn with_beats(scene: &GateInput, offenders: Vec<Offender>, evidence: String) -> Judged {
     match scene.no_beats() {
         Some(report) if offenders.is_empty() => {
@@ -73,6 +75,7 @@ fn with_beats(scene: &GateInput, offenders: Vec<Offender>, evidence: String) -> 
     }
 }
 
+/// Checks that the target node is healthy and has stayed Ready.
 pub(super) fn target(scene: &GateInput) -> Judged {
     scene.nodes()?;
     let row = scene.target().ok_or_else(|| absent("there is no such node"))?;
@@ -90,13 +93,14 @@ pub(super) fn target(scene: &GateInput) -> Judged {
     with_beats(scene, offenders, format!("{} is {state}, boot {}", row.name, row.boot_id))
 }
 
-/// Ready in both readings, and not in between.
+/// Detects a node that is Ready in both readings but was not in between.
 fn changed(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
     let words = scene.steady()?.differs(row)?;
     Some(Offender::new("Node", row.name.as_str(), words).since(row.ready_since))
 }
 
-/// What speaks against a node that is not the one in work: nothing where it is in work too, or was not in order before.
+/// Returns the problem of a node other than the target. Ignores nodes that the roll is working on and workers that were
+/// already unhealthy.
 fn blamed(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
     let is_known = scene
         .baseline()
@@ -107,8 +111,8 @@ fn blamed(row: &NodeRow, scene: &GateInput) -> Option<Offender> {
     complaint(row, scene).or_else(|| changed(row, scene))
 }
 
-/// Before a node is touched: nodes with a control plane or etcd that another run of the same roll has in work. They may be
-/// Ready still, and be asked to reboot the moment after.
+/// Before the target is changed, reports control-plane and etcd nodes that another run of the same roll is working on.
+/// They may still be Ready but reboot a moment later.
 fn in_turn(scene: &GateInput) -> impl Iterator<Item = Offender> {
     let is_before = matches!(scene.purpose, super::ReadingPurpose::Before { .. });
     let is_master = |node: &&NodeName| scene.cluster.hosts_control_plane_or_etcd(node);
@@ -117,6 +121,7 @@ fn in_turn(scene: &GateInput) -> impl Iterator<Item = Offender> {
     })
 }
 
+/// Checks that all other control-plane nodes are healthy and not under maintenance by the same roll.
 pub(super) fn control_planes(scene: &GateInput) -> Judged {
     let nodes = scene.nodes()?;
     let others: Vec<&NodeRow> = nodes
@@ -136,6 +141,7 @@ pub(super) fn control_planes(scene: &GateInput) -> Judged {
     with_beats(scene, offenders, evidence)
 }
 
+/// Checks that all other workers are healthy, except those that were already unhealthy.
 pub(super) fn workers(scene: &GateInput) -> Judged {
     let nodes = scene.nodes()?;
     let is_other = |row: &&NodeRow| !row.is_control_plane() && scene.node.as_ref() != Some(&row.name);
@@ -148,7 +154,7 @@ pub(super) fn workers(scene: &GateInput) -> Judged {
     with_beats(scene, offenders, format!("{ready} of {} Ready", count(workers.len(), "worker")))
 }
 
-/// No node comes and goes, and none is short of memory, disk or process ids.
+/// Checks that no other node is flapping or under memory, disk or PID pressure.
 pub(super) fn steady(scene: &GateInput) -> Judged {
     let nodes = scene.nodes()?;
     let flaps = match &scene.flaps {
@@ -182,7 +188,7 @@ pub(super) fn steady(scene: &GateInput) -> Judged {
     judged(offenders, format!("{} steady for {span}", count(nodes.values().filter(is_other).count(), "node")))
 }
 
-/// Whether a node comes and goes: lately, or more often than before where there is a before.
+/// Detects a flapping node by its recent NotReady transitions, or by those since the baseline if there is one.
 fn restless(scene: &GateInput, row: &NodeRow, stops: &NotReadyCount, span: &str) -> Option<Offender> {
     let what = match scene.baseline() {
         None if stops.recent > ONCE => {

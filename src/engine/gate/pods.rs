@@ -1,4 +1,4 @@
-//! The pods that the cluster itself stands on: static pods of control planes, and system-critical pods.
+//! Checks the pods that the cluster depends on: the control plane's static pods and system-critical pods.
 
 use super::{GateInput, Judged, ReadingPurpose, judged, needless};
 use crate::domain::apps::Application;
@@ -10,43 +10,44 @@ use crate::domain::pod::PodRow;
 use crate::domain::text::count;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The manifest of each static pod, by its hash: after the reboot the same ones must run.
+/// Returns the manifest hash of each static pod. The same manifests must run after a reboot.
 pub fn manifests(pods: &Pods) -> BTreeMap<String, String> {
     let hashes = pods.all().filter(|pod| pod.mirror);
     hashes.filter_map(|pod| Some((pod.key.to_string(), pod.manifest.clone()?))).collect()
 }
 
-/// Of a class that the API server reserves for what a cluster needs (`system-cluster-critical`, `system-node-critical`).
+/// Returns whether the pod has a reserved priority class (`system-cluster-critical` or `system-node-critical`).
 pub(super) fn is_critical(pod: &PodRow) -> bool {
     pod.priority_class.starts_with("system-")
 }
 
-/// Placed, meant to run, and not Ready.
+/// Returns whether the pod is scheduled and should be running, but is not Ready.
 pub(super) fn is_off(pod: &PodRow) -> bool {
     pod.node.is_some() && !pod.ready && !pod.is_finished() && pod.deleting.is_none()
 }
 
-/// Meant to run, and not placed on any node.
+/// Returns whether the pod should be running but has not been scheduled.
 pub(super) fn is_unplaced(pod: &PodRow) -> bool {
     pod.node.is_none() && pod.deleting.is_none() && !pod.is_finished()
 }
 
-/// The workload behind a pod, as journals keep it: `shop/Deployment frontend`.
+/// Returns the pod's workload in the format stored in journals, such as `shop/Deployment frontend`.
 pub(super) fn whose(pod: &PodRow) -> String {
     let namespace = &pod.key.namespace;
     match &pod.owner {
-        // a mirror pod is owned by its node, so that its own name says more
+        // A mirror pod is owned by its node, so its own name is more specific.
         Some(owner) if !pod.mirror => format!("{namespace}/{} {}", owner.kind, owner.name),
         _ => format!("{namespace}/{}", pod.key.name),
     }
 }
 
-/// The same for people: `Deployment shop/frontend`.
+/// Returns the pod's workload for display, such as `Deployment shop/frontend`.
 pub(super) fn application(pod: &PodRow) -> String {
     Application::of(pod).map_or_else(|| pod.key.to_string(), |app| app.to_string())
 }
 
-/// ` (CrashLoopBackOff, 7 restarts)`, or nothing.
+/// Returns a suffix with the pod's waiting reason and restart count, such as `(CrashLoopBackOff, 7 restarts)`. Empty if
+/// it has neither.
 pub(super) fn why(pod: &PodRow) -> String {
     let waiting = pod.waiting.clone().into_iter();
     let restarts = (pod.restarts > 0).then(|| count(pod.restarts as usize, "restart"));
@@ -76,7 +77,7 @@ fn hint(pod: &PodRow) -> String {
     format!("{look}; to have it made again: {}", crate::cmd!("kubectl -n {} delete pod {}", namespace, name))
 }
 
-/// What a static pod is called on every node: its name without the node's.
+/// Returns a static pod's name without its node suffix.
 fn component<'a>(pod: &'a PodRow, row: &NodeRow) -> &'a str {
     let name = pod.key.name.as_str();
     name.strip_suffix(row.name.as_str()).map_or(name, |name| name.trim_end_matches('-'))
@@ -84,8 +85,8 @@ fn component<'a>(pod: &'a PodRow, row: &NodeRow) -> &'a str {
 
 const EVERYWHERE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
-/// Every static pod of every control-plane node is there, Ready, of the manifest that it was of before, and has not
-/// restarted between two readings.
+/// Checks that every static pod of every control-plane node exists, is Ready, runs the same manifest as before, and has
+/// not restarted between two readings.
 pub(super) fn static_pods(scene: &GateInput) -> Judged {
     let (pods, nodes) = (scene.pods()?, scene.nodes()?);
     let masters: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
@@ -97,7 +98,7 @@ pub(super) fn static_pods(scene: &GateInput) -> Judged {
     if total == 0 {
         return needless("the control planes run no static pods");
     }
-    // how many control planes run each component
+    // The number of control-plane nodes that run each component.
     let mut spread: BTreeMap<&str, usize> = BTreeMap::new();
     for row in &masters {
         let own: BTreeSet<&str> = mirrors(row).map(|pod| component(pod, row)).collect();
@@ -151,14 +152,17 @@ fn stale(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
     })
 }
 
+/// Returns the old and new manifest hash if the pod's hash differs from the checkpoint's.
 fn remade<'a>(scene: &'a GateInput, pod: &'a PodRow) -> Option<(&'a str, &'a str)> {
     let before = scene.checkpoint()?.manifests.get(&pod.key.to_string())?;
     let now = pod.manifest.as_ref().filter(|now| *now != before)?;
     Some((before, now))
 }
 
-/// Whether another hash is another manifest. Each minor of the kubelet makes hashes of its own, and writes them down up to 90 s
-/// after its start, so that those of other nodes may change at any time; and the manifests of a new machine are its own.
+/// Returns whether a changed hash implies a changed manifest.
+///
+/// Each kubelet minor version computes different hashes and publishes them up to 90s after it starts, so hashes on
+/// other nodes can change at any time. A replacement machine has its own manifests.
 fn is_comparable(scene: &GateInput, pod: &PodRow) -> bool {
     let target = scene.target().filter(|row| pod.node.as_ref() == Some(&row.name));
     target.zip(scene.checkpoint()).is_some_and(|(row, checkpoint)| {
@@ -167,10 +171,13 @@ fn is_comparable(scene: &GateInput, pod: &PodRow) -> bool {
     })
 }
 
-/// Every system-critical pod is Ready, apart from those that were not before. (kops counts by priority class, not by
-/// namespace.) One that is not placed counts where no node is held back on purpose. None has restarted between two readings.
+/// Checks that every system-critical pod is Ready and has not restarted between two readings, ignoring pre-existing
+/// failures.
+///
+/// As in kops, pods are selected by priority class rather than by namespace. Unscheduled pods count unless a node is
+/// deliberately being kept unschedulable.
 pub(super) fn critical(scene: &GateInput) -> Judged {
-    // on its return a node may still be on the way to being a place for them
+    // A node that has just returned may not be schedulable yet.
     let with_unplaced = !matches!(scene.purpose, ReadingPurpose::Return { .. });
     let pods = scene.pods()?;
     let none = Baseline::default();
@@ -178,14 +185,14 @@ pub(super) fn critical(scene: &GateInput) -> Judged {
     let critical: Vec<&PodRow> = pods
         .all()
         .filter(|pod| is_critical(pod) && !pod.is_finished())
-        // what is on a node in work goes and comes with it
+        // Pods on a node under maintenance go down and come back with it.
         .filter(|pod| !pod.node.as_ref().is_some_and(|node| scene.is_beside(node)))
         .collect();
     let unplaced = critical.iter().filter(|pod| is_unplaced(pod)).count();
     let off: Vec<&PodRow> = critical
         .iter()
         .copied()
-        // the static pods of control planes have a gate of their own
+        // The control plane's static pods have their own check.
         .filter(|pod| !(scene.node.is_none() && pod.mirror))
         .filter(|pod| is_off(pod) || (with_unplaced && is_unplaced(pod)))
         .collect();
@@ -216,6 +223,7 @@ pub(super) fn critical(scene: &GateInput) -> Judged {
     judged(offenders, evidence)
 }
 
+/// Builds the offender for a pod that is unscheduled or not Ready.
 pub(super) fn unwell(pod: &PodRow) -> Offender {
     if is_unplaced(pod) {
         return offender(pod, format!("is not placed on any node{}", why(pod))).hint(crate::cmd!(
@@ -227,7 +235,7 @@ pub(super) fn unwell(pod: &PodRow) -> Offender {
     offender(pod, format!("is not Ready{}", why(pod)))
 }
 
-/// It is Ready in both readings, and was not in between.
+/// Detects a pod that is Ready in both readings but restarted in between.
 fn restarted(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
     let then = scene.steady()?.restarts.get(&pod.key.to_string())?;
     (pod.restarts > *then).then(|| {

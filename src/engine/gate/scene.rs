@@ -1,4 +1,5 @@
-//! One reading of the world for the gates: every source asked once, at the same time, failures kept as answers.
+//! Gathers the snapshot that checks are evaluated against. Each source is queried once, concurrently, and failures are
+//! kept as values.
 
 use super::loss::Evidence;
 use super::world::{ControlPlaneInput, Flaps, InputsWanted};
@@ -31,55 +32,57 @@ use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What a reading is for: decides what is asked.
+/// The occasion for a snapshot, which determines what is fetched and which checks run.
 #[derive(Debug, Clone)]
 pub enum ReadingPurpose {
+    /// Before a node is changed or rebooted.
     Before {
-        /// Our own run: its lock is no obstacle.
+        /// The current run, whose own lock does not fail the check.
         run: Option<RunId>,
-        /// The run took the lock already: that it is not ours is an obstacle.
+        /// Whether the run has acquired the lock, in which case it must still hold it.
         is_locked: bool,
         lock: LockChoice,
         outage: bool,
     },
+    /// Before a lost node is removed.
     Loss {
-        /// Our own run: its lock is no obstacle.
+        /// The current run, whose own lock does not fail the check.
         run: Option<RunId>,
-        /// The run took the lock already: that it is not ours is an obstacle.
+        /// Whether the run has acquired the lock, in which case it must still hold it.
         is_locked: bool,
         lock: LockChoice,
     },
+    /// After the node has rebooted.
     Return {
         checkpoint: Box<Checkpoint>,
-        /// What the first reading that passed found: a second one must find the same.
+        /// The state at the first passing reading, which the second must match.
         steady: Option<Box<Steady>>,
         beside: BTreeSet<NodeName>,
     },
-    Settle {
-        checkpoint: Box<Checkpoint>,
-        beside: BTreeSet<NodeName>,
-    },
+    /// The final check of the node.
+    Settle { checkpoint: Box<Checkpoint>, beside: BTreeSet<NodeName> },
+    /// A check of the whole cluster.
     Check,
-    /// The same between two nodes of a roll, against how it was before: what was not in order then is kept apart.
+    /// A check of the whole cluster between the nodes of a roll, ignoring problems in the baseline.
     Between {
-        /// In the turn of a node, which stays cordoned; else at the end of the roll.
+        /// Whether this is part of a node run whose node stays cordoned, rather than the end of the roll.
         is_turn: bool,
         baseline: Box<Baseline>,
-        /// What the first reading that passed found: a second one must find the same.
+        /// The state at the first passing reading, which the second must match.
         steady: Option<Box<Steady>>,
         beside: BTreeSet<NodeName>,
     },
 }
 
-/// Two looks at etcd, some seconds apart.
+/// Two samples of etcd's status, taken a few seconds apart.
 #[derive(Debug, Clone)]
 pub struct Samples {
     pub first: Result<EtcdView, Report>,
-    /// The second, on which everything but the stability rests.
+    /// The later sample, used for everything except the stability comparison.
     pub second: Result<EtcdView, Report>,
 }
 
-/// What must stay the same from one reading to the next, so that what comes and goes does not pass.
+/// Values that must not change between two readings, so that flapping pods and nodes do not pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Steady {
     pub restarts: BTreeMap<String, u32>,
@@ -87,6 +90,7 @@ pub struct Steady {
 }
 
 impl Steady {
+    /// Records the restart counts of static and critical pods, and each node's Ready transition time.
     pub fn of(scene: &GateInput) -> Self {
         let is_watched = |pod: &&PodRow| pod.mirror || super::pods::is_critical(pod);
         let pods = scene.cluster.pods().all().filter(is_watched);
@@ -97,103 +101,114 @@ impl Steady {
         }
     }
 
+    /// Returns a description if the node's Ready transition time has changed since the snapshot.
     pub fn differs(&self, row: &NodeRow) -> Option<String> {
         let then = self.ready_since.get(&row.name)?;
         (*then != row.ready_since).then(|| "stopped being Ready between two readings".to_owned())
     }
 }
 
-/// A right that was asked for, and what the API server said: `Ok(Some(why))` = no.
+/// The result of checking one RBAC permission.
 #[derive(Debug, Clone)]
 pub struct RightAsked {
-    /// The right, in words: `patch nodes`.
+    /// The permission, such as `patch nodes`.
     pub what: String,
+    /// `Ok(None)` if the permission is granted, or `Ok(Some(reason))` if it is denied.
     pub answer: Result<Option<String>, Report>,
 }
 
-/// An API server's address, and how fast it said that it is ready.
+/// An API server's address and the latency of its readiness check.
 pub type Endpoint = (String, Result<Duration, Report>);
 
+/// A snapshot of everything that the checks evaluate.
 #[derive(Debug, Clone)]
 pub struct GateInput {
     pub purpose: ReadingPurpose,
     pub at: Stamp,
+    /// The API server's time, against which ages are measured.
     pub clock: Stamp,
     pub node: Option<NodeName>,
-    /// Whether that node has a control plane or etcd, as far as it can be told (unknown = yes).
+    /// Whether the target node hosts a control plane or etcd. Assumed true if unknown.
     pub is_master: bool,
+    /// Nodes that other runs of the same roll are working on.
     pub excused: BTreeSet<NodeName>,
     pub of_run: BTreeSet<NodeName>,
     pub settings: Settings,
-    /// Nodes, their signs of life, the lock, and at least the pods that the cluster stands on: all of them for a check of the
-    /// whole cluster, and before a node is removed. Budgets where the whole cluster is judged.
+    /// Nodes, heartbeats, the lock and at least the system pods.
+    ///
+    /// Includes all pods for a cluster check and before a node is removed, and PDBs whenever the whole cluster is
+    /// checked.
     pub cluster: ClusterState,
     pub endpoints: Result<Vec<Endpoint>, Report>,
-    /// The addresses of the Service `kubernetes`.
+    /// The addresses of the `kubernetes` Service.
     pub listed: Result<Vec<String>, Report>,
     pub leaders: Result<Vec<Leader>, Report>,
     pub daemons: Result<Vec<DaemonRow>, Report>,
-    /// Ready addresses of the name service, and all; `None` = there is no such Service.
+    /// The ready and total address counts of cluster DNS, or `None` if there is no such Service.
     pub dns: Result<Option<(usize, usize)>, Report>,
-    /// Who else is at work, tool by tool; empty = not asked.
+    /// Activity of other maintenance tools, one entry per tool. Empty if not fetched.
     pub actors: Vec<Result<Vec<Actor>, Report>>,
-    /// How many pods applications want; empty = not asked, or not known: then the pods that there are tell it.
+    /// Desired replica counts of applications. If empty, the existing pods are counted instead.
     pub sizes: Vec<AppSize>,
-    /// How often nodes stopped being Ready lately, and when last; `None` = not asked.
+    /// Recent NotReady transitions of each node, or `None` if not fetched.
     pub flaps: Option<Result<Flaps, Report>>,
-    /// What backs etcd up by itself; empty = none is known, or not asked.
+    /// Scheduled etcd backups. Empty if there are none or they were not fetched.
     pub backups: Result<Vec<ScheduledBackup>, Report>,
-    /// etcd; `None` = not configured.
+    /// The etcd samples, or `None` if etcd is not configured.
     pub etcd: Option<Samples>,
     pub etcdctl: Option<String>,
-    /// Why there is no etcd at all: the cluster keeps its state in another store.
+    /// Set if the cluster uses a datastore other than etcd, with an explanation.
     pub other_store: Option<String>,
-    /// A read with the consent of a quorum: before the reboot through another member, after it through the node's own;
-    /// `None` = not asked.
+    /// The latency of a quorum read, or `None` if none was attempted. It goes through another member before the reboot,
+    /// and through the node's own afterwards.
     pub quorum_read: Option<Result<Duration, Report>>,
-    /// The keyspaces compared; `None` = not asked.
+    /// The members' keyspace hashes, or `None` if not fetched.
     pub hash: Option<Result<Vec<KeyspaceHash>, Report>>,
-    /// The host of the node; `None` = no SSH.
+    /// Facts about the node's host, or `None` without SSH.
     pub host: Option<Result<HostFacts, Report>>,
-    /// Whether the host may be asked to reboot; `None` = no SSH, or not asked.
+    /// Whether the host can be rebooted, or `None` without SSH or if not fetched.
     pub readiness: Option<Result<HostReadiness, Report>>,
-    /// What tells that the node is lost; `None` = not asked.
+    /// The evidence that the node is lost, or `None` if not gathered.
     pub loss: Option<Evidence>,
-    /// Rights; empty = not asked.
+    /// The results of the RBAC checks. Empty if not fetched.
     pub rights: Vec<RightAsked>,
 }
 
 impl GateInput {
+    /// Returns the nodes, or the failure that prevented listing them.
     pub fn nodes(&self) -> Result<&Table<NodeRow>, Report> {
         Ok(&self.cluster.knowing(KeptTable::Nodes)?.nodes)
     }
 
+    /// Returns the pods, or the failure that prevented listing them.
     pub fn pods(&self) -> Result<&Pods, Report> {
         Ok(self.cluster.knowing(KeptTable::Pods)?.pods())
     }
 
-    /// Why the kubelets' leases could not be read; without them the nodes' signs of life are too old.
+    /// Returns why the node leases could not be read. Without them, the nodes' heartbeats are outdated.
     pub fn no_beats(&self) -> Option<&Report> {
         self.cluster.trouble(KeptTable::Heartbeats)
     }
 
+    /// Returns the target node, if there is one and it exists.
     pub fn target(&self) -> Option<&NodeRow> {
         self.cluster.nodes.get(self.node.as_ref()?)
     }
 
-    /// The control-plane nodes; `None` = the nodes are not known.
+    /// Returns the control-plane nodes, or `None` if the nodes could not be listed.
     pub fn control_planes(&self) -> Option<Vec<&NodeRow>> {
         Some(self.nodes().ok()?.values().filter(|row| row.is_control_plane()).collect())
     }
 
-    /// Compares the members' keyspaces: every member reads all of its keys for that, so it is asked for last, when nothing
-    /// else is amiss.
+    /// Fetches the members' keyspace hashes. Each member has to read all of its keys, so call this only after
+    /// everything else has passed.
     pub async fn compare(&mut self, backends: &Backends) {
         if let Some(etcd) = &backends.etcd {
             self.hash = Some(etcd.hash_all().await.map_err(Report::from));
         }
     }
 
+    /// Returns the run's checkpoint, for the checks that follow a reboot.
     pub fn checkpoint(&self) -> Option<&Checkpoint> {
         match &self.purpose {
             ReadingPurpose::Return { checkpoint, .. } | ReadingPurpose::Settle { checkpoint, .. } => {
@@ -206,7 +221,7 @@ impl GateInput {
         }
     }
 
-    /// What was not in order before anything was touched; `None` = nothing is excused.
+    /// Returns the problems that existed before the run, or `None` if there is no baseline for this purpose.
     pub fn baseline(&self) -> Option<&Baseline> {
         match &self.purpose {
             ReadingPurpose::Between { baseline, .. } => Some(baseline),
@@ -214,10 +229,12 @@ impl GateInput {
         }
     }
 
+    /// Returns the target node if it is about to be removed as lost.
     pub fn lost(&self) -> Option<&NodeRow> {
         self.target().filter(|_| matches!(self.purpose, ReadingPurpose::Loss { .. }))
     }
 
+    /// Returns whether the same roll is concurrently working on `node`.
     pub fn is_beside(&self, node: &NodeName) -> bool {
         match &self.purpose {
             ReadingPurpose::Return { beside, .. }
@@ -227,7 +244,7 @@ impl GateInput {
         }
     }
 
-    /// What the first good reading found.
+    /// Returns the snapshot taken at the first passing reading.
     pub fn steady(&self) -> Option<&Steady> {
         match &self.purpose {
             ReadingPurpose::Return { steady, .. } | ReadingPurpose::Between { steady, .. } => {
@@ -237,13 +254,14 @@ impl GateInput {
         }
     }
 
-    /// Reads everything that the purpose asks for. Never fails: what does not answer is part of the scene.
+    /// Fetches everything that `purpose` requires. Never fails, because errors are stored in the result.
     pub async fn read(backends: &Backends, node: Option<&NodeName>, purpose: ReadingPurpose) -> Self {
         Self::read_for(backends, node, false, purpose).await
     }
 
-    /// The same for a step whose plan says that the node hosts etcd (`was_master`): that it cannot be seen now is no proof
-    /// that it does not.
+    /// Fetches the input for a step whose plan knows the node's role.
+    ///
+    /// If `was_control_plane` is set, the node is treated as hosting etcd even if that cannot be observed now.
     pub async fn read_for(
         backends: &Backends,
         node: Option<&NodeName>,
@@ -264,7 +282,7 @@ impl GateInput {
         let target = node.and_then(|node| state.nodes.get(node)).cloned();
         let has_masters = !state.has(KeptTable::Nodes) || state.nodes.values().any(NodeRow::is_control_plane);
         let wants = ExtraReadings::of(&purpose);
-        // stamps are as old as the reading of the nodes, which came first
+        // Read the clock right after the nodes, so that it matches the age of their timestamps.
         let clock = cluster.server_time().await.unwrap_or_else(|_| now());
         let ((pods, (listed, endpoints), lease), world, (etcd, host, readiness, rights), loss) = futures::join!(
             common(backends, wants.pods).boxed(),
@@ -281,7 +299,7 @@ impl GateInput {
         let may_host = backends.etcd.as_ref().zip(node).is_some_and(|(etcd, node)| etcd.may_host(node));
         let hosts = node.is_none_or(|node| state.hosts_control_plane_or_etcd(node));
         let is_master = was_master || had_member(&purpose) || may_host || hosts;
-        // after the samples, so that a member has been matched to its node
+        // Runs after the samples, which match members to their nodes.
         let quorum_read = quorum_read(backends, node, wants.quorum_read.filter(|_| is_master)).boxed().await;
         Self {
             purpose,
@@ -354,7 +372,7 @@ type CommonInput = (
     Result<Option<LeaseRow>, Error>,
 );
 
-/// What every purpose asks: pods, API servers, the maintenance lease.
+/// Fetches what every purpose needs: pods, API servers and the maintenance lease.
 async fn common(backends: &Backends, all_pods: bool) -> CommonInput {
     let cluster = &backends.cluster;
     let pods = async { if all_pods { cluster.pods().await } else { system_pods::read(backends).await } };
@@ -368,7 +386,7 @@ type ExtraInput = (
     Vec<RightAsked>,
 );
 
-/// What some purposes ask: etcd twice, the host, our rights.
+/// Fetches what only some purposes need: etcd samples, host facts and permissions.
 async fn special(
     backends: &Backends,
     target: Option<&NodeRow>,
@@ -385,7 +403,7 @@ async fn special(
     )
 }
 
-/// What is asked beyond the common.
+/// The optional data that a purpose needs.
 struct ExtraReadings {
     pods: bool,
     readiness: bool,
@@ -432,7 +450,7 @@ async fn samples(backends: &Backends, has_masters: bool, worker: Option<&NodeRow
     let first = etcd.look().await.map_err(Report::from);
     let hosts_none =
         |view: &EtcdView| worker.is_some_and(|row| !etcd.may_host(&row.name) && !view.is_host(&row.name));
-    // what was not seen now is not seen in a moment either
+    // If etcd is not visible now, a second sample would not help.
     if first.as_ref().map_or(true, |view| view.unseen.is_some() || hosts_none(view)) {
         return Some(Samples { second: first.clone(), first });
     }
@@ -482,7 +500,7 @@ async fn rights(backends: &Backends, wanted: Vec<access::Right>) -> Vec<RightAsk
     futures::future::join_all(asked).await
 }
 
-/// For a source that is not configured.
+/// Builds the failure for data that is not configured or not available.
 pub(super) fn absent(what: &str) -> Report {
     Report::new(FailureKind::Local, what)
 }

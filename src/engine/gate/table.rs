@@ -1,4 +1,4 @@
-//! Which gates there are, and which of them are read when: the plan names them, and the judge reads them, by this table.
+//! The table of all checks and the phases in which each runs. Both planning and evaluation use it.
 
 use super::scene::{GateInput, ReadingPurpose, Samples};
 use super::{
@@ -9,21 +9,22 @@ use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::host::NoLogin;
 use crate::domain::report::FailureKind;
 
+/// The point in a run at which checks are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GatePhase {
-    /// Before a node is touched, and before it is rebooted.
+    /// Before a node is changed, and again before it is rebooted.
     Before,
-    /// Before a node that is lost is removed for good.
+    /// Before a lost node is permanently removed.
     Loss,
-    /// After the reboot, until they have passed twice.
+    /// After the reboot, until the checks have passed twice.
     Return,
-    /// The last look at the node.
+    /// The final check of the node.
     Settle,
-    /// The whole cluster, no node in particular.
+    /// A check of the whole cluster, with no target node.
     Check,
-    /// The rest of the cluster, in the turn of a node that stays cordoned.
+    /// A check of the rest of the cluster, during a node run whose node stays cordoned.
     Between,
-    /// The whole cluster at the end of a roll: its own lock and its budgets are no matter of this.
+    /// A check of the whole cluster at the end of a roll, excluding the lock and PDBs.
     End,
 }
 
@@ -79,7 +80,7 @@ const ALL: &[GateRow] = gates! {
     HostReady, &[Before], host::ready;
 };
 
-/// Where the node has a control plane or etcd, or the whole cluster is looked at.
+/// Checks that run only for a control-plane or etcd node, or for the whole cluster.
 const MASTERS: &[GateRow] = gates! {
     EtcdMember, &[Return], etcd::member;
     EtcdQuorum, &[Before], etcd::quorum: "etcd keeps its quorum without this node";
@@ -97,7 +98,7 @@ fn rows(look: GatePhase, is_master: bool) -> impl Iterator<Item = &'static GateR
     ALL.iter().chain(masters).filter(move |(_, _, looks, _)| looks.contains(&look))
 }
 
-/// The names of the gates that are read then.
+/// Returns the names of the checks that run in `phase`.
 pub fn read_at(look: GatePhase, is_master: bool) -> Vec<GateId> {
     rows(look, is_master).map(|(name, ..)| name.clone()).collect()
 }
@@ -114,13 +115,14 @@ fn gate((name, asks, _, rule): &GateRow, scene: &GateInput) -> Gate {
     Gate::new(name, asks, verdict, evidence, scene.at)
 }
 
-/// What is out of order of other nodes and of the system's pods, before anything is touched: told as `pitstop check` tells it.
+/// Evaluates the checks of other nodes and system pods before anything is changed, reporting problems as `pitstop
+/// check` does.
 pub fn out_of_order(scene: &GateInput) -> Vec<Gate> {
     let told = [GateId::Workers, GateId::Steady, GateId::CriticalPods];
     let mut gates: Vec<Gate> =
         ALL.iter().filter(|(name, ..)| told.contains(name)).map(|row| gate(row, scene)).collect();
     if let Some(lost) = scene.lost() {
-        // all that was on it is gone with it
+        // Everything on the lost node went down with it.
         for gate in &mut gates {
             gate.offenders.retain(|one| one.node.as_ref() != Some(&lost.name));
         }
@@ -140,7 +142,7 @@ pub fn is_misconfigured(gate: &Gate, scene: &GateInput) -> bool {
         || is_about_etcd && scene.etcd.as_ref().is_none_or(is_unseen)
 }
 
-/// All gates of a scene's purpose.
+/// Evaluates all checks that apply to the input's purpose.
 pub fn judge(scene: &GateInput) -> Vec<Gate> {
     let mut gates: Vec<Gate> =
         rows(GatePhase::of(&scene.purpose), scene.is_master).map(|row| gate(row, scene)).collect();

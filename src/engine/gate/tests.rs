@@ -1,4 +1,4 @@
-//! The rules of the gates, each on a scene made by hand.
+//! Tests for the check rules, and the hand-built inputs that the other test modules share.
 
 use super::scene::{RightAsked, Samples};
 use super::*;
@@ -92,7 +92,7 @@ fn demanding() -> Settings {
     settings
 }
 
-/// A cluster in which every gate passes, before a reboot of cp-2.
+/// Builds the input before a reboot of cp-2, in which every check passes.
 pub(super) fn scene() -> GateInput {
     let rows = [("cp-1", 11), ("cp-2", 12), ("cp-3", 13)]
         .map(|(name, at)| NodeRow { address: Some(format!("10.0.0.{at}")), ..ready(name, "control-plane") });
@@ -143,7 +143,7 @@ pub(super) fn scene() -> GateInput {
     }
 }
 
-/// The same after the reboot of cp-2.
+/// Builds a healthy input after the reboot of cp-2.
 pub(super) fn back(checkpoint: Checkpoint) -> GateInput {
     let mut scene = scene();
     set(&mut scene, "cp-2", |row| row.boot_id = "boot-2".into());
@@ -175,7 +175,7 @@ pub(super) fn set(scene: &mut GateInput, name: &str, change: impl FnOnce(&mut No
     change(scene.cluster.nodes.get_mut(&name.into()).unwrap());
 }
 
-/// Changes the pods; they stand in the order of their names.
+/// Modifies the input's pods, which `change` receives sorted by name.
 pub(super) fn set_pods(scene: &mut GateInput, change: impl FnOnce(&mut Vec<PodRow>)) {
     let mut pods: Vec<PodRow> = scene.cluster.pods().all().cloned().collect();
     change(&mut pods);
@@ -190,7 +190,7 @@ pub(super) fn gone() -> Report {
     Report::new(FailureKind::Unreachable, "no answer")
 }
 
-/// The one gate that is not open, its verdict and its evidence.
+/// Asserts that exactly one check did not pass, and returns its name, verdict and evidence.
 pub(super) fn only_closed(scene: &GateInput) -> (String, Verdict, String) {
     let gates = judge(scene);
     let closed = closed(&gates);

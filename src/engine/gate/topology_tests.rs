@@ -1,4 +1,4 @@
-//! What differs from cluster to cluster: API servers, leaders, static pods, managed control planes, clocks.
+//! Tests for differences between clusters: API servers, leaders, static pods, managed control planes and clocks.
 
 use super::tests::{NOW, back, before, fails, gone, only_closed, pod, scene, set, set_pods};
 use super::*;
@@ -19,7 +19,7 @@ fn a_silent_api_server_that_nobody_vouches_for_is_named_and_not_passed() {
     let (gate, verdict, evidence) = only_closed(&scene);
     assert_eq!((gate.as_str(), verdict), ("api", Verdict::Unknown));
     assert!(evidence.contains("no answer from 10.0.0.12:6443"), "{evidence}");
-    // one load balancer in front: every server behind it is unasked
+    // Behind a single load balancer, none of the servers is probed directly.
     scene.endpoints = Ok(vec![("lb:6443".into(), Ok(Duration::ZERO))]);
     assert!(only_closed(&scene).2.contains("10.0.0.11:6443, 10.0.0.12:6443, 10.0.0.13:6443"));
 }
@@ -53,7 +53,7 @@ fn a_leader_that_does_not_renew_is_none() {
     assert!(closed(&judge(&scene)).is_empty());
     scene.leaders.as_mut().unwrap()[1].renewed = Some(Stamp(NOW.0 - 16_000));
     fails(&scene, "leaders", "kube-system/kube-scheduler was not renewed for 16s");
-    // a lease that never was is no leader that was lost: distributions elect in other ways
+    // A lease that never existed is not a lost leader, since distributions elect leaders in different ways.
     scene.leaders.as_mut().unwrap().pop();
     let gates = judge(&scene);
     let gate = gates.iter().find(|gate| gate.name == "leaders").unwrap();
@@ -120,8 +120,8 @@ fn a_static_pod_that_restarts_or_changed_its_manifest_does_not_pass() {
     fails(&scene, "node", "stopped being Ready between two readings");
 }
 
-/// Each minor of the kubelet makes hashes of its own, and writes them down late: a run that waited for the old ones would wait
-/// for ever.
+/// Each kubelet minor version computes different hashes and publishes them late, so a run that waited for the old ones
+/// would never finish.
 #[test]
 fn hashes_that_a_new_kubelet_makes_are_no_other_manifests() {
     let known = ["cp-2", "cp-3"].map(|on| (format!("kube-system/kube-apiserver-{on}"), "aa".to_owned()));
@@ -139,7 +139,7 @@ fn hashes_that_a_new_kubelet_makes_are_no_other_manifests() {
     assert!(closed(&gates).is_empty(), "{:#?}", closed(&gates));
     let gate = gates.iter().find(|gate| gate.name == "static-pods").unwrap();
     assert!(gate.evidence.contains("kube-apiserver-cp-3"), "it is told: {}", gate.evidence);
-    // of the node itself, where its kubelet is another one by now
+    // On the target node, a changed hash is ignored only if its kubelet version changed too.
     change(&mut scene, "cp-2", "bb");
     fails(&scene, "static-pods", "runs another manifest than before (its hash was aa, now it is bb)");
     let older = NodeRow { version: "v1.33.4".into(), ..scene.target().unwrap().clone() };

@@ -1,4 +1,5 @@
-//! The same rules on a cluster that is watched anyway: nothing is read for it, and what is not watched is not judged.
+//! Evaluates the checks against a cluster state that is already being watched. Nothing is fetched, and data that is not
+//! watched is not evaluated.
 
 use super::scene::{GateInput, ReadingPurpose, Samples, absent};
 use super::{apps::STARTS, judge, pods::is_critical};
@@ -14,17 +15,17 @@ use crate::domain::time::Stamp;
 use crate::engine::Settings;
 use std::collections::BTreeSet;
 
-/// What is wrong, the gravest first.
+/// Returns the cluster's current problems, most severe first.
 pub fn findings_now(cluster: &ClusterState, settings: &Settings, now: Stamp) -> Vec<Finding> {
     if !cluster.knows(KeptTable::Nodes) {
         return Vec::new();
     }
     let found = findings(&judge(&scene(cluster, settings, now)), now);
-    // an age is another one each second, and says no more than the stamp
+    // Drop the age, which changes every second and can be derived from the timestamp.
     found.into_iter().map(|finding| Finding { age_ms: None, ..finding }).collect()
 }
 
-/// The pods of applications that are short of some for a while.
+/// Returns all pods of applications that have had an unready pod for longer than the startup grace period.
 fn short_of_pods(cluster: &ClusterState, clock: Stamp) -> impl Iterator<Item = &Shared<PodRow>> {
     let lasts = |pod: &&PodRow| since(pod).is_some_and(|since| clock.since(since) > STARTS);
     let off = cluster.pods().unready().filter(|pod| !pod.mirror && !is_critical(pod)).filter(lasts);
@@ -36,12 +37,12 @@ fn short_of_pods(cluster: &ClusterState, clock: Stamp) -> impl Iterator<Item = &
 
 fn scene(cluster: &ClusterState, settings: &Settings, now: Stamp) -> GateInput {
     let unasked = || Err::<_, Report>(absent("not watched"));
-    // signs of life are dated by the API server: held against the newest of them, no clock has to be right
+    // The API server dates heartbeats, so using the newest as the clock avoids depending on any local clock.
     let clock = cluster.nodes.values().filter_map(|row| row.heartbeat).max().unwrap_or(now);
     let is_watched = |pod: &&Shared<PodRow>| pod.mirror || !pod.ready && is_critical(pod);
     let pods = cluster.pods().within(&"kube-system".into()).filter(is_watched);
     let pods = pods.chain(short_of_pods(cluster, clock));
-    // of 150,000 pods only those are judged each second that may have something to say
+    // This runs every second on up to 150,000 pods, so keep only those that could produce a finding.
     let mut judged = ClusterState::default();
     judged.nodes = cluster.nodes.clone();
     judged.is_listed(KeptTable::Nodes);

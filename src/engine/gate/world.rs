@@ -1,4 +1,4 @@
-//! What is read of the whole cluster beyond nodes and pods: leaders, DaemonSets, name service, other tools, budgets.
+//! Fetches the cluster-wide check input beyond nodes and pods: leaders, DaemonSets, DNS, other tools and PDBs.
 
 use crate::backend::kube::{Cluster, NotReadyCount};
 use crate::domain::actor::{Actor, DaemonRow, Leader};
@@ -12,11 +12,13 @@ use futures::FutureExt as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The period over which recent NotReady transitions are counted.
 pub const FLAP_SPAN: Duration = Duration::from_mins(10);
 
-/// How often nodes stopped being Ready: as long as events are kept, lately, and when last.
+/// Each node's NotReady transitions: the total among retained Events, the recent count, and the time of the last one.
 pub type Flaps = BTreeMap<NodeName, NotReadyCount>;
 
+/// Selects the optional data to fetch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct InputsWanted {
     pub actors: bool,
@@ -24,6 +26,7 @@ pub(super) struct InputsWanted {
     pub sizes: bool,
 }
 
+/// The cluster-wide data for the checks, with any failure stored per source.
 pub(super) struct ControlPlaneInput {
     pub leaders: Result<Vec<Leader>, Report>,
     pub daemons: Result<Vec<DaemonRow>, Report>,
@@ -36,7 +39,7 @@ pub(super) struct ControlPlaneInput {
 }
 
 impl ControlPlaneInput {
-    /// Asks for everything at once; failures are part of it. `clock` is the API server's time.
+    /// Fetches all sources concurrently, storing failures in the result. `clock` is the API server's time.
     pub(super) async fn read(cluster: &Cluster, clock: Stamp, wishes: InputsWanted) -> Self {
         let since = Stamp(clock.0 - i64::try_from(FLAP_SPAN.as_millis()).unwrap_or(0));
         let ((leaders, dns, daemons), (actors, backups), (budgets, sizes), flaps) = futures::join!(

@@ -1,7 +1,7 @@
-//! Journals as one text for the cluster: that of a run, and those of a roll's nodes behind it.
+//! Packs the journals of a run and of a roll's node runs into one blob for storage in the cluster.
 //!
-//! It is the gzipped text of the files, each beginning with its header, without secrets and without what a later line replaces. Of
-//! nodes that are done only the steps are kept. What a journal grows by is read once.
+//! The blob is the gzipped text of the files, each starting with its header, with secrets and superseded lines removed.
+//! For finished node runs, only the steps are kept. New journal lines are read only once.
 
 use super::{Record, directory, is_run_id, record, trouble};
 use crate::backend::state_file::{create_private_dir, write_atomic};
@@ -20,10 +20,10 @@ use std::ops::BitOr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What is larger when it is unpacked is none of ours.
+/// Maximum unpacked size of a copy. pitstop never writes anything larger.
 const LARGEST: u64 = 256 << 20;
 
-/// Events that tell how a run stands; the others are its story.
+/// Events that are needed to reconstruct a run's state. All others only add to its timeline.
 const STANDING: [&str; 11] = [
     "planned",
     "recorded",
@@ -38,16 +38,16 @@ const STANDING: [&str; 11] = [
     "finished",
 ];
 
-/// What a line is needed for, the most important first.
+/// The purpose of a journal line, in order of decreasing importance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LineNeed {
     Standing,
-    /// A change that was announced, or its answer.
+    /// The intent to make a change, or its result.
     Change,
     Story,
 }
 
-/// Packs the journal of a run again and again, as it grows.
+/// Incrementally packs a run's journal as it grows.
 pub struct JournalPacker {
     directory: PathBuf,
     parts: Vec<JournalPart>,
@@ -56,14 +56,14 @@ pub struct JournalPacker {
 #[derive(Default)]
 struct JournalPart {
     run: String,
-    /// How much of its file was read.
+    /// Number of bytes of the file that have been read.
     read: u64,
-    /// What stays as it is in the text: names of nodes.
+    /// Node names, which are exempt from secret removal.
     names: Vec<String>,
     lines: Vec<(LineNeed, String)>,
     checkpoint: String,
     is_done: bool,
-    /// The run of a node that is done, packed for good.
+    /// The final compressed form of a finished node run.
     done: Vec<u8>,
 }
 
@@ -77,7 +77,8 @@ fn packed<'a>(lines: impl Iterator<Item = &'a str>) -> std::io::Result<Vec<u8>> 
 }
 
 impl JournalPart {
-    /// Reads what was added to its file; the runs of nodes that it tells of.
+    /// Reads the complete lines appended to the file since the last call. Returns the IDs of the node runs that they
+    /// mention.
     fn read(&mut self, path: &Path) -> std::io::Result<Vec<String>> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(self.read))?;
@@ -108,7 +109,7 @@ impl JournalPart {
         Ok(children)
     }
 
-    /// Keeps of the run of a node that is done only how it went.
+    /// Compresses a finished node run, keeping only its state lines.
     fn close(&mut self) -> std::io::Result<()> {
         self.done = self.pack(LineNeed::Standing, "")?;
         self.lines = Vec::new();
@@ -127,7 +128,8 @@ impl JournalPacker {
         Self { directory: directory(state_dir), parts: vec![own] }
     }
 
-    /// As much of the run as there is room for; what is newest, and still open, goes first.
+    /// Packs the journals into at most `max_bytes`, dropping first the finished node runs and then the timeline events
+    /// if necessary. Fails if the rest does not fit.
     pub fn pack(&mut self, room: usize) -> Result<Vec<u8>, Report> {
         self.read()?;
         for (need, has_done) in [(LineNeed::Story, true), (LineNeed::Story, false), (LineNeed::Change, false)]
@@ -146,7 +148,7 @@ impl JournalPacker {
         while let Some(part) = self.parts.get_mut(at) {
             let path = self.directory.join(format!("{}.jsonl", part.run));
             let children = match part.read(&path) {
-                // the run of a node that is only about to begin
+                // The node run has not created its journal yet.
                 Err(error) if at > 0 && error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
                 read => read.map_err(|error| trouble(&path, "read", &error))?,
             };
@@ -176,7 +178,8 @@ impl JournalPacker {
     }
 }
 
-/// Takes out what names itself, or looks like, a secret; whether anything was. Names of objects are none.
+/// Redacts values whose key or content suggests a secret, and returns whether anything changed. Object names are never
+/// redacted.
 fn remove_secrets(value: &mut Value, key: &str, names: &[String]) -> bool {
     match value {
         // A specification is redacted when it is captured.
@@ -203,11 +206,11 @@ fn remove_secrets(value: &mut Value, key: &str, names: &[String]) -> bool {
     }
 }
 
-/// Journals that were read from the cluster: of a run, and of its nodes.
+/// The journals of a run and its node runs, as read from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalCopy {
     parts: Vec<(RunId, String)>,
-    /// Where it lies, for messages.
+    /// The origin of the copy, for use in messages.
     place: PathBuf,
 }
 
@@ -242,7 +245,8 @@ fn import_line(line: &str, context: &str) -> Result<(String, Option<RunId>), Str
 }
 
 impl JournalCopy {
-    /// Unpacks it. Each machine has a name of its own for the cluster: `context` is ours.
+    /// Decompresses and validates a copy. Context names differ between machines, so each header's context is replaced
+    /// with `context`.
     pub fn unpack(bytes: &[u8], context: &str, place: &str) -> Result<Arc<Self>, Report> {
         let damaged = |why: String| {
             Report::new(FailureKind::Unexpected, format!("{place} cannot be read: {why}"))
@@ -275,6 +279,7 @@ impl JournalCopy {
         Ok(Arc::new(Self { parts, place: place.into() }))
     }
 
+    /// Parses the journal of the top-level run.
     pub fn record(self: &Arc<Self>) -> Result<Record, Report> {
         let (_, text) = &self.parts[0];
         record::parse(&self.place, text.as_bytes(), false, Some(self))
@@ -291,8 +296,11 @@ impl JournalCopy {
         found.map(|(_, text)| record::parse(&self.place, text.as_bytes(), false, Some(self))).transpose()
     }
 
-    /// Makes journals of this machine of it, so that the run can be gone on with here. One that is here already is put aside when
-    /// another process has gone on with its run since.
+    /// Writes the journals to the state directory so that the run can be resumed here, and returns the path of the
+    /// top-level one.
+    ///
+    /// An existing journal is replaced only if another process has resumed its run since. The old file is kept under
+    /// another name.
     pub fn install(&self, state_dir: &Path) -> Result<PathBuf, Report> {
         let directory = directory(state_dir);
         create_private_dir(&directory).map_err(|error| trouble(&directory, "created", &error))?;

@@ -1,7 +1,9 @@
-//! A rehearsal of sudden death, for tests of resuming: in debug builds only, a process that is started with
-//! `PITSTOP_DIE_AT=TEXT` kills itself with SIGKILL right after the first line of its journal that contains the text (all of the
-//! texts, where `&` separates several) is on the disk. Release builds have no such switch.
+//! Crash injection for testing resumption, available in debug builds only.
+//!
+//! A process started with `PITSTOP_DIE_AT=TEXT` kills itself with SIGKILL as soon as the first journal line containing
+//! the text is on disk. If `&` separates several texts, the line must contain all of them.
 
+/// Returns whether `line` matches `PITSTOP_DIE_AT`. Always `false` in release builds.
 pub(super) fn is_due(line: &[u8]) -> bool {
     #[cfg(debug_assertions)]
     {
@@ -16,12 +18,13 @@ pub(super) fn is_due(line: &[u8]) -> bool {
     }
 }
 
+/// Kills the process if `line` matches `PITSTOP_DIE_AT`.
 pub(super) fn strike(line: &[u8]) {
     if !is_due(line) {
         return;
     }
     let killed = std::process::Command::new("kill").arg("-9").arg(std::process::id().to_string()).status();
-    // no signal is caught in time to get here, unless there is no such program
+    // SIGKILL cannot be caught, so this is reached only if `kill` could not be run.
     tracing::error!("the process should be dead now: {killed:?}");
     std::process::abort();
 }

@@ -1,10 +1,11 @@
-//! Journals of earlier versions, which tell changes in words only: read back into what later ones write.
+//! Converts journals from older versions, which record changes only as text, into the current structured form.
 
 use crate::domain::change::Change;
 use crate::domain::ids::{NodeName, PodKey};
 use crate::domain::run::{RunState, RunView};
 use crate::domain::undo::{self, LeftChange};
 
+/// Parses the description of a change, falling back to a variant that keeps the text.
 pub(super) fn change(words: &str) -> Change {
     known(words).unwrap_or_else(|| Change::Earlier(words.to_owned()))
 }
@@ -48,6 +49,7 @@ fn known(words: &str) -> Option<Change> {
     })
 }
 
+/// Matches the leftover descriptions of an older journal to structured changes where possible.
 pub(super) fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
     let known = undo::left(view, end);
     let about = |words: &String| {

@@ -1,4 +1,4 @@
-//! Journals read back: what a run did, whether it ended, and what it left.
+//! Reads journals to determine what a run did, whether it finished and what it left behind.
 
 use super::{JournalCopy, JournalHeader, JournalLine, VERSION, directory, earlier, trouble};
 use crate::domain::change::Change;
@@ -18,46 +18,51 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A change that was announced, and its answer.
+/// A change that was announced in the journal, and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announced {
     pub step: usize,
     pub change: Change,
     pub at: Stamp,
-    /// When it was answered, whether it was done, and the answer's words; `None` = never answered.
+    /// The time of the response, whether the change succeeded, and the error message. `None` if no response was
+    /// recorded.
     pub answer: Option<(Stamp, bool, String)>,
 }
 
-/// A journal as it was read.
+/// A parsed journal.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
     pub path: PathBuf,
     pub header: JournalHeader,
+    /// The headers of the processes that resumed the run, in order.
     pub later: Vec<JournalHeader>,
-    /// What the run told, in order.
+    /// The run's events, in order.
     pub events: Vec<RunEvent>,
-    /// The events added up; `None` = it ended before its plan was told.
+    /// The state derived from the events, or `None` if the journal ends before the plan.
     pub view: Option<RunView>,
     pub checkpoint: Checkpoint,
-    /// The changes, in the order of their announcements.
+    /// The changes, in the order they were announced.
     pub changes: Vec<Announced>,
-    /// Changes that were announced and never answered.
+    /// Changes that were announced but have no recorded result.
     pub unanswered: Vec<Change>,
+    /// Whether a process is currently driving the run.
     pub is_alive: bool,
-    /// For a roll: one of its nodes may have been asked to reboot, and its run is not over.
+    /// For a roll, whether an unfinished node run may have requested a reboot.
     pub has_turns_asked: bool,
+    /// Whether the last line was only partially written.
     pub is_torn: bool,
-    /// Where it was read from, when that is the cluster and not a file.
+    /// The cluster's copy that this record was read from, or `None` for a local file.
     pub copy: Option<Arc<JournalCopy>>,
-    /// The maintenance lock, where a process elsewhere holds it for this run, or did until it fell silent.
+    /// The maintenance lock, if a process on another machine holds it for this run or held it until it stopped
+    /// renewing.
     pub lock: Option<Box<LeaseRow>>,
-    /// The lock was watched, and nobody renews it.
+    /// Whether the lock was watched and found not to be renewed.
     pub is_idle: bool,
     /// The digest of the review that the user approved for this takeover.
     pub approval: Option<String>,
     /// The cluster's current nodes, used for the commands shown in a rebuilt plan. Empty if they were not read.
     pub cluster_nodes: Vec<NodeRow>,
-    /// Length of the whole lines, in bytes.
+    /// Length in bytes of the complete lines.
     pub(super) length: u64,
 }
 
@@ -84,7 +89,7 @@ impl Record {
         }
     }
 
-    /// The run's state; one that neither ended nor lives was interrupted.
+    /// Returns the run's state. A run that has neither finished nor a live process is interrupted.
     pub fn state(&self) -> RunState {
         match &self.view {
             Some(view) if view.ended.is_some() || self.is_alive => view.state,
@@ -106,22 +111,24 @@ impl Record {
         course(view, self.has_asked() || is_upgrading(view) || is_back)
     }
 
+    /// Returns whether the run's process exited before the run finished.
     pub fn is_unfinished(&self) -> bool {
         !self.is_alive && self.view.as_ref().is_none_or(|view| view.ended.is_none())
     }
 
-    /// Whether it is over, not as it should be, and left something changed.
+    /// Returns whether the run failed or was interrupted, and left changes behind.
     pub fn is_unsettled(&self) -> bool {
         !self.is_alive
             && !matches!(self.state(), RunState::Done | RunState::Aborted)
             && !self.left().is_empty()
     }
 
+    /// Describes the changes that the run left behind.
     pub fn left(&self) -> Vec<String> {
         undo::words(self.open())
     }
 
-    /// What it left changed: its own last word, or what its steps add up to.
+    /// Returns the changes that the run left behind, as recorded when it finished or else as derived from its steps.
     pub fn open(&self) -> Vec<LeftChange> {
         let _target = self.command_target().enter();
         let mut left = match &self.view {
@@ -133,7 +140,7 @@ impl Record {
             Some(view) => undo::left_unsaid(view, self.state()),
             None => Vec::new(),
         };
-        // rolls of earlier versions have only the words of what their nodes' runs left
+        // Rolls from older versions recorded only descriptions of their node runs' leftovers.
         let turns = self.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.turns);
         let of_turns: Vec<LeftChange> =
             turns.filter_map(|turn| turn.child.as_ref()).flat_map(|run| run.left()).collect();
@@ -144,7 +151,7 @@ impl Record {
                 .and_then(|known| known.change.clone());
         }
         self.rebuild_descriptions(&mut left);
-        // what a run that is done asked for was seen to be so; an abort has looked at all but pods
+        // A successful run has verified all of its requests, and an abort has verified all but those on pods.
         let counts = |change: &&Change| match self.state() {
             RunState::Done => false,
             RunState::Aborted => change.pod().is_some(),
@@ -158,6 +165,7 @@ impl Record {
         left
     }
 
+    /// Reconstructs the request that the run was planned from.
     pub fn request(&self) -> Request {
         let plan = self.plan();
         let (drain, lock) = plan.map(|plan| (plan.drain.clone(), plan.lock)).unwrap_or_default();
@@ -165,13 +173,14 @@ impl Record {
         let roll = plan.and_then(|plan| plan.roll.as_ref()).map(|roll| Box::new(roll.options.clone()));
         let header = &self.header;
         let outage = plan.is_some_and(|plan| plan.outage);
-        // whoever goes on with a roll types the name of a node that is still to be touched
+        // List unfinished nodes first, so that a user who resumes a roll confirms with the name of one of them.
         let mut nodes = header.nodes.clone();
         let turns = || self.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.turns);
         nodes.sort_by_key(|node| turns().any(|turn| turn.node == *node && turn.is_over()));
         Request { drain, lock, outage, resolve, roll, ..Request::new(header.kind, nodes) }
     }
 
+    /// Returns the run's plan, if it was recorded.
     pub fn plan(&self) -> Option<&Plan> {
         self.events.iter().find_map(|event| match &event.change {
             RunChange::Planned { plan } => Some(plan),
@@ -179,23 +188,26 @@ impl Record {
         })
     }
 
-    /// When it told something for the last time.
+    /// Returns the time of the last event, or of the header if there is none.
     pub fn last_sign(&self) -> Stamp {
         self.events.last().map_or(self.header.at, |event| event.at)
     }
 
-    /// Whether another process went on with the run after this other record of it ended.
+    /// Returns whether this record includes a takeover that happened after `other` ended.
     pub fn goes_beyond(&self, other: &Self) -> bool {
         let age = |record: &Self| (record.later.len(), record.last_header().at);
         age(self) > age(other)
     }
 
+    /// Returns the header of the process that drove the run most recently.
     pub fn last_header(&self) -> &JournalHeader {
         self.later.last().unwrap_or(&self.header)
     }
 
-    /// Whether its reboot may have been asked for. What is saved as asked for, but was never announced, was never sent:
-    /// the announcement comes before the request.
+    /// Returns whether the run's reboot, or for a replacement the node's removal, may have been requested.
+    ///
+    /// The announcement precedes the request, so a reboot that was saved in the checkpoint but never announced was
+    /// never sent.
     pub fn has_asked(&self) -> bool {
         let is_of_run = |node: &NodeName| self.header.nodes.contains(node);
         let is_announced = |is_it: fn(&Change) -> Option<&NodeName>| {
@@ -213,12 +225,14 @@ impl Record {
     }
 }
 
-/// Reads one journal. A last line that was cut off is ignored, as it was written while the program was killed.
+/// Reads a journal. A truncated last line is ignored, since the process was killed while writing it.
 pub fn read(path: &Path) -> Result<Record, Report> {
     let text = std::fs::read(path).map_err(|error| trouble(path, "read", &error))?;
     parse(path, &text, is_locked(path), None)
 }
 
+/// Parses the contents of a journal. Fails on an invalid header, a newer format, or a malformed line other than the
+/// last.
 pub(super) fn parse(
     path: &Path,
     text: &[u8],
@@ -228,7 +242,7 @@ pub(super) fn parse(
     let malformed = |number: usize, why: &str| {
         Report::new(FailureKind::Local, format!("{}:{number}: {why}", path.display()))
     };
-    // a line counts with its end: the program goes on only when all of it is on the disk
+    // A line counts only with its newline, because the run continues only once the whole line is on disk.
     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let mut is_torn = whole < text.len();
     let mut lines = text[..whole].split_inclusive(|byte| *byte == b'\n').enumerate().peekable();
@@ -254,7 +268,7 @@ pub(super) fn parse(
                 record.later.push(header);
             }
             Ok(line) => add(&mut record, line),
-            // a disk that lost its power may show the line's end before the line
+            // After a power loss, the newline may be on disk while the line itself is not.
             Err(_) if lines.peek().is_none() && !is_torn => {
                 is_torn = true;
                 record.length = record.length.saturating_sub(u64::try_from(line.len()).unwrap_or(0));
@@ -262,7 +276,7 @@ pub(super) fn parse(
             Err(error) => return Err(malformed(number + 1, &error.to_string())),
         }
     }
-    // a run that was killed between writing down a change and telling it
+    // The run may have been killed between saving a temporary change and emitting its event.
     if let Some(view) = &mut record.view {
         view.borrowed.clone_from(&record.checkpoint.borrowed);
     }
@@ -280,7 +294,7 @@ fn newer(header: &JournalHeader) -> Option<String> {
     })
 }
 
-/// What is wrong with a first line that is no header of ours; a newer format may have other fields in it.
+/// Explains why the first line is not a valid header. A newer format may have different header fields.
 fn foreign(line: &[u8]) -> String {
     let value: Option<serde_json::Value> = serde_json::from_slice(line).ok();
     let version =
@@ -295,6 +309,7 @@ fn foreign(line: &[u8]) -> String {
     }
 }
 
+/// Builds the failure for a journal that another process has locked.
 pub(super) fn alive(path: &Path) -> Report {
     let record = read(path).ok();
     let who = record.as_ref().map_or_else(String::new, |record| {
@@ -346,7 +361,8 @@ fn add(record: &mut Record, line: JournalLine) {
     }
 }
 
-/// The progress of a drain is not journalled, its answers are: each pod counts once, however often it was asked for.
+/// Rebuilds a drain's evicted pod count from its results, since progress is not journaled. Each pod counts once,
+/// regardless of retries.
 fn count_moved(record: &mut Record, step: usize, uid: String) {
     let moved = record.checkpoint.moved.entry(step).or_default();
     moved.insert(uid);
@@ -368,11 +384,10 @@ fn paths(state_dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// All journals, the newest first; the ones that cannot be read are given as errors.
+/// Lists the journals, newest first. An unreadable journal yields an error entry.
 ///
-/// A run whose lock and cordon a later run took over, and ended well with, has left nothing of its own any more.
-///
-/// The runs of a roll's nodes are a part of the roll, and not listed beside it.
+/// A run has no leftovers if a later run took over its lock and cordon and ended cleanly. Node runs are part of their
+/// roll and are not listed separately.
 pub fn list(state_dir: &Path) -> Vec<Result<Record, Report>> {
     let mut records = list_all(state_dir);
     let rolls: BTreeSet<String> =
@@ -384,6 +399,7 @@ pub fn list(state_dir: &Path) -> Vec<Result<Record, Report>> {
     records
 }
 
+/// Lists all journals, including those of node runs, newest first.
 pub fn list_all(state_dir: &Path) -> Vec<Result<Record, Report>> {
     let mut records: Vec<Result<Record, Report>> = paths(state_dir).iter().map(|path| read(path)).collect();
     let inherited: BTreeSet<String> = records
@@ -407,7 +423,7 @@ pub fn list_all(state_dir: &Path) -> Vec<Result<Record, Report>> {
     records
 }
 
-/// One journal: the run whose id begins with `id`, or the newest.
+/// Reads the journal of the run whose ID starts with `id`, or the newest one if `id` is `None`.
 pub fn find(state_dir: &Path, id: Option<&str>) -> Result<Record, Report> {
     let Some(id) = id else {
         let newest = list(state_dir).into_iter().flatten().next();

@@ -1,4 +1,4 @@
-//! Journals written, torn, and read back.
+//! Tests for writing, truncating, copying and reading journals.
 
 use super::*;
 use crate::domain::ids::OpId;
@@ -213,7 +213,7 @@ fn a_copy_is_put_in_the_place_of_a_journal_only_when_somebody_went_on_with_the_r
         .write(&JournalLine::Header(JournalHeader { holder: "bob@laptop".into(), ..header("r1") }), true)
         .unwrap();
     drop(journal);
-    // what bob has goes beyond ann's, and not the other way round
+    // Bob's journal is ahead of Ann's, so only his replaces the other.
     assert_eq!(read(&copy(ann.path(), "prod").install(bob.path()).unwrap()).unwrap().later.len(), 1);
     let path = copy(bob.path(), "sim").install(ann.path()).unwrap();
     assert_eq!(read(&path).unwrap().last_header().holder, "bob@laptop");
@@ -277,7 +277,7 @@ fn what_happened_is_written_before_what_is_to_happen() {
     pages.write(b"one\n", true).unwrap();
     assert!(pages.write(b"happened\n", false).is_err());
     pages.keep(b"happened\n".to_vec());
-    // there is room for this one, and not for what comes before it
+    // This line would fit, but the buffered line before it does not.
     assert!(pages.write(b"2\n", true).is_err());
     assert_eq!(pages.disk.bytes, b"one\n");
     pages.disk.room = 100;

@@ -1,4 +1,4 @@
-//! The runs of a roll's nodes, read beside the roll's own journal.
+//! Reads the journals of a roll's node runs, which are stored next to the roll's own.
 
 use super::{JournalCopy, Record, read, trouble};
 use crate::domain::ids::RunId;
@@ -9,8 +9,8 @@ use crate::domain::run::RunState;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The journal of the run of a roll's node; `None` = there is none, or its process ended before the first line was whole, when
-/// nothing had been done yet.
+/// Reads the journal of a node run. Returns `None` if there is none, or if its process exited before completing the
+/// header and so did nothing.
 pub fn turn(directory: &Path, run: &RunId) -> Result<Option<Record>, Report> {
     if !super::is_run_id(run) {
         return Err(Report::new(FailureKind::Denied, format!("{:?} is not a valid run ID", run.as_str())));
@@ -27,7 +27,7 @@ pub fn turn(directory: &Path, run: &RunId) -> Result<Option<Record>, Report> {
     read(&path).map(Some)
 }
 
-/// The same beside the roll's own journal, wherever that was read from.
+/// Reads a node run's journal from the same source as the roll's: the cluster's copy or the local directory.
 fn beside(path: &Path, copy: Option<&Arc<JournalCopy>>, run: &RunId) -> Result<Option<Record>, Report> {
     match (copy, path.parent()) {
         (Some(copy), _) => copy.turn(run),
@@ -36,7 +36,7 @@ fn beside(path: &Path, copy: Option<&Arc<JournalCopy>>, run: &RunId) -> Result<O
     }
 }
 
-/// Puts what the runs of the nodes came to into the roll's view, where they are not over as they should be.
+/// Adds the state of node runs to a roll's view, for those that are unfinished, failed or left changes behind.
 pub(super) fn attach(record: &mut Record) {
     if record.header.kind != Kind::Roll {
         return;
@@ -49,7 +49,7 @@ pub(super) fn attach(record: &mut Record) {
             Ok(Some(child)) => child,
             Ok(None) => continue,
             Err(_) => {
-                // nothing tells that it was not
+                // The journal is unreadable, so assume that a reboot was requested.
                 record.has_turns_asked = true;
                 continue;
             }
@@ -68,7 +68,7 @@ pub(super) fn attach(record: &mut Record) {
     }
 }
 
-/// The journals of a roll's nodes, in the order of their turns; the ones that cannot be read are left out.
+/// Reads the journals of a roll's node runs in order, skipping unreadable ones.
 pub fn turns(record: &Record) -> Vec<Record> {
     let turns = record.view.iter().filter_map(|view| view.roll.as_ref()).flat_map(|roll| &roll.turns);
     let runs = turns.filter_map(|turn| turn.run.as_ref());

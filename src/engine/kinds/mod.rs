@@ -1,5 +1,6 @@
-//! From a request to a plan: what will be done, in words and as commands a person could type. Pure. A kind of run of more than
-//! one step has its own file.
+//! Turns a request into a plan, giving each step a description and an equivalent shell command.
+//!
+//! Planning does no I/O. Each kind of run with more than one step has its own module.
 
 use crate::domain::etcd::place::with_client;
 use crate::domain::guard::{Request, is_outage};
@@ -19,11 +20,12 @@ mod roll;
 
 pub(crate) use roll::{child, roll_in_order};
 
+/// Builds the plan for `request`, including any configured hooks.
 pub fn plan(request: &Request, facts: &PlanInput) -> Plan {
     let mut plan = bare(request, facts);
     for step in &mut plan.steps {
         let is_wanted = |host: &NodeName| match step.kind {
-            // a backup is taken beside the node that goes
+            // Take the backup from a host other than the node that is going down.
             StepKind::Backup => step.node.as_ref() != Some(host),
             StepKind::Defragment | StepKind::MoveLeader => step.node.as_ref() == Some(host),
             _ => true,
@@ -68,16 +70,18 @@ fn bare(request: &Request, facts: &PlanInput) -> Plan {
     }
 }
 
-/// Whether it is a planned outage: accepted, and there is one.
+/// Returns whether the request accepts an outage and one of its nodes actually causes one.
 fn takes_away(request: &Request, facts: &PlanInput) -> bool {
     request.outage && request.nodes.iter().any(|node| is_outage(node, &facts.cluster))
 }
 
+/// Marks `step` as not applicable unless the node hosts a control plane or etcd.
 fn only_master(node: &NodeName, is_master: bool, step: Step) -> Step {
     let why = format!("{node} hosts no control plane and no etcd");
     Step { not_applicable: (!is_master).then_some(why), ..step }
 }
 
+/// Marks a lock step as not applicable if the run does not take the lock itself.
 fn locked(choice: LockChoice, step: Step) -> Step {
     let why = match choice {
         LockChoice::Without => {

@@ -1,4 +1,4 @@
-//! The steps of a cut of the power.
+//! Plans the steps for power-cycling or powering off a node.
 
 use super::{PlanInput, Request};
 use crate::domain::ids::NodeName;
@@ -7,8 +7,10 @@ use crate::domain::node::NodeRow;
 use crate::domain::plan::Step;
 use crate::engine::step;
 
-/// Whoever cuts the power of a control-plane node holds the lock, as for its reboot; where the lock cannot be
-/// reached because the API is away with the node, it can be left out.
+/// Builds the steps that cut a node's power.
+///
+/// A control-plane node requires the lock, as for a reboot. The lock step can be skipped, because the API server may be
+/// down along with the node.
 pub(super) fn steps(node: &NodeName, request: &Request, facts: &PlanInput) -> Vec<Step> {
     let is_locked = facts.cluster.hosts_control_plane_or_etcd(node) && request.lock != LockChoice::Without;
     let mut cut = step::power::plan(node, request.kind, request.next_boot, is_locked);

@@ -1,4 +1,4 @@
-//! The steps of a reboot.
+//! Plans the steps for rebooting a node.
 
 use super::{PlanInput, Request, locked, only_master};
 use crate::domain::ids::NodeName;
@@ -6,7 +6,7 @@ use crate::domain::node::NodeRow;
 use crate::domain::plan::Step;
 use crate::engine::step;
 
-/// The whole way of a reboot; what does not apply to the node is shown as such.
+/// Builds all steps of a reboot. Those that do not apply to the node are included and marked as such.
 pub(super) fn steps(node: &NodeName, request: &Request, facts: &PlanInput) -> Vec<Step> {
     let drain = &request.drain;
     let is_master = facts.cluster.hosts_control_plane_or_etcd(node);

@@ -1,10 +1,11 @@
-//! The way of a replacement: everything is read and saved first, then the lost node is removed, then the new one is waited for.
+//! Plans the steps for replacing a lost node.
 
 use super::{PlanInput, Request, locked, only_master};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::Step;
 use crate::engine::step;
 
+/// Builds the steps that check and back up the cluster, remove the lost node, and wait for its replacement.
 pub(super) fn steps(node: &NodeName, request: &Request, facts: &PlanInput) -> Vec<Step> {
     let (is_master, settings) = (facts.cluster.hosts_control_plane_or_etcd(node), &facts.settings);
     let timing = &settings.timing;

@@ -1,4 +1,4 @@
-//! The steps of a resolution.
+//! Plans the steps for resolving a blocking PodDisruptionBudget.
 
 use crate::domain::config::DrainOptions;
 use crate::domain::ids::NodeName;
@@ -7,9 +7,10 @@ use crate::domain::remedy::{Remedy, Resolution};
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_mins(10);
-/// A remedy gives up by itself after thirteen minutes; what it then puts back gets the rest.
+/// Timeout for one round of a remedy. The remedy gives up after 13 minutes, leaving the rest for reverting its changes.
 const REMEDY: Duration = Duration::from_mins(15);
 
+/// Builds the steps that diagnose the PDB and apply the chosen remedy.
 pub(super) fn steps(chosen: &Resolution, options: &DrainOptions) -> Vec<Step> {
     let budget = &chosen.budget;
     let node = chosen.targets.first().map(|target| target.node.clone());

@@ -1,4 +1,4 @@
-//! The plan of a roll: what is done once for all nodes, a turn for each node, and the plan of the run that a turn is.
+//! Plans a roll: the steps that run once for all nodes, one step per node, and the plan of each node run.
 
 use super::PlanInput;
 use crate::domain::gate::GateId;
@@ -17,6 +17,7 @@ use crate::domain::upgrade::Upgrade;
 use crate::engine::prepare::checks::HOST_BUDGET;
 use crate::engine::step;
 
+/// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
 pub(super) fn plan(request: &Request, facts: &PlanInput) -> Plan {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
     let left_alone = left_alone(&options.action, &request.nodes, &facts.cluster);
@@ -139,6 +140,7 @@ fn turn_step(turn: &Turn, at: usize, all: usize, options: &RollOptions, facts: &
     }
 }
 
+/// Builds the plan for the run of `node` within the roll planned as `parent`.
 pub(crate) fn child(of: &Plan, roll: &RunId, node: &NodeName, facts: &PlanInput) -> Plan {
     let options = of.roll.as_ref().map(|roll| roll.options.clone()).unwrap_or_default();
     let lock = if of.lock == LockChoice::Without { LockChoice::Without } else { LockChoice::Parent };
@@ -189,7 +191,7 @@ fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, facts: &Pla
     all
 }
 
-/// The same preflight, with time for the program that has to agree to the command.
+/// Adds the command's guard program, if it has one, to the preflight step and extends the step's timeout for it.
 fn asking(step: Step, action: &RollAction, facts: &PlanInput) -> Step {
     let RollAction::Command(name) = action else { return step };
     let service = &facts.settings.service;
@@ -200,7 +202,7 @@ fn asking(step: Step, action: &RollAction, facts: &PlanInput) -> Step {
     Step { timeout: step.timeout + asked.limit * 2, command, ..step }
 }
 
-/// The way of a reboot with a command in its place: nothing says that it boots the machine.
+/// Replaces the reboot steps with a command, which is not assumed to reboot the machine.
 fn with_command(
     steps: Vec<Step>,
     node: &NodeName,

@@ -1,4 +1,4 @@
-//! Plans by kind of run and of node.
+//! Tests for the plans of each kind of run and node.
 
 use super::*;
 use crate::domain::cluster::ClusterState;

@@ -1,4 +1,5 @@
-//! Asks one probe: a baseline as fast as it answers, then at its pace until nobody holds a guard.
+//! Runs one probe. It measures a baseline as fast as the target responds, then samples at its interval until the last
+//! guard is dropped.
 
 use super::RunningProbes;
 use crate::backend::probe::Asker;
@@ -10,13 +11,14 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
-/// Between an answer and the next question of a baseline: nobody is asked without a rest.
+/// Pause between a response and the next baseline request, so that the target is not flooded.
 const REST: Duration = Duration::from_millis(20);
-/// A baseline takes no longer than this; what was answered by then has to do.
+/// Time limit for measuring a baseline. The samples collected by then are used.
 const LONGEST: Duration = Duration::from_secs(15);
-/// So many questions are under way at most: an answer that does not come holds up nothing.
+/// Maximum number of concurrent requests. Requests overlap so that a missing response does not delay sampling.
 const MOST: usize = 64;
 
+/// Runs the probe at `index` until `stop` is cancelled.
 pub(super) async fn keep(
     room: Arc<RunningProbes>,
     at: usize,
@@ -52,7 +54,7 @@ async fn ask(room: &RunningProbes, at: usize, spec: &ProbeSpec, asker: &Asker) {
                 if under_way.len() < MOST {
                     under_way.push(asker.ask());
                 }
-                // what is old leaves the window also when nothing new arrives
+                // Old samples must leave the window even if no new ones arrive.
                 room.judge();
             }
         }
@@ -68,7 +70,7 @@ async fn baseline(room: &RunningProbes, at: usize, spec: &ProbeSpec, asker: &Ask
         tokio::time::sleep(REST).await;
     });
     let all = questions.buffer_unordered(spec.pace.concurrency.clamp(1, MOST)).collect::<()>();
-    // cut short: the answers so far count
+    // On timeout, keep the samples collected so far.
     let _ = tokio::time::timeout(LONGEST, all).await;
     if let Some(meter) = room.state().meters.get_mut(at) {
         meter.settle_baseline();

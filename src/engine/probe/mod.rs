@@ -1,9 +1,9 @@
-//! Keeps asking the probes beside runs, and says when they are worse than before.
+//! Runs probes alongside runs and reports when they degrade from their baseline.
 //!
-//! A [`ProbeRunner`] is one for a cluster, shared by all runs of this process: whoever needs it calls
-//! [`start`](ProbeRunner::start) and holds the [`ProbeGuard`]; the first one has the baseline taken, the others find it. A run
-//! over many nodes holds a guard for its whole length, so that its parts are judged by one baseline. When the last guard
-//! is dropped, nothing is asked any more.
+//! Each cluster has one `ProbeRunner`, shared by all runs of the process. A run calls `start` and holds the returned
+//! `ProbeGuard`. The first caller triggers the baseline measurement and later ones reuse it. A run over many nodes
+//! holds a guard throughout, so that all of its node runs share one baseline. Probing stops when the last guard is
+//! dropped.
 
 mod keep;
 
@@ -22,11 +22,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+/// How long probes may stay slow before that raises the alarm.
 const LONGEST_SLOW: Duration = Duration::from_mins(10);
 
+/// Baselines keyed by probe name.
 pub type Baselines = BTreeMap<String, Digest>;
 
-/// The probes of a cluster; without any by default. Cheap to copy.
+/// Runs the probes of a cluster. The default has no probes. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct ProbeRunner {
     room: Arc<RunningProbes>,
@@ -36,10 +38,11 @@ pub struct ProbeRunner {
 struct RunningProbes {
     probes: Vec<(ProbeSpec, Asker)>,
     state: Mutex<ProbeState>,
-    /// Why the error budget is spent; `None` = it is not.
+    /// Why the error budget is exhausted, if it is.
     alarm: watch::Sender<Option<String>>,
-    /// Which probes are slower than their budget allows; `None` = none is.
+    /// Describes the probes that exceed their latency budget, if any do.
     slow: watch::Sender<Option<String>>,
+    /// Number of probes whose baseline is complete.
     settled: watch::Sender<usize>,
 }
 
@@ -54,7 +57,7 @@ struct HeldProbes {
     _stop: DropGuard,
 }
 
-/// As long as one of these is held, the probes are asked.
+/// Keeps the probes running for as long as it is held.
 #[derive(Clone)]
 pub struct ProbeGuard {
     _held: Arc<HeldProbes>,
@@ -67,7 +70,7 @@ impl fmt::Debug for ProbeRunner {
 }
 
 impl ProbeRunner {
-    /// Over the network. Nothing is contacted yet.
+    /// Creates a runner that probes over the network. No connection is made yet.
     pub fn new(specs: Vec<ProbeSpec>, cluster: &Cluster, dialer: &Dialer) -> Result<Self, Report> {
         let probes = specs.into_iter().map(|spec| {
             let asker = Asker::new(&spec, cluster, dialer)?;
@@ -76,10 +79,12 @@ impl ProbeRunner {
         Ok(Self::over(probes.collect::<Result<Vec<_>, Report>>()?))
     }
 
+    /// Creates a runner from probes that already have a client.
     pub fn over(probes: Vec<(ProbeSpec, Asker)>) -> Self {
         Self { room: Arc::new(RunningProbes { probes, ..RunningProbes::default() }) }
     }
 
+    /// Returns whether there are no probes.
     pub fn is_idle(&self) -> bool {
         self.room.probes.is_empty()
     }
@@ -88,6 +93,7 @@ impl ProbeRunner {
         self.room.probes.iter().map(|(spec, _)| spec.name.clone()).collect()
     }
 
+    /// Returns the addresses of the manually specified probes, except any that may contain a secret.
     pub fn by_hand(&self) -> Vec<String> {
         let given = self.room.probes.iter().filter(|(spec, _)| spec.is_by_hand);
         given.filter_map(|(spec, _)| spec.target.plain()).collect()
@@ -115,8 +121,8 @@ impl ProbeRunner {
         Self::over(probes.collect())
     }
 
-    /// Asks the probes from now on, beginning with the baseline, unless that is done already. `known` = baselines that
-    /// were taken earlier for the same run: these are not taken again.
+    /// Starts probing with a baseline measurement, unless the probes are already running. Probes with an entry in
+    /// `baselines`, taken earlier in the same run, are not measured again.
     pub fn start(&self, known: &Baselines) -> ProbeGuard {
         let mut state = self.room.state();
         if let Some(held) = state.guard.upgrade() {
@@ -142,11 +148,11 @@ impl ProbeRunner {
         ProbeGuard { _held: held }
     }
 
-    /// Waits until every baseline is taken; that takes some seconds at most.
+    /// Waits until every baseline has been measured, which takes a few seconds at most.
     pub async fn measured(&self) {
         let mut settled = self.room.settled.subscribe();
         let all = self.room.probes.len();
-        // the sender lives as long as the room
+        // The sender lives as long as `self`, so this cannot fail.
         let _ = settled.wait_for(|count| *count >= all).await;
     }
 
@@ -161,32 +167,34 @@ impl ProbeRunner {
         let _ = tokio::time::timeout(limit, sampled).await;
     }
 
-    /// How the probes are doing now, in the order in which they are configured.
+    /// Returns the current readings, in configuration order.
     pub fn readings(&self) -> Vec<ProbeReading> {
         let now = now();
         self.room.state().meters.iter_mut().map(|meter| meter.reading(now)).collect()
     }
 
+    /// Returns each probe's reading over the whole period since the baseline.
     pub fn account(&self) -> Vec<ProbeReading> {
         let now = now();
         self.room.state().meters.iter().map(|meter| meter.account(now)).collect()
     }
 
-    /// Why the error budget is spent now, in one sentence; `None` = it is not.
+    /// Returns why the error budget is currently exhausted, if it is.
     pub fn trouble(&self) -> Option<String> {
         self.room.alarm.borrow().clone()
     }
 
-    /// Tells when the error budget is spent, and when it is not any more.
+    /// Returns a receiver that is notified when the error budget is exhausted and when it recovers.
     pub fn alarms(&self) -> watch::Receiver<Option<String>> {
         self.room.alarm.subscribe()
     }
 
+    /// Returns a receiver that is notified when the probes become slow and when they recover.
     pub fn slow(&self) -> watch::Receiver<Option<String>> {
         self.room.slow.subscribe()
     }
 
-    /// Probes that failed before anything was touched, in a sentence: there is nothing to hold them against.
+    /// Describes the probes that were already failing before any change and so have no usable baseline.
     pub fn unfit(&self) -> Option<String> {
         let state = self.room.state();
         let words = state.meters.iter().filter_map(|meter| {
@@ -217,7 +225,7 @@ impl RunningProbes {
         let since = slow.first().map(|_| state.slow_since.unwrap_or(now));
         state.slow_since = since;
         drop(state);
-        // what does not get better by itself is somebody's matter
+        // Slowness that does not recover on its own needs a user's attention.
         if !spent.is_empty() || since.is_some_and(|since| now.since(since) > LONGEST_SLOW) {
             spent.append(&mut slow);
         }

@@ -1,11 +1,11 @@
-//! The probe runner on a paused clock, with answers made by hand.
+//! Tests for the probe runner, using a paused clock and fake applications.
 
 use super::*;
 use crate::domain::probe::ProbeTarget;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// How the application answers: after some milliseconds, or not at all well.
+/// A fake application that responds after a configurable delay, or fails.
 #[derive(Default)]
 struct TestedApp {
     millis: AtomicU64,
@@ -54,7 +54,7 @@ async fn failures_raise_an_alarm_once_and_slowness_only_when_it_lasts() {
     apps[1].is_down.store(1, Ordering::Relaxed);
     alarms.changed().await.expect("an alarm");
     let why = alarms.borrow_and_update().clone().expect("trouble");
-    // one answer lies on the edge of the window, whose stamps are whole milliseconds
+    // One sample lies on the edge of the window, whose timestamps are whole milliseconds.
     let fits = |all: u32| why == format!("probe api: 3 of {all} failed in the last 10s: connection refused");
     assert!(fits(20) || fits(21), "{why}");
     wait(2).await;
@@ -105,7 +105,7 @@ async fn posts_share_one_baseline_and_the_last_one_ends_it() {
     let at_the_end = apps[0].asked.load(Ordering::Relaxed);
     wait(10).await;
     assert_eq!(apps[0].asked.load(Ordering::Relaxed), at_the_end, "nobody holds a post");
-    // another run begins with a baseline of its own, a resumed one with its own from before
+    // A new run measures its own baseline, while a resumed run reuses its earlier one.
     let known: Baselines = [("web".to_owned(), Digest { total: 7, ..Digest::default() })].into();
     let _third = probes.start(&known);
     probes.measured().await;

@@ -1,4 +1,4 @@
-//! Changes for a while, and paying them back.
+//! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
 
 use super::super::job::{Job, StepEnding};
 use crate::backend::error::Error;
@@ -10,15 +10,17 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_mins(1);
 
+/// The result of reverting a temporary change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RestoreResult {
     Restored(String),
-    /// Nobody has to put back anything any more, and why: the object is gone, or somebody else has changed it.
+    /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the explanation.
     Foreign(String),
 }
 
-/// Changes a budget, with the change written down before. An attempt that was answered by a conflict looks again: the
-/// spec must still be the one that the change names.
+/// Changes a PDB's spec, recording the temporary change first.
+///
+/// After a conflict the PDB is fetched again, and its spec must still be the recorded original.
 pub(super) async fn change_budget(
     job: &Job,
     was: &BudgetDetail,
@@ -53,11 +55,12 @@ pub(super) async fn change_budget(
     .await
 }
 
-/// Not a conflict that passes by looking again: somebody decided otherwise.
+/// Builds a permanent error for a conflicting change by someone else, which a retry cannot fix.
 fn foreign(words: &str) -> Error {
     Error::from(Report::new(FailureKind::Refused, words).hint("find out who, then look at the block again"))
 }
 
+/// Reverts all pending temporary changes in reverse order, and merges what happened into the step's `result`.
 pub(super) async fn settle(job: &Job, ending: StepEnding) -> StepEnding {
     let mut words = Vec::new();
     for change in job.checkpoint().borrowed.into_iter().rev() {
@@ -87,6 +90,7 @@ fn still_owed(ending: StepEnding, change: &TemporaryChange, why: &str) -> Report
     report.because(format!("{}: not restored yet ({why})", change.what())).hint(change.command())
 }
 
+/// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
 pub async fn put_back(job: &Job, change: &TemporaryChange) -> Result<String, Report> {
     let returned = job.patiently("putting back", || attempt(job, change)).await;
     let words = match returned {
@@ -109,7 +113,7 @@ async fn attempt(job: &Job, change: &TemporaryChange) -> Result<RestoreResult, E
         TemporaryChange::BudgetChanged { .. } => budget(job, change).await,
         TemporaryChange::OwnerScaled { .. } => owner(job, change).await,
         TemporaryChange::HpaRaised { .. } => autoscaler(job, change).await,
-        // a roll takes its marks away itself
+        // A roll removes its own taints.
         TemporaryChange::NodesMarked { .. } => Ok(nothing()),
     }
 }

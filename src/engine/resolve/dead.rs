@@ -1,4 +1,7 @@
-//! A dead node cannot be drained: nobody stops its pods. Once its machine is off for certain, Kubernetes gives them up.
+//! The out-of-service remedy for pods on a dead node.
+//!
+//! A dead node cannot be drained because no kubelet stops its pods. Once the machine is known to be powered off, the
+//! out-of-service taint lets Kubernetes release them.
 
 use super::super::job::{Job, StepEnding};
 use super::moves::gone;
@@ -10,8 +13,10 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
 use crate::engine::gate::still_silent;
 
-/// Declares the node out of service, unless anything shows that its machine still runs; where nothing can be asked, the word
-/// of whoever typed the node's name has to do.
+/// Taints the node as out of service and waits for the target pods to be deleted.
+///
+/// Fails if there is any sign that the machine is still running. If that cannot be checked, a typed confirmation of the
+/// node name is accepted instead.
 pub(super) async fn out_of_service(job: &Job) -> StepEnding {
     let targets = &chosen(job)?.targets;
     let node = &targets.first().ok_or_else(|| Report::new(FailureKind::Unexpected, "no pod was named"))?.node;

@@ -1,8 +1,9 @@
-//! A way out of a block, carried out: looks again, changes as little as it can, and puts back what it changed.
+//! Applies a remedy to evictions that a PDB blocks.
 //!
-//! Every remedy that borrows (a relaxed budget, a surge) writes its change to the journal before the change, and puts it
-//! back inside the same step, also when something in between failed. What a killed program could not pay back is found
-//! in its journal; an abort, `runs abort` and the list at the start do it through the same [`put_back`].
+//! A remedy re-reads the cluster and changes as little as possible. Temporary changes (a relaxed PDB, a surge) are
+//! journaled before they are made and reverted within the same step, even if the remedy fails. If the process is killed
+//! first, an abort, `runs abort` and the leftover list shown at startup find them in the journal and revert them
+//! through the same code.
 
 mod borrow;
 mod dead;
@@ -34,26 +35,31 @@ use futures::future::BoxFuture;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Timeout for each wait within a remedy, such as for a pod to terminate.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(10);
-/// How long a remedy may take with all its waiting: its step has two minutes more, in which it puts back.
+/// Timeout for one round of a remedy, including all waits. The step's timeout is two minutes longer, which leaves time
+/// to revert temporary changes.
 const LIMIT: Duration = Duration::from_mins(13);
+/// How long a refused eviction is retried.
 const ACCEPTS: Duration = Duration::from_mins(1);
 
-/// Why a budget blocks, and which ways there are; reads and changes nothing.
+/// Determines why a PDB blocks evictions and which remedies apply. Read-only.
 pub async fn look(cluster: &Cluster, budget: &BudgetKey, named: &[String]) -> Result<Analysis, Report> {
     Ok(analyse(&facts_of(cluster, budget, named).await?))
 }
 
 async fn facts_of(cluster: &Cluster, budget: &BudgetKey, named: &[String]) -> Result<BudgetFacts, Report> {
     read(cluster, budget, named).await.map_err(|error| match error.kind {
-        // told in one sentence of its own
+        // Lookup errors already carry a complete message.
         FailureKind::NotFound if error.op == read::LOOKUP => Report::new(error.kind, error.message),
         _ => error.into(),
     })
 }
 
-/// The same to look at only. Where no pod is to move now, as before a drain or after one that was put back, it is told as if a
-/// node were drained: which ways there will be depends on the pods.
+/// Diagnoses a PDB for display, even if none of its pods has to move yet.
+///
+/// The available remedies depend on the target pods. If the PDB is blocking but has no targets, as before a drain or
+/// after an aborted one, this assumes that the node of one of its pods is being drained.
 pub async fn look_ahead(cluster: &Cluster, budget: &BudgetKey, named: &[String]) -> Result<Analysis, Report> {
     let mut facts = facts_of(cluster, budget, named).await?;
     let node = facts.pods.iter().find_map(|pod| pod.row.node.clone());
@@ -71,6 +77,7 @@ pub async fn look_ahead(cluster: &Cluster, budget: &BudgetKey, named: &[String])
     Ok(analysis)
 }
 
+/// Returns the resolution that the plan applies.
 fn chosen(job: &Job) -> Result<&Resolution, Report> {
     job.shared
         .plan
@@ -79,6 +86,7 @@ fn chosen(job: &Job) -> Result<&Resolution, Report> {
         .ok_or_else(|| Report::new(FailureKind::Unexpected, "the plan names no remedy"))
 }
 
+/// Fetches the current state of the planned PDB, with the planned pods marked as targets.
 async fn facts(job: &Job) -> Result<BudgetFacts, Report> {
     let chosen = chosen(job)?;
     let named: Vec<String> = chosen.targets.iter().map(|target| target.pod.name.clone().into()).collect();
@@ -86,7 +94,7 @@ async fn facts(job: &Job) -> Result<BudgetFacts, Report> {
     let mut facts = job
         .patiently("reading the budget and its pods", || async {
             match read(cluster, &chosen.budget, &named).await {
-                // a pod that has gone meanwhile needs no remedy
+                // A pod that was deleted in the meantime needs no remedy.
                 Err(error) if error.kind == FailureKind::NotFound && !named.is_empty() => {
                     read(cluster, &chosen.budget, &[]).await
                 }
@@ -94,14 +102,14 @@ async fn facts(job: &Job) -> Result<BudgetFacts, Report> {
             }
         })
         .await?;
-    // the same name with another uid is another pod, and none of ours
+    // Match by UID: a recreated pod with the same name is not a target.
     for pod in &mut facts.pods {
         pod.is_target = chosen.targets.iter().any(|target| target.pod == pod.row.key);
     }
     Ok(facts)
 }
 
-/// Tells the diagnosis, and fails where the remedy does not apply or something that it needs is missing.
+/// Runs the diagnosis step. Fails if the chosen remedy does not apply or a precondition is not met.
 pub(super) async fn diagnose(job: &Job) -> StepEnding {
     let chosen = chosen(job)?;
     let remedy = chosen.remedy;
@@ -124,6 +132,7 @@ pub(super) async fn diagnose(job: &Job) -> StepEnding {
     judge(&analysis, remedy)
 }
 
+/// Checks the preconditions of `remedy`, with a warning for any that cannot be determined.
 fn judge(analysis: &Analysis, remedy: Remedy) -> StepEnding {
     let Some(offer) = analysis.offer(remedy) else {
         return Err(Report::new(
@@ -149,16 +158,17 @@ fn judge(analysis: &Analysis, remedy: Remedy) -> StepEnding {
     Ok(Outcome::Warned(format!("{}; unknown: {}", analysis.summary, unknown.join("; "))))
 }
 
+/// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
 pub(super) async fn remedy(job: &Job) -> StepEnding {
     let chosen = chosen(job)?;
-    // what an attempt before this one borrowed goes back first: a change names what was there before anybody borrowed, so that
-    // a second loan on top of it could not be paid back
+    // Revert the changes of an earlier attempt first. Each change records the original value, so a second one stacked
+    // on top could not be reverted.
     borrow::settle(job, Ok(Outcome::Done(String::new()))).await?;
-    // the room that a changed budget makes is for this remedy alone: no drain of this process spends it meanwhile
+    // Reserve the PDB so that no drain in this process uses the disruption that the remedy frees up.
     let changes_budget = matches!(chosen.remedy, Remedy::Relax | Remedy::AllowUnhealthy);
     let _hold = if changes_budget { Some(job.backends().reserved.hold(&chosen.budget).await) } else { None };
     let ending = in_time(job, carry_out(job, chosen.remedy).boxed()).await;
-    // whatever happened in between: what was borrowed goes back
+    // Revert temporary changes regardless of the result.
     borrow::settle(job, ending).await
 }
 
@@ -188,7 +198,8 @@ async fn carry_out(job: &Job, remedy: Remedy) -> StepEnding {
     way.await
 }
 
-/// A remedy gives up in time to put back what it borrowed: the driver's deadline would drop it in the middle.
+/// Runs `work` with a timeout that leaves time to revert temporary changes. The driver's own deadline would drop the
+/// step before it could do so.
 async fn in_time(job: &Job, mut work: BoxFuture<'_, StepEnding>) -> StepEnding {
     let began = Instant::now();
     let limit = LIMIT * u32::try_from(chosen(job)?.rounds()).unwrap_or(1);
@@ -208,7 +219,10 @@ async fn in_time(job: &Job, mut work: BoxFuture<'_, StepEnding>) -> StepEnding {
     }
 }
 
-/// What blocks no more since it was chosen needs no remedy: its pods go as every drain has them go, within their budget.
+/// Handles a PDB that has stopped blocking since the remedy was chosen, evicting the targets normally if the remedy
+/// would have removed them.
+///
+/// Returns `None` if the remedy should still run.
 async fn eased(job: &Job) -> Result<Option<Outcome>, Report> {
     let chosen = chosen(job)?;
     let evicts = match chosen.remedy {
@@ -234,11 +248,12 @@ async fn eased(job: &Job) -> Result<Option<Outcome>, Report> {
     Ok(Some(Outcome::Done(done.join("; "))))
 }
 
-/// Before a node's pods are deleted past all budgets: whether that is still what was chosen. An outcome = it is not needed
-/// any more, and nothing is deleted.
+/// Checks that bypassing PDBs is still justified before a node's pods are deleted.
+///
+/// Returns an outcome if the PDB no longer blocks, in which case nothing must be deleted.
 pub(super) async fn before_deletions(job: &Job) -> Result<Option<Outcome>, Report> {
     let Some(chosen) = &job.shared.plan.resolve else { return Ok(None) };
-    // what was begun is brought to its end
+    // Deletions that have already started are completed.
     if chosen.remedy != Remedy::DisableEviction || job.checkpoint().moved.contains_key(&job.index) {
         return Ok(None);
     }

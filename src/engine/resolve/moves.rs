@@ -1,4 +1,4 @@
-//! One pod at a time: evicted where the budget has room, deleted where it was decided so; awaited by uid.
+//! Evicts or deletes individual pods for a remedy and waits for them to terminate. Pods are matched by UID.
 
 use super::super::job::{Job, StepEnding};
 use super::wait::healthy;
@@ -15,11 +15,14 @@ use futures::StreamExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long to wait for a drain to acknowledge that a pod is skipped.
 const HEEDED: Duration = Duration::from_secs(10);
-/// The pause before a refused eviction is asked for again, unless the server names another.
+/// Delay before retrying a refused eviction if the server sends no `Retry-After`.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Evicts this very pod; returns when the server has accepted it, or when it is gone.
+/// Evicts `target`, retrying transient refusals until the timeout expires.
+///
+/// Returns a log message once the eviction is accepted or the pod is gone.
 pub(super) async fn evict(job: &Job, target: &PodToMove, limit: Duration) -> Result<String, Report> {
     let end = Instant::now() + limit;
     let cluster = &job.backends().cluster;
@@ -34,7 +37,7 @@ pub(super) async fn evict(job: &Job, target: &PodToMove, limit: Duration) -> Res
         if !may_pass(&error) || Instant::now() >= end {
             return Err(error.into());
         }
-        // somebody else's eviction of the same pod counts: what was changed for it goes back the sooner
+        // An eviction by another client counts too, so that temporary changes are reverted sooner.
         if let Ok(found) = cluster.pod_as_is(&target.pod).await
             && found.is_none_or(|(row, _)| row.deleting.is_some())
         {
@@ -51,6 +54,7 @@ pub(super) async fn evict(job: &Job, target: &PodToMove, limit: Duration) -> Res
     }
 }
 
+/// Returns whether a failed eviction may succeed on a later attempt.
 fn may_pass(error: &Error) -> bool {
     match &error.refusal {
         Some(
@@ -60,12 +64,14 @@ fn may_pass(error: &Error) -> bool {
             | RefusalClass::Conflict
             | RefusalClass::WebhookSilent(_),
         ) => true,
-        // what no rule of evictions explains (the server or etcd away) passes as for any other request
+        // Errors that are not specific to evictions, such as an API server or etcd outage, follow the usual retry
+        // rules.
         Some(RefusalClass::Other) | None => error.kind.is_passing(),
         Some(_) => false,
     }
 }
 
+/// Watches `target` until it is deleted. On timeout, the failure explains what is delaying it.
 pub(super) async fn gone(job: &Job, target: &PodToMove, limit: Duration) -> Result<(), Report> {
     let cluster = &job.backends().cluster;
     let mut feed = cluster.watch_node_pods(&target.node);
@@ -106,7 +112,7 @@ pub(super) async fn gone(job: &Job, target: &PodToMove, limit: Duration) -> Resu
     }
 }
 
-/// Deletes the pods that are not Ready, each in the very state in which it was looked at.
+/// Deletes the target pods that are not Ready, each with its observed resource version as a precondition.
 pub(super) async fn delete_unready(job: &Job) -> StepEnding {
     let mut done = Vec::new();
     for target in &chosen(job)?.targets {
@@ -119,13 +125,14 @@ fn deletion(target: &PodToMove, why: &str) -> Change {
     Change::Delete { node: Some(target.node.clone()), pod: target.pod.clone(), why: why.to_owned() }
 }
 
+/// Deletes `target` and waits for it to terminate. Fails if the pod has become Ready.
 async fn delete_as_seen(job: &Job, target: &PodToMove) -> Result<String, Report> {
     let cluster = &job.backends().cluster;
     let change = deletion(target, ", which is not Ready");
     let what = "deleting the pod that is not Ready";
     let words = job
         .patiently(what, || async {
-            // read anew before each attempt: the status of a crashing pod changes all the time
+            // Re-read before each attempt because the status of a crashing pod changes constantly.
             let Some((row, version)) = cluster.pod_as_is(&target.pod).await? else {
                 return Ok(format!("{} was gone already", target.pod));
             };
@@ -152,6 +159,7 @@ async fn delete_as_seen(job: &Job, target: &PodToMove) -> Result<String, Report>
     Ok(words)
 }
 
+/// Deletes the first target pod, bypassing its PDB, and waits for it to terminate.
 pub(super) async fn delete_healthy(job: &Job) -> StepEnding {
     let chosen = chosen(job)?;
     let target = chosen
@@ -163,7 +171,7 @@ pub(super) async fn delete_healthy(job: &Job) -> StepEnding {
     let began = Instant::now();
     let answer = job
         .patiently("deleting the pod", || async {
-            // another replica may have been lost since it was confirmed, or since the attempt before this one
+            // Another replica may have failed since the confirmation or the previous attempt.
             match cluster.pod_as_is(&target.pod).await? {
                 None => return Ok(Eviction::Gone),
                 Some((row, _)) if row.deleting.is_some() => return Ok(Eviction::Accepted),
@@ -191,7 +199,7 @@ pub(super) async fn delete_healthy(job: &Job) -> StepEnding {
     }))
 }
 
-/// What is deleted past a budget is deleted only while no fewer pods are healthy than when that was confirmed.
+/// Fails if the PDB has fewer healthy pods than it had when the user confirmed bypassing it.
 pub(super) fn as_confirmed(chosen: &Resolution, now: i32) -> Result<(), Report> {
     match chosen.healthy {
         Some(confirmed) if now < confirmed => Err(Report::new(
@@ -206,6 +214,7 @@ pub(super) fn as_confirmed(chosen: &Resolution, now: i32) -> Result<(), Report> 
     }
 }
 
+/// Makes the drains in this process skip the target pods. Fails if no drain is waiting for any of them.
 pub(super) async fn skip_pod(job: &Job) -> StepEnding {
     let mut stay = Vec::new();
     for target in &chosen(job)?.targets {

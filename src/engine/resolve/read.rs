@@ -1,4 +1,6 @@
-//! Reads what a diagnosis needs. Only the budget and its pods must be readable; whatever else is not is told as unknown.
+//! Fetches the cluster state needed to diagnose a PDB.
+//!
+//! Only the PDB and its pods must be readable. Anything else that cannot be read is recorded as unknown.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -16,11 +18,12 @@ use crate::domain::remedy::room::{pins, room};
 use crate::domain::report::FailureKind;
 use crate::domain::shared::Shared;
 
-/// What an error is about that says of itself what was not found.
+/// Operation name for not-found errors whose message is complete without further context.
 pub(super) const LOOKUP: &str = "look it up";
 
-/// The facts about a budget, or about the pods of an application that no budget covers. Those that are to move are the ones on
-/// cordoned or dead nodes, or the ones named.
+/// Fetches the facts about a PDB, or about an application whose pods have no PDB.
+///
+/// The targets are the pods listed in `pod_names` or, if it is empty, those on cordoned or dead nodes.
 pub async fn read(cluster: &Cluster, key: &BudgetKey, named: &[String]) -> Result<BudgetFacts, Error> {
     let detail = match cluster.budget(key).await {
         Err(error) if error.kind == FailureKind::NotFound => unprotected(key),
@@ -62,7 +65,9 @@ pub async fn read(cluster: &Cluster, key: &BudgetKey, named: &[String]) -> Resul
     Ok(facts)
 }
 
-/// The cluster, and whether it has the pods of all namespaces: who may not read those gets the ones beside the budget.
+/// Fetches the cluster state and reports whether it includes the pods of all namespaces.
+///
+/// Falls back to the PDB's namespace if pods cannot be listed cluster-wide.
 async fn state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Learned<()>), Error> {
     let (nodes, pods, budgets) = futures::join!(cluster.nodes(), cluster.pods(), cluster.budgets());
     let (volumes, slots) = futures::join!(cluster.volumes(), cluster.slots());
@@ -79,7 +84,7 @@ async fn state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Lear
     Ok((state, has_all_pods))
 }
 
-/// Notes whether a pod is to move, and what keeps it where it is.
+/// Records whether `pod` is a target and what pins it to its node.
 fn mark(pod: &mut CoveredPod, named: &[String], state: &ClusterState) {
     let node = pod.row.node.as_ref().and_then(|node| state.nodes.get(node));
     let is_dead = node.is_some_and(|node| node.readiness == Readiness::Unknown);
@@ -88,7 +93,7 @@ fn mark(pod: &mut CoveredPod, named: &[String], state: &ClusterState) {
     pod.pins = pins(&pod.row, state);
 }
 
-/// A pod that is not Ready may be deleted as it was seen: in that very version.
+/// Refreshes the unready targets and records their resource versions for use as deletion preconditions.
 async fn seen_versions(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
     for pod in facts.pods.iter_mut().filter(|pod| pod.is_target && !pod.row.ready) {
         if let Some((row, version)) = cluster.pod_as_is(&pod.row.key).await? {
@@ -103,7 +108,7 @@ fn words(error: Error) -> String {
     error.to_string()
 }
 
-/// What stands for the budget of pods that have none: it allows everything.
+/// Returns a placeholder PDB that allows every eviction, for pods that have none.
 fn unprotected(key: &BudgetKey) -> BudgetDetail {
     let demand = Demand::MaxUnavailable(Amount::Percent(100));
     let row = BudgetRow {
@@ -125,6 +130,7 @@ fn unprotected(key: &BudgetKey) -> BudgetDetail {
     BudgetDetail { row, spec, keepers: Keepers::default(), version: String::new() }
 }
 
+/// Fails unless `key` refers to an application that has pods and is not covered by a PDB.
 fn check_bare(key: &BudgetKey, over: Option<&BudgetRow>, is_empty: bool) -> Result<(), Error> {
     let words = match over {
         Some(budget) => format!("there is no disruption budget {key}: its pods are under {}", budget.key),
@@ -134,6 +140,7 @@ fn check_bare(key: &BudgetKey, over: Option<&BudgetRow>, is_empty: bool) -> Resu
     Err(Error::new(FailureKind::NotFound, LOOKUP, "", words))
 }
 
+/// Fails if any of the given pod names is not covered by the PDB.
 fn check_named(key: &BudgetKey, named: &[String], pods: &[CoveredPod]) -> Result<(), Error> {
     let missing = named.iter().find(|name| !pods.iter().any(|pod| pod.row.key.name == **name));
     match missing {
@@ -145,6 +152,7 @@ fn check_named(key: &BudgetKey, named: &[String], pods: &[CoveredPod]) -> Result
     }
 }
 
+/// Fetches the distinct workloads that own `pods`.
 async fn workloads(cluster: &Cluster, key: &BudgetKey, pods: &[CoveredPod]) -> Result<Vec<Workload>, Error> {
     let mut found: Vec<Workload> = Vec::new();
     for owner in pods.iter().filter_map(|pod| pod.row.owner.as_ref()) {
@@ -153,7 +161,7 @@ async fn workloads(cluster: &Cluster, key: &BudgetKey, pods: &[CoveredPod]) -> R
         }
         let workload = match cluster.workload(&key.namespace, owner).await {
             Ok(workload) => workload,
-            // an owner that is gone: its pods are orphans until they are collected
+            // The owner was deleted, so its pods are orphans until they are garbage-collected.
             Err(error) if error.kind == FailureKind::NotFound => continue,
             Err(error) => return Err(error),
         };
@@ -165,7 +173,7 @@ async fn workloads(cluster: &Cluster, key: &BudgetKey, pods: &[CoveredPod]) -> R
     Ok(found)
 }
 
-/// `v1.34.2` → 34.
+/// Parses the minor version, for example 34 from `v1.34.2`.
 fn minor(version: &str) -> Learned<u32> {
     version
         .trim_start_matches('v')

@@ -1,4 +1,5 @@
-//! The budget gives way for one eviction, or for pods that are not Ready; what it asked for before comes back at once.
+//! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The original
+//! spec is restored right afterwards.
 
 use super::super::job::{Job, StepEnding};
 use super::{ACCEPTS, borrow, chosen, facts, moves, wait};
@@ -11,6 +12,7 @@ use crate::domain::run::Outcome;
 use crate::domain::text::count;
 use std::time::Duration;
 
+/// How long to wait for the disruption controller to update the status of a changed PDB.
 const COMPUTES: Duration = Duration::from_mins(2);
 
 async fn detail(job: &Job) -> Result<BudgetDetail, Report> {
@@ -19,8 +21,9 @@ async fn detail(job: &Job) -> Result<BudgetDetail, Report> {
     job.patiently("reading the budget", || cluster.budget(key)).await
 }
 
-/// Relaxes, waits for room, evicts; so for each pod, the next one once the one before it is replaced. The last restore is the
-/// caller's, whatever this comes to.
+/// Relaxes the PDB and evicts the targets one at a time, waiting for each replacement before the next.
+///
+/// The caller must revert the last change, whatever the result.
 pub(super) async fn relax(job: &Job) -> StepEnding {
     let targets = &chosen(job)?.targets;
     if targets.is_empty() {
@@ -41,6 +44,7 @@ pub(super) async fn relax(job: &Job) -> StepEnding {
     Ok(Outcome::Done(done.join("; ")))
 }
 
+/// Evicts `target`, first relaxing the PDB by one pod if it allows no disruptions.
 async fn let_go(job: &Job, target: &PodToMove) -> Result<String, Report> {
     let was = detail(job).await?;
     let facts = facts(job).await?;
@@ -69,7 +73,7 @@ async fn let_go(job: &Job, target: &PodToMove) -> Result<String, Report> {
     moves::evict(job, target, ACCEPTS).await
 }
 
-/// Lets the pods go that are not Ready.
+/// Sets the PDB's unhealthy pod eviction policy to `AlwaysAllow` and evicts the targets that are not Ready.
 pub(super) async fn allow_unhealthy(job: &Job) -> StepEnding {
     let was = detail(job).await?;
     let facts = facts(job).await?;
@@ -88,7 +92,7 @@ pub(super) async fn allow_unhealthy(job: &Job) -> StepEnding {
     borrow::change_budget(job, &was, ours, "pods that are not Ready").await?;
     let mut done = Vec::new();
     for target in &unready {
-        // Ready by now: the policy is not for this one, and the budget would be asked
+        // Skip a pod that has become Ready: the policy no longer applies, so evicting it would count against the PDB.
         let now = job.backends().cluster.pod_as_is(&target.pod).await.map_err(Report::from)?;
         if now.is_some_and(|(row, _)| row.ready) {
             done.push(format!("{} is Ready now and stays", target.pod));

@@ -1,5 +1,7 @@
-//! More pods for a while: scale the owner up (or raise its autoscaler's minimum), move the pods, scale back; or let the
-//! owner replace all its pods by itself.
+//! Remedies that add pods temporarily.
+//!
+//! A surge scales the owner up (or raises its autoscaler's minimum), evicts the targets and scales back down. A rollout
+//! restart has the owner replace all of its pods instead.
 
 use super::super::job::{Job, StepEnding};
 use super::wait::{self, BudgetCheck};
@@ -13,6 +15,7 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
 use tokio::time::Instant;
 
+/// Returns the workload that owns the targets, or the PDB's only workload.
 fn workload(facts: &BudgetFacts) -> Result<Workload, Report> {
     let workloads = facts.workloads.as_ref().map_err(|why| Report::new(FailureKind::Unexpected, why))?;
     let of_target = facts.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
@@ -22,7 +25,7 @@ fn workload(facts: &BudgetFacts) -> Result<Workload, Report> {
         .ok_or_else(|| Report::new(FailureKind::Denied, "the pods have no workload that could be scaled"))
 }
 
-/// Scales up, moves the pods, waits until the new ones are Ready. Scaling back is the caller's.
+/// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
 pub(super) async fn surge(job: &Job) -> StepEnding {
     let facts = facts(job).await?;
     let key = chosen(job)?.budget.clone();
@@ -58,6 +61,7 @@ pub(super) async fn surge(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("{} moved, the new ones are Ready", super::pods(targets.len()))))
 }
 
+/// Adds `delta` replicas to the workload and journals this as a temporary change.
 async fn scale_up(job: &Job, workload: &Workload, delta: i32) -> Result<TemporaryChange, Report> {
     let cluster = &job.backends().cluster;
     let owner = &workload.key;
@@ -86,7 +90,7 @@ async fn scale_up(job: &Job, workload: &Workload, delta: i32) -> Result<Temporar
     Ok(change)
 }
 
-/// An autoscaler would undo a scale: its minimum goes up instead.
+/// Raises the autoscaler's minimum, since the autoscaler would undo a direct scale-up.
 async fn raise(
     job: &Job,
     workload: &Workload,
@@ -122,7 +126,7 @@ fn changed(key: &ObjectKey, to: &str) -> Report {
         .hint("an autoscaler or a GitOps tool keeps it: suspend that first, or choose another remedy")
 }
 
-/// Somebody who takes the surge back is not fought: it is said, and the remedy ends.
+/// Fails if another client has overwritten the surge. The remedy stops instead of reapplying it.
 async fn still_ours(job: &Job, change: &TemporaryChange) -> Result<(), Report> {
     let cluster = &job.backends().cluster;
     match change {
@@ -139,7 +143,7 @@ async fn still_ours(job: &Job, change: &TemporaryChange) -> Result<(), Report> {
     }
 }
 
-/// Restarts the rollout, and waits until it is complete and none of the pods is left.
+/// Restarts the rollout and waits until it is complete and the target pods are gone.
 pub(super) async fn restart(job: &Job) -> StepEnding {
     let first = facts(job).await?;
     if first.targets().next().is_none() && !chosen(job)?.targets.is_empty() {
@@ -147,7 +151,7 @@ pub(super) async fn restart(job: &Job) -> StepEnding {
     }
     let workload = workload(&first)?;
     let key = workload.key.clone();
-    // one that is under way already (of an attempt before) is waited for, not begun anew
+    // If an earlier attempt already started a rollout, wait for it instead of starting another.
     if is_complete(&workload) {
         let stamp = rfc3339(now());
         let cluster = &job.backends().cluster;
@@ -165,7 +169,8 @@ pub(super) async fn restart(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("{key} was rolled out again; its pods have left the node")))
 }
 
-/// `kubectl rollout status`: the status is of the present spec, and all pods are of the present template and available.
+/// Returns whether the rollout is complete in the sense of `kubectl rollout status`: the status reflects the current
+/// spec, and all replicas are updated and available.
 fn is_complete(workload: &Workload) -> bool {
     let (rollout, wanted) = (&workload.rollout, workload.replicas.unwrap_or(1));
     rollout.observed >= rollout.generation
@@ -174,6 +179,7 @@ fn is_complete(workload: &Workload) -> bool {
         && rollout.available == wanted
 }
 
+/// Polls until the rollout completes. Fails if it stops progressing or times out.
 async fn rolled_out(job: &Job, before: &Workload) -> Result<(), Report> {
     let end = Instant::now() + PATIENCE;
     let owner = crate::domain::pod::Owner {

@@ -1,4 +1,4 @@
-//! Waiting: for room in the budget, with the evidence that it comes; and for the pods to be Ready again afterwards.
+//! Waits for a PDB to allow a disruption, and for its pods to recover after a remedy.
 
 use super::super::job::{Job, StepEnding};
 use super::{PATIENCE, chosen, facts};
@@ -14,21 +14,24 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often is looked at what no watch tells (owners, pods' reasons).
+/// Polling interval for state that the PDB watch does not cover, such as owners and pod status reasons.
 const LOOK: Duration = Duration::from_secs(5);
-/// The pods of a moved one get this long to be Ready again before it is said that they are not.
+/// How long the pods have to become Ready again before a warning is reported.
 const RECOVERY: Duration = Duration::from_mins(5);
 
-/// So long a budget may cover no pod at all: then nothing makes another one.
+/// How long a PDB may match no pods before it is assumed that no replacement will be created.
 const NOBODY: Duration = Duration::from_mins(1);
 
-/// What a look at the budget comes to.
+/// The result of evaluating a wait condition against a PDB.
 pub(super) enum BudgetCheck {
     Enough,
+    /// The condition does not hold yet. Carries the progress message.
     NotYet(String),
 }
 
-/// Follows a budget until `judge` has seen enough. `check` is asked now and then besides; its error ends the waiting.
+/// Watches a PDB until `evaluate` is satisfied.
+///
+/// Also calls `check` periodically and stops if it fails. Fails on timeout, on cancellation or if the PDB is deleted.
 pub(super) async fn until<Fut>(
     job: &Job,
     key: &BudgetKey,
@@ -39,7 +42,7 @@ pub(super) async fn until<Fut>(
 where
     Fut: Future<Output = Result<(), Report>>,
 {
-    // what was listed before the last change knows nothing of it
+    // Start a new watch because an earlier listing may predate the last change.
     let mut feed = job.backends().cluster.watch_budgets_anew();
     let end = Instant::now() + limit;
     let mut last = String::new();
@@ -87,6 +90,7 @@ where
     }
 }
 
+/// Checks whether the PDB allows at least one disruption.
 pub(super) fn room(row: &BudgetRow) -> BudgetCheck {
     if row.has_room() {
         return BudgetCheck::Enough;
@@ -94,15 +98,16 @@ pub(super) fn room(row: &BudgetRow) -> BudgetCheck {
     BudgetCheck::NotYet(format!("budget {} needs {} and has {} healthy", row.key, row.desired, row.healthy))
 }
 
+/// Runs the wait remedy, which ends once the PDB allows a disruption.
 pub(super) async fn wait(job: &Job) -> StepEnding {
     let key = &chosen(job)?.budget;
-    // the driver's own deadline must not come first: it would cut the words short
+    // Time out before the driver does, whose failure message would lack the details.
     let limit = PATIENCE.saturating_sub(Duration::from_secs(10));
     let row = until(job, key, limit, room, || still_helps(job)).await?;
     Ok(Outcome::Done(format!("{key} lets {} go now", row.allowed)))
 }
 
-/// Looks at everything again: says what is awaited, and ends when that cannot come any more.
+/// Repeats the diagnosis and reports it as progress. Fails if waiting can no longer unblock the PDB.
 async fn still_helps(job: &Job) -> Result<(), Report> {
     let facts = facts(job).await?;
     let analysis = analyse(&facts);
@@ -125,7 +130,7 @@ async fn still_helps(job: &Job) -> Result<(), Report> {
     }
 }
 
-/// After the pods have moved: says when the budget's pods are all healthy again, or that they are not.
+/// Waits for the PDB's pods to become healthy after a remedy. Returns a warning if they do not.
 pub(super) async fn aftermath(job: &Job) -> StepEnding {
     let chosen = chosen(job)?;
     let key = &chosen.budget;
@@ -134,7 +139,7 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
     }
     let empty = Mutex::new(None);
     let judge = |row: &BudgetRow| {
-        // its numbers will not come: the pods are asked themselves
+        // The PDB status will not be updated, so count the pods directly.
         if row.sync_failed.is_some() {
             return BudgetCheck::Enough;
         }
@@ -167,7 +172,7 @@ pub(super) async fn aftermath(job: &Job) -> StepEnding {
             }
             Err(report) => return Err(report),
         };
-        // the disruption controller may not have seen yet what was done
+        // The PDB status may not reflect the remedy yet.
         let (ready, all) = ready(job, &row).await?;
         let (wanted, expected) = if row.is_counted() {
             (needed(chosen, &row), row.expected)
@@ -201,7 +206,7 @@ fn needed(chosen: &Resolution, row: &BudgetRow) -> i32 {
     }
 }
 
-/// Pods under no budget: those of their application that there are now.
+/// Waits for an application without a PDB to have its desired number of Ready pods.
 async fn unprotected(job: &Job) -> StepEnding {
     let (key, end) = (&chosen(job)?.budget, Instant::now() + RECOVERY);
     loop {
@@ -222,12 +227,12 @@ async fn unprotected(job: &Job) -> StepEnding {
     }
 }
 
-/// The pods of a budget that are healthy: by its status, or by their own word where that is dead.
+/// Returns the number of healthy pods from the PDB status, or from the pods if the status is unusable.
 pub(super) async fn healthy(job: &Job, budget: &BudgetRow) -> Result<i32, Report> {
     if budget.is_counted() { Ok(budget.healthy) } else { Ok(ready(job, budget).await?.0) }
 }
 
-/// The pods of a budget that are Ready, by their own word, and all that have not ended.
+/// Lists the PDB's pods and returns how many are Ready and how many have not finished.
 async fn ready(job: &Job, budget: &BudgetRow) -> Result<(i32, i32), Report> {
     let cluster = &job.backends().cluster;
     let pods = job.patiently("reading the pods", || cluster.pods_in(&budget.key.namespace)).await?;

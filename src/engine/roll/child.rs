@@ -1,4 +1,4 @@
-//! The run of a node: begun, gone on with, and ended.
+//! Starts, resumes and finishes the per-node runs of a roll.
 
 use super::earlier::{TurnStart, judged, unsettled};
 use super::turns::{NodeRun, TurnAim, Turns};
@@ -20,21 +20,25 @@ use crate::engine::roll_context::RollContext;
 use std::time::Duration;
 
 impl RunContext {
+    /// Returns the kind of run that each node of the roll gets.
     pub(super) fn turn_kind(&self) -> Kind {
         let action = self.plan.roll.as_ref().map(|roll| &roll.options.action);
         if action == Some(&RollAction::DrainOnly) { Kind::Drain } else { Kind::Reboot }
     }
 
+    /// Returns whether nodes stay cordoned after their runs, as they do in a drain-only roll.
     pub(in crate::engine) fn turns_stay_cordoned(&self) -> bool {
         self.turn_kind() == Kind::Drain
     }
 
+    /// Derives the permit for the run of `node` from the roll's permit.
     pub(super) fn turn_permit(&self, node: &NodeName) -> Result<Permit, Report> {
         self.permit.for_turn(self.turn_kind(), node)
     }
 }
 
 impl Driver {
+    /// Starts the node run for `step`, or resumes the one that an earlier process started.
     pub(super) async fn begin_turn(&mut self, turns: &mut Turns, step: usize) {
         let attempts = self.shared.events.look(|view| view.steps.get(step).map(|view| view.attempts));
         let attempt = attempts.flatten().unwrap_or(0) + 1;
@@ -59,12 +63,15 @@ impl Driver {
         self.note_under_way(turns);
     }
 
+    /// Returns the state that a node run shares with this roll.
     pub(super) fn of_roll(&self, turns: &Turns) -> RollContext {
         self.shared.of_roll(turns.siblings.clone())
     }
 
-    /// What the plan of the node's run is made from is known, or is not: the run begins, unless something else was decided
-    /// meanwhile.
+    /// Launches a node run once its plan input has been fetched.
+    ///
+    /// The run is not launched if the fetch failed, the run was cancelled in the meantime, or the node is gone or
+    /// already upgraded.
     pub(super) async fn turn_prepared(
         &mut self,
         turns: &mut Turns,
@@ -102,8 +109,10 @@ impl Driver {
         self.note_under_way(turns);
     }
 
-    /// The version of an upgrade that has nothing to do on a node. Where all nodes had it at first they are meant: kubeadm may
-    /// bring another etcd.
+    /// Returns the target version if `node` is already upgraded and can be skipped.
+    ///
+    /// No node is skipped if all of them started at that version: the upgrade is then deliberate, since kubeadm may
+    /// still update etcd.
     async fn has_already(&self, node: &NodeName, facts: &PlanInput) -> Option<Version> {
         let RollAction::Upgrade(Upgrade { to, reboots: false }) =
             self.shared.plan.roll.as_ref()?.options.action
@@ -121,6 +130,7 @@ impl Driver {
         own.filter(|one| KUBERNETES.contains(&one.name.as_str())).all(|one| has(&one.version)).then_some(to)
     }
 
+    /// Plans and spawns the run of `node`.
     async fn begin_run(
         &mut self,
         turns: &mut Turns,
@@ -131,18 +141,19 @@ impl Driver {
         let permit = self.shared.turn_permit(node)?;
         let plan = child(&self.shared.plan, &self.shared.run, node, facts);
         let id = run_id(&plan);
-        // on the disk before the run begins: whoever goes on with the roll finds it
+        // Journal the run ID first so that a process that resumes the roll can find it.
         self.shared.events.emit(RunChange::TurnBegan { step, run: id.clone() }).await;
         let (backends, op) = (self.shared.backends.clone(), self.shared.events.op());
         let run = begin_within(backends, plan, permit, op, id, self.of_roll(turns));
         if self.is_paused {
-            // it has just begun: there is room for an order
+            // The run has just started, so its command channel has capacity.
             let _ = run.commands.send(RunCommand::Pause).await;
         }
         turns.admit(step, node, run, TurnAim::Carry);
         Ok(())
     }
 
+    /// Postpones or ends the step of a node run that was stopped before it launched.
     async fn turn_not_begun(&mut self, turns: &mut Turns, step: usize) {
         let Some(child) = turns.dismiss(step) else { return };
         self.note_under_way(turns);
@@ -157,6 +168,7 @@ impl Driver {
         }
     }
 
+    /// Records the outcome of a node run whose event stream has closed.
     pub(super) async fn turn_ended(&mut self, turns: &mut Turns, step: usize) {
         let Some(child) = turns.dismiss(step) else { return };
         self.note_under_way(turns);
@@ -195,7 +207,7 @@ impl Driver {
         self.end_step(step, Outcome::Failed(report), took).await;
     }
 
-    /// The run of a node came to its end. One whose last look was not green lets no other begin by itself.
+    /// Records a completed node run. If its final check had a warning, the next node needs confirmation.
     async fn turn_is_done(&mut self, step: usize, child: &NodeRun, took: Duration) {
         let what = match self.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
             Some(RollAction::DrainOnly) => "drained",
@@ -212,6 +224,7 @@ impl Driver {
         }
     }
 
+    /// Returns a message suffix that describes what a command or upgrade changed on the node, if anything was recorded.
     fn changed(&self, step: usize) -> String {
         let action = self.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
         let is_command = matches!(action, Some(RollAction::Command(_) | RollAction::Upgrade(_)));
@@ -220,8 +233,9 @@ impl Driver {
         changed.map_or_else(String::new, |words| format!("; {words}"))
     }
 
+    /// Removes the node's taint and ends its step with `outcome`.
     async fn turn_done(&mut self, step: usize, node: &NodeName, outcome: Outcome, took: Duration) {
-        // it is done: pods may prefer it again
+        // The node is done, so the scheduler no longer needs to avoid it.
         let trouble = self.unmark(step, node).await;
         if let Some(report) = trouble {
             let text = format!("{node} keeps its taint for now: {}", report.line());
@@ -230,6 +244,7 @@ impl Driver {
         self.end_step(step, outcome, took).await;
     }
 
+    /// Removes the roll's taint from `node` if it has one. Returns the failure, if any.
     async fn unmark(&mut self, step: usize, node: &NodeName) -> Option<Report> {
         let borrowed = self.shared.checkpoint().borrowed;
         let is_marked = borrowed
@@ -247,6 +262,7 @@ impl Driver {
         self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms }).await;
     }
 
+    /// Moves `step` to the end of the queue.
     pub(super) async fn put_last(&mut self, step: usize, why: String) {
         let queue = self.shared.events.look(|view| view.roll.as_ref().map(|roll| roll.queue.clone()));
         let mut queue = queue.flatten().unwrap_or_default();
@@ -255,6 +271,7 @@ impl Driver {
         self.shared.events.emit(RunChange::Queued { queue, postponed: Some(step), why }).await;
     }
 
+    /// Records the nodes in progress in the maintenance lease.
     fn note_under_way(&self, turns: &Turns) {
         let Some(renewer) = self.shared.renewer() else { return };
         let nodes: Vec<String> = turns.siblings.under_way().into_iter().map(|node| node.0.into()).collect();

@@ -1,4 +1,4 @@
-//! What an earlier process did in a turn, and how its run ended.
+//! Resumes node runs that an earlier process started, and derives a step outcome from a finished run.
 
 use super::turns::{TurnAim, Turns};
 use crate::domain::ids::NodeName;
@@ -10,23 +10,26 @@ use crate::domain::run::{Outcome, RunState, RunView, StepState, StepView};
 use crate::engine::driver::{Driver, Run, take_over_within};
 use crate::engine::journal::{self, Record};
 
-/// How the turn of a node can begin.
+/// How the step for a node starts, given the journal of any earlier run.
 pub(super) enum TurnStart {
+    /// Start a new run.
     Anew,
+    /// Continue an interrupted run.
     GoOn(Box<Run>),
-    /// An earlier process was putting it back: that comes to its end, and then its turn is over, or it comes again.
+    /// Finish the undo that an earlier process started, then end the step or requeue the node.
     PutBack(Box<Run>, TurnAim),
+    /// The earlier run already ended with this outcome.
     Over(Outcome),
 }
 
-/// How an earlier process left a turn that it began.
+/// When to resume a node run that an earlier process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HowLeft {
-    /// Nothing irrevocable was begun: it waits for its turn like any other.
+    /// Nothing irreversible has started, so the node waits in the queue like any other.
     Queued,
-    /// Its node may have been asked to reboot, or is being upgraded: it is brought to its end.
+    /// A reboot may have been requested or an upgrade is in progress, so the run must be completed.
     Asked,
-    /// It is over, was being put back, or cannot be read: nothing has to be waited for.
+    /// The run has ended, was being undone or has an unreadable journal, so there is nothing to wait for.
     AtOnce,
 }
 
@@ -35,13 +38,14 @@ fn is_undone(view: &RunView) -> bool {
 }
 
 impl Driver {
-    /// The run of an earlier process in this turn; `None` = there was none, or it did nothing.
+    /// Loads the journal of the node run recorded for `step`. Returns `None` if there was no run or it did nothing.
     pub(super) fn earlier(&self, step: usize) -> Result<Option<Record>, Report> {
         let run = self.shared.events.look(|view| view.roll.as_ref()?.turn(step)?.run.clone()).flatten();
         let state_dir = &self.shared.backends.settings.state_dir;
         run.map_or(Ok(None), |run| journal::turn(&journal::directory(state_dir), &run))
     }
 
+    /// Determines from its journal when an earlier node run should be resumed.
     pub(super) fn how_left(&self, turn: &TurnView) -> HowLeft {
         let record = match self.earlier(turn.step) {
             Err(_) => return HowLeft::AtOnce,
@@ -59,6 +63,9 @@ impl Driver {
         }
     }
 
+    /// Decides how to start the step for `node`, taking over an unfinished earlier run if there is one.
+    ///
+    /// Fails if the earlier run was aborted after it requested a reboot.
     pub(super) fn beginning(&self, turns: &Turns, step: usize, node: &NodeName) -> Result<TurnStart, Report> {
         let Some(record) = self.earlier(step)? else { return Ok(TurnStart::Anew) };
         let Some(view) = &record.view else { return Ok(TurnStart::Anew) };
@@ -106,12 +113,13 @@ fn is_last_look(step: &StepView) -> bool {
     matches!(step.step.kind, StepKind::Aftermath | StepKind::Settle | StepKind::Components)
 }
 
-/// Why the last look at a node was not green; `None` = it was.
+/// Returns the first warning from the final checks of a node run, if any.
 pub(super) fn unsettled(view: &RunView) -> Option<String> {
     view.steps.iter().filter(|step| is_last_look(step)).find_map(warned)
 }
 
-/// How the turn of a run ended that came to its end: with a warning when something behind its reboot was not green.
+/// Returns the step outcome for a completed node run. It is a warning if the reboot, command or upgrade step, any later
+/// step or a final check warned.
 pub(super) fn judged(view: &RunView, words: String) -> Outcome {
     let is_service = |step: &StepView| {
         matches!(step.step.kind, StepKind::Reboot | StepKind::Command | StepKind::Kubeadm) && !step.is_undo

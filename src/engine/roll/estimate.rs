@@ -1,4 +1,4 @@
-//! How long a roll takes: by how long earlier runs took, or by a stated assumption.
+//! Estimates the duration of a roll from earlier runs, or from fixed defaults if there are none.
 
 use crate::domain::plan::{Kind, StepKind};
 use crate::domain::roll::{PauseRole, Roll, RollAction, RollGroup, RollView};
@@ -11,41 +11,43 @@ use crate::engine::settings::Settings;
 use serde::Serialize;
 use std::time::Duration;
 
-/// A reboot with everything around it, where none was measured: a control-plane node, and a worker.
+/// Default duration of a whole reboot run, for a control-plane node and for a worker.
 const ASSUMED_REBOOT: (Duration, Duration) = (Duration::from_mins(6), Duration::from_mins(5));
 const ASSUMED_DRAIN: Duration = Duration::from_mins(2);
-/// So many of the newest runs count.
+/// Number of most recent runs that an estimate is based on.
 const NEWEST: usize = 50;
 
-/// How long one node takes.
+/// The estimated duration of one node run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct NodePace {
     #[serde(rename = "each_seconds", with = "crate::domain::time::seconds")]
     pub each: Duration,
-    /// How many runs were measured; 0 = it is an assumption.
+    /// Number of runs measured. Zero if `each` is a default.
     pub measured: usize,
 }
 
-/// How long a roll takes.
+/// The estimated duration of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RollEstimate {
     pub control_plane: NodePace,
     pub worker: NodePace,
     #[serde(rename = "total_seconds", with = "crate::domain::time::seconds")]
     pub total: Duration,
+    /// A one-line summary of the estimate.
     pub words: String,
-    /// Whether it fits the maintenance window, in words; `None` = there is none, or it is always open.
+    /// Describes whether the roll fits the maintenance window. `None` if there is no window or it is always open.
     pub window: Option<String>,
     pub fits: bool,
 }
 
-/// How long the turn of a control-plane node takes, and that of a worker, by what is on record.
+/// The estimated duration of a node run for each role, based on the journals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ExpectedPaces {
     control_plane: NodePace,
     worker: NodePace,
 }
 
+/// Estimates the duration of a node run for each role.
 pub(super) fn expected(settings: &Settings, roll: &Roll) -> ExpectedPaces {
     let (masters, workers) = measured(settings, roll);
     let drains = roll.options.action == RollAction::DrainOnly;
@@ -53,7 +55,9 @@ pub(super) fn expected(settings: &Settings, roll: &Roll) -> ExpectedPaces {
     ExpectedPaces { control_plane: pace(masters, assumed.0), worker: pace(workers, assumed.1) }
 }
 
-/// How long the next turn of a role takes, and on what that rests: the longest that this roll has seen, else what is on record.
+/// Returns the expected duration of the next node run for `role`, with a description of its basis.
+///
+/// Uses the longest such run in this roll, or the historical estimate if none has finished.
 pub(super) fn takes(
     roll: &RollView,
     view: &RunView,
@@ -70,6 +74,7 @@ pub(super) fn takes(
     (pace.each, format!("about {}", said(pace)))
 }
 
+/// Estimates the total duration of `roll`, including pauses, and checks it against the maintenance window.
 pub fn estimate(settings: &Settings, roll: &Roll, now: Stamp) -> RollEstimate {
     let ExpectedPaces { control_plane, worker } = expected(settings, roll);
     let options = &roll.options;
@@ -111,11 +116,11 @@ fn pace(mut durations: Vec<Duration>, assumed: Duration) -> NodePace {
     }
 }
 
-/// How long runs of the same kind took that ended well: of the control plane, and of workers.
+/// Returns the durations of recent successful runs of the same kind, for control-plane nodes and for workers.
 fn measured(settings: &Settings, roll: &Roll) -> (Vec<Duration>, Vec<Duration>) {
     let (kind, mark, command) = match &roll.options.action {
         RollAction::Reboot => (Kind::Reboot, StepKind::Reboot, None),
-        // with the validation that follows
+        // A drain within a roll includes the validation step that follows it.
         RollAction::DrainOnly => (Kind::Drain, StepKind::Components, None),
         RollAction::Command(name) => (Kind::Reboot, StepKind::Command, Some(name)),
         RollAction::Upgrade(_) => (Kind::Reboot, StepKind::Kubeadm, None),
@@ -143,6 +148,7 @@ fn measured(settings: &Settings, roll: &Roll) -> (Vec<Duration>, Vec<Duration>) 
     (masters, workers)
 }
 
+/// Returns whether the run serviced a control-plane node, as indicated by an applicable backup step.
 fn is_master(view: &RunView) -> bool {
     let has = |kind: StepKind| {
         view.steps.iter().any(|step| step.step.kind == kind && step.step.not_applicable.is_none())
@@ -150,6 +156,8 @@ fn is_master(view: &RunView) -> bool {
     has(StepKind::Backup)
 }
 
+/// Returns whether a roll of length `total` fits the maintenance window, with a message unless the window is always
+/// open.
 fn window(windows: &Windows, now: Stamp, total: Duration) -> (bool, Option<String>) {
     match windows.at(now) {
         Opening::Always => (true, None),

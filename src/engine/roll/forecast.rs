@@ -1,4 +1,4 @@
-//! What the whole sequence of a roll meets: the drains in their order, as many together as are away together, and the time.
+//! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
 
 use super::estimate::{RollEstimate, estimate};
 use crate::backend::clock::now;
@@ -16,18 +16,21 @@ use crate::engine::step::predict::refused;
 use crate::engine::step::upgrade::pending_nodes;
 use std::collections::BTreeSet;
 
+/// Maximum number of blocked pods or nodes to list.
 const NAMED: usize = 12;
 
+/// The predicted drains and duration of a roll.
 #[derive(Debug, Clone)]
 pub struct RollForecast {
-    /// Node by node, in the order of the turns.
+    /// The drain forecast for each node, in roll order.
     pub forecast: DrainForecast,
     pub estimate: RollEstimate,
 }
 
+/// Groups the nodes of `roll` into batches that are unavailable at the same time.
 fn waves(roll: &Roll) -> Vec<Vec<NodeName>> {
     if roll.options.action == RollAction::DrainOnly {
-        // none of them is back before the next one goes
+        // Drained nodes stay cordoned, so they all end up unavailable together.
         return vec![roll.turns.iter().map(|turn| turn.node.clone()).collect()];
     }
     let workers = roll.turns.iter().filter(|turn| turn.group != RollGroup::ControlPlane).count();
@@ -46,6 +49,7 @@ fn waves(roll: &Roll) -> Vec<Vec<NodeName>> {
     waves.into_iter().map(|(_, nodes)| nodes).collect()
 }
 
+/// Forecasts the roll in `plan`. Returns `None` if the plan is not a roll.
 pub async fn roll_forecast(backends: &Backends, plan: &Plan) -> Result<Option<RollForecast>, Error> {
     let Some(roll) = &plan.roll else { return Ok(None) };
     let roll = without_skipped(backends, plan, roll).await?;
@@ -65,7 +69,10 @@ pub(in crate::engine) async fn without_skipped(
     Ok(Roll { turns, ..roll.clone() })
 }
 
-/// The step of a roll: what no option lets move stops it before anything is touched; what a budget blocks is told.
+/// Runs the prediction step of a roll.
+///
+/// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are only
+/// reported.
 pub(in crate::engine) async fn predict(job: &Job) -> StepEnding {
     job.say("reading nodes, pods and budgets");
     let read = || roll_forecast(job.backends(), &job.shared.plan);
@@ -89,11 +96,12 @@ pub(in crate::engine) async fn predict(job: &Job) -> StepEnding {
     Ok(judged(job, &all, &forecast, &estimate).await)
 }
 
-/// What is worth a line of its own: what does not simply go or stay.
+/// Returns whether a pod needs its own line because it neither simply moves nor stays.
 fn matters(pod: &Forecast) -> bool {
     !matches!(pod.expectation, Expectation::Moves | Expectation::Stays)
 }
 
+/// Logs the blocked pods and returns the step outcome, which is a warning unless every finding is accepted.
 async fn judged(job: &Job, all: &[Forecast], forecast: &DrainForecast, estimate: &RollEstimate) -> Outcome {
     let blocked: BTreeSet<&NodeName> =
         forecast.nodes.iter().filter(|node| node.verdict.is_blocked()).map(|node| &node.node).collect();

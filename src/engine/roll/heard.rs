@@ -1,4 +1,4 @@
-//! What the run of a node tells: passed on, and answered where the roll itself knows what to do.
+//! Forwards events from node runs and handles the cases that the roll can decide without the user.
 
 use super::turns::{TurnAim, TurnResult, Turns};
 use crate::domain::guard::Confirmation;
@@ -6,6 +6,7 @@ use crate::domain::run::{RunChange, RunEvent, RunState, RunView};
 use crate::engine::driver::Driver;
 
 impl Driver {
+    /// Dispatches a message from the node run for `step`.
     pub(super) async fn heard(
         &mut self,
         turns: &mut Turns,
@@ -24,6 +25,7 @@ impl Driver {
         }
     }
 
+    /// Applies `event` to the node run's view and forwards it to the roll's subscribers.
     async fn heard_of_turn(
         &mut self,
         turns: &mut Turns,
@@ -54,8 +56,10 @@ impl Driver {
         }
     }
 
-    /// A run waits for a decision. With `--yes` its node is put off once where nothing irrevocable was begun; with
-    /// `--keep-going` a failure stays as it is. Everything else stops the roll.
+    /// Handles a node run that is waiting for a decision.
+    ///
+    /// With `--yes`, a worker is postponed once if nothing irreversible has started. With `--keep-going`, a failed run
+    /// is left as it is. In all other cases the roll stops for confirmation.
     async fn turn_is_stuck(&mut self, turns: &mut Turns, step: usize, is_listening: bool) {
         let keeps_going = self.keeps_going();
         let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
@@ -83,7 +87,7 @@ impl Driver {
             && !is_paused;
         let why = child.trouble();
         let is_shut = self.shut(step).await.is_some();
-        // what the probes say is about all nodes: another order of them does not help
+        // Failing probes affect all nodes, so reordering them would not help.
         if may_come_last && !self.is_alarmed() && !is_shut {
             let Some(child) = turns.active.get_mut(&step) else { return };
             child.put_back(TurnAim::Postpone(why)).await;
@@ -99,7 +103,7 @@ impl Driver {
         self.hold_turns(step, text).await;
     }
 
-    /// Ends the automatic mode. Whoever let the roll go on by itself, or confirmed it beforehand, hears why.
+    /// Leaves automatic mode, and emits the reason if the roll was automatic or confirmed with a flag.
     pub(super) async fn hold_turns(&mut self, step: usize, why: String) {
         let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
         if std::mem::replace(&mut self.is_automatic, false) || is_by_flag {

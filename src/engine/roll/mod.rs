@@ -1,8 +1,8 @@
-//! Rolling: the turns of many nodes, each in an ordinary run of its own, as many at a time as may be away.
+//! Services many nodes, each in its own run, with as many at a time as may be unavailable.
 //!
-//! The driver of the roll carries out its plan like any other; when it comes to the turns, it lets them begin here, listens
-//! to the runs of the nodes, and passes decisions on to them. What keeps the cluster whole is looked at anew before each turn,
-//! and once more by the gates of the node's own run.
+//! The driver executes a roll's plan like any other until it reaches the per-node steps. This module then starts the
+//! node runs, handles their events and forwards commands to them. Cluster health is checked before each node starts,
+//! and again by the checks of the node's own run.
 
 mod child;
 mod earlier;
@@ -32,18 +32,20 @@ use earlier::HowLeft;
 use std::time::Duration;
 use turns::Turns;
 
+/// How the per-node phase of a roll ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RollStep {
-    /// Every turn has ended; `true` = one of them not well.
+    /// Every node run has ended. The flag is set if any of them failed.
     Over(bool),
-    /// The roll is to be put back; the runs under way have put back what they had done.
+    /// The roll must be undone. The active node runs have already undone their changes.
     Aborted,
-    /// Nobody decides about the ones that did not end well.
+    /// A node run failed and no user is available to decide how to continue.
     Failed,
     Interrupted,
 }
 
 impl Driver {
+    /// Drives the node runs until they have all ended or the roll stops.
     pub(super) async fn turns(&mut self) -> RollStep {
         let mut turns = self.begin_turns().await;
         let mut is_listening = true;
@@ -67,7 +69,7 @@ impl Driver {
                         self.turn_order(&mut turns, order).await;
                     } else {
                         is_listening = false;
-                        // nobody decides any more: what waits ends as it is
+                        // No more commands can arrive, so leave the waiting runs in their current state.
                         for child in turns.active.values_mut().filter(|child| child.is_stuck()) {
                             child.aim = turns::TurnAim::Leave;
                             child.commands = None;
@@ -87,13 +89,14 @@ impl Driver {
         }
     }
 
-    /// What an earlier process left and nothing can hold up any more is gone on with first; every other turn that it began
-    /// waits at the head of the queue, and is looked at like any other before it goes on.
+    /// Resumes the node runs of an earlier process that cannot wait.
+    ///
+    /// The other runs that it started stay at the head of the queue and pass the usual checks before they resume.
     async fn begin_turns(&mut self) -> Turns {
         let mut turns = Turns::new();
         let view = self.shared.events.view();
         let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return turns };
-        // the canary was released in the earlier process when another worker had begun
+        // If another worker had started, the earlier process was already past the canary.
         turns.is_released =
             roll.turns.iter().any(|turn| turn.group == RollGroup::Workers && turn.began.is_some());
         turns.siblings.restore(self.shared.checkpoint());
@@ -105,7 +108,7 @@ impl Driver {
                 HowLeft::AtOnce => self.begin_turn(&mut turns, turn.step).await,
             }
         }
-        // one group after the other, and of the control plane one node after the other
+        // Resume one group at a time, and one node at a time outside the worker group.
         let group = asked.iter().map(|turn| turn.group).min();
         let most = if group == Some(RollGroup::Workers) { usize::MAX } else { 1 };
         for turn in asked.iter().filter(|turn| Some(turn.group) == group).take(most) {
@@ -115,6 +118,7 @@ impl Driver {
         turns
     }
 
+    /// Returns the outcome of the per-node phase, or `None` if it has not ended.
     fn end_of_turns(&self, turns: &Turns, is_listening: bool) -> Option<RollStep> {
         if !turns.active.is_empty() {
             return None;
@@ -138,8 +142,10 @@ impl Driver {
         (!is_listening && waits).then_some(RollStep::Interrupted)
     }
 
-    /// Whether others go on after a failure. In an upgrade not before the control plane is through: a kubelet is never newer
-    /// than an API server.
+    /// Returns whether the remaining nodes continue after a failure.
+    ///
+    /// In an upgrade they do so only once the control plane is done, because a kubelet must never be newer than an API
+    /// server.
     fn keeps_going(&self) -> bool {
         let Some(roll) = &self.shared.plan.roll else { return false };
         let is_upgrade = matches!(roll.options.action, RollAction::Upgrade(_));
@@ -156,6 +162,7 @@ impl Driver {
         self.shared.events.look(look).unwrap_or(true)
     }
 
+    /// Derives the roll's state from its node runs and publishes it.
     async fn show_state(&mut self, turns: &Turns) {
         let next = turns.paced.as_ref().and_then(|(.., next)| *next);
         let state = match turns.stuck().map(|(_, child)| child.state()) {
@@ -169,6 +176,7 @@ impl Driver {
         self.enter(state).await;
     }
 
+    /// Publishes what the roll is waiting for, unless that is unchanged.
     async fn pace(&mut self, turns: &mut Turns, text: String, until: Option<Stamp>, next: Option<usize>) {
         let told = (text, until, next);
         if turns.paced.as_ref() == Some(&told) {
@@ -179,6 +187,7 @@ impl Driver {
         self.shared.events.emit(RunChange::Paced { text, until, next }).await;
     }
 
+    /// Cancels the active node runs and waits for them to exit.
     async fn interrupt_turns(&mut self, mut turns: Turns) -> RollStep {
         for child in turns.active.values_mut() {
             child.aim = turns::TurnAim::Leave;
@@ -191,13 +200,14 @@ impl Driver {
         RollStep::Interrupted
     }
 
-    /// Index of the first step behind the turns.
+    /// Returns the index of the first step after the per-node steps that start at `first`.
     pub(super) fn behind_turns(&self, first: usize) -> usize {
         let steps = self.shared.plan.steps.iter().skip(first);
         first + steps.take_while(|step| step.kind == StepKind::Turn).count()
     }
 }
 
+/// Sleeps until `wake`, or forever if it is `None`.
 async fn until(wake: Option<Stamp>) {
     match wake {
         Some(at) => tokio::time::sleep(at.since(now()).max(Duration::from_millis(1))).await,

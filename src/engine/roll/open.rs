@@ -1,4 +1,4 @@
-//! Which node's turn begins next, and why none does: looked at anew each time, with the nodes as they are now.
+//! Decides which node starts next, or why none can, from the current state of the cluster.
 
 use super::estimate::{expected, takes};
 use super::recheck::ResumeCheck;
@@ -19,17 +19,23 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What is found about the next turn.
+/// The scheduler's decision about the next node.
 pub(super) enum NextTurn {
+    /// Start the node run for this step.
     Begin(usize),
-    /// None may yet: why, and when to look again. `true` = it is not a matter of our own nodes or pauses.
+    /// No node can start yet. Holds the reason, when to check again, and whether the cause is external to the roll's
+    /// own runs and pauses.
     Wait(String, Option<Stamp>, bool),
+    /// The user must check the canary before this step starts.
     Look(String, usize),
+    /// The queue is empty.
     None,
 }
 
 impl Driver {
-    /// Lets begin what may, and says what is waited for; when to look again at the latest.
+    /// Starts every node run that may start and publishes what the rest are waiting for.
+    ///
+    /// Returns the latest time at which to call this again, if any.
     pub(super) async fn open(&mut self, turns: &mut Turns) -> Option<Stamp> {
         loop {
             if turns.is_ending || turns.is_handing || (!turns.failed.is_empty() && !self.keeps_going()) {
@@ -66,7 +72,7 @@ impl Driver {
                             self.pace(turns, text, None, None).await;
                             return Some(now().plus(Duration::from_secs(1)));
                         }
-                        // a window that closes and probes that fail end the automatic mode, as everywhere
+                        // As in any run, a closing maintenance window or failing probes end automatic mode.
                         let is_held = self.hold(step).await
                             || self.hold_by_end(turns, step).await
                             || self.hold_by_probes(step).await;
@@ -82,7 +88,7 @@ impl Driver {
         }
     }
 
-    /// A turn that would not end in the maintenance window does not begin by itself.
+    /// Holds the roll if the node run would not finish within the maintenance window. Returns whether it did so.
     async fn hold_by_end(&mut self, turns: &mut Turns, step: usize) -> bool {
         let Some(plan) = &self.shared.plan.roll else { return false };
         let settings = &self.shared.backends.settings;
@@ -104,7 +110,9 @@ impl Driver {
         node.map_or_else(String::new, |node| format!("{node} is next"))
     }
 
-    /// Nothing may begin now. When nothing is under way either, and that does not pass, somebody has to look.
+    /// Publishes why no node can start and returns when to check again.
+    ///
+    /// Requires confirmation once an external cause has outlasted the readiness timeout while no run is active.
     async fn wait_for_turn(
         &mut self,
         turns: &mut Turns,
@@ -114,7 +122,7 @@ impl Driver {
     ) -> Option<Stamp> {
         let timing = &self.shared.backends.settings.timing;
         let patience = timing.ready;
-        // what others have to change is looked at again; our own runs and pauses tell by themselves
+        // External causes must be polled. The roll's own runs and pauses wake the loop themselves.
         let again = until.or_else(|| is_odd.then(|| now().plus(timing.poll.max(Duration::from_secs(1)))));
         let again = [again, turns.glance.take()].into_iter().flatten().min();
         if !is_odd || !turns.active.is_empty() {
@@ -122,7 +130,7 @@ impl Driver {
         } else if turns.idle.get_or_insert_with(Instant::now).elapsed() >= patience {
             let next = self.first_queued();
             let paced = (text, until, next);
-            // told once: what is waited for is the same then
+            // Report this once, not on every poll.
             if self.is_automatic || turns.paced.as_ref() != Some(&paced) {
                 let why = format!("{}; unchanged for {}", paced.0, brief(patience));
                 self.hold_turns(next.unwrap_or(0), why).await;
@@ -135,8 +143,9 @@ impl Driver {
         again
     }
 
-    /// The pause after the canary: whoever sits there looks and goes on; with `--yes` a time passes.
-    /// `Some` = not released yet.
+    /// Holds the roll after the canary until the user confirms the next node.
+    ///
+    /// Returns `None` once confirmed, or `Some` with the wake-up time while the roll is held.
     async fn release(&mut self, turns: &mut Turns, text: String, step: usize) -> Option<Option<Stamp>> {
         if turns.confirmed == Some(step) {
             turns.is_released = true;
@@ -150,16 +159,18 @@ impl Driver {
         Some(None)
     }
 
+    /// Returns the step at the head of the queue.
     pub(super) fn first_queued(&self) -> Option<usize> {
         self.shared.events.look(|view| view.roll.as_ref()?.queue.first().copied()).flatten()
     }
 
+    /// Picks the next node to start, honoring group order, pauses and postponements.
     async fn next_turn(&self, turns: &mut Turns) -> NextTurn {
         let Some(view) = self.shared.events.view() else { return NextTurn::None };
         let Some(roll) = view.roll.as_deref() else { return NextTurn::None };
         let waiting: Vec<&TurnView> = roll.queue.iter().filter_map(|step| roll.turn(*step)).collect();
         let Some(group) = waiting.iter().map(|turn| turn.group).min() else { return NextTurn::None };
-        // the groups come one after the other
+        // A group starts only after the previous one has finished.
         let is_earlier = |step: &usize| roll.turn(*step).is_some_and(|turn| turn.group < group);
         let is_one = group != RollGroup::Workers && !turns.active.is_empty();
         if is_one || turns.active.keys().any(is_earlier) {
@@ -181,14 +192,14 @@ impl Driver {
             Ok(rows) => ClusterState::of_nodes(rows),
             Err(error) => return NextTurn::Wait(format!("the nodes cannot be read: {error}"), None, true),
         };
-        // where nodes bear no role, the addresses of the API servers tell the control planes
+        // If nodes have no role labels, the API server addresses identify the control plane.
         rows.served_at(cluster.learn_endpoints().await.unwrap_or_default());
         let mut of_group: Vec<&TurnView> = waiting.into_iter().filter(|turn| turn.group == group).collect();
         let put_off = self.put_off(turns, &mut of_group, now).await;
         if let (true, Some(wait)) = (of_group.is_empty(), put_off) {
             return wait;
         }
-        // what an earlier process began comes before what nobody has touched
+        // Nodes that an earlier process started come before untouched ones.
         if of_group.iter().any(|turn| turn.run.is_some()) {
             of_group.retain(|turn| turn.run.is_some());
         }
@@ -199,7 +210,7 @@ impl Driver {
         let next = self.next_worker(turns, &view, roll, &of_group, (&rows, resting));
         match next {
             NextTurn::Wait(text, None, false) => {
-                // the first pause that ends makes room
+                // A slot opens when the earliest pause ends.
                 let until = rests.nodes.values().min().copied();
                 let text = match until {
                     Some(_) if turns.active.is_empty() => "pause after the node".to_owned(),
@@ -211,7 +222,8 @@ impl Driver {
         }
     }
 
-    /// What the pause after the canary says; `None` = it is over.
+    /// Returns what to wait for after the canary: confirmation, or a timed pause with `--yes`. Returns `None` once the
+    /// other workers may start.
     fn after_canary(
         &self,
         turns: &mut Turns,
@@ -238,8 +250,9 @@ impl Driver {
         None
     }
 
-    /// Of the control plane: followers before the leader as it is now, and only while every other one is Ready and quorum
-    /// allows it.
+    /// Picks the next control-plane node, taking followers before the current etcd leader.
+    ///
+    /// A node starts only if all other control-plane nodes are Ready and etcd keeps quorum.
     async fn next_master(&self, waiting: &[&TurnView], cluster: &ClusterState) -> NextTurn {
         let etcd = match &self.shared.backends.etcd {
             None => None,
@@ -259,6 +272,8 @@ impl Driver {
         }
     }
 
+    /// Picks the next worker within the max-unavailable quota, skipping nodes that were cordoned by others during the
+    /// roll.
     fn next_worker(
         &self,
         turns: &Turns,
@@ -291,7 +306,7 @@ impl Driver {
             return NextTurn::Wait(format!("{node} is left alone: {why} during this run"), None, !has_active);
         }
         let mut meant = meant_to_stay(roll, view);
-        // what was out of service before the run takes no room from those that serve
+        // Nodes that were out of service before the roll do not count against the quota.
         meant.extend(before.nodes.union(&before.cordoned).filter(|node| !ours.contains(*node)).cloned());
         let masters: BTreeSet<&NodeName> = roll
             .turns
@@ -307,7 +322,7 @@ impl Driver {
             QuotaRoom::Full(why) => NextTurn::Wait(why, None, !has_active),
             QuotaRoom::Next(at) => {
                 let turn = waiting[at];
-                // a worker without an etcd member breaks no quorum: only the nodes matter here
+                // A worker without an etcd member cannot break quorum, so only node state matters here.
                 match may_turn(&turn.node, GuardInput::of(cluster), false) {
                     Ok(()) => NextTurn::Begin(turn.step),
                     Err(report) => NextTurn::Wait(report.line(), None, true),
@@ -317,6 +332,7 @@ impl Driver {
     }
 }
 
+/// Returns the nodes that a drain-only roll has left cordoned on purpose.
 fn meant_to_stay(roll: &RollView, view: &RunView) -> BTreeSet<NodeName> {
     if roll.options.action != RollAction::DrainOnly {
         return BTreeSet::new();

@@ -1,13 +1,13 @@
-//! What the engineer tells a roll: about the turn that waits, about one that is under way, about the queue and the pauses.
+//! Handles user commands sent to a roll: confirming, skipping, postponing or aborting nodes, and changing the pauses.
 
 use super::turns::{TurnAim, Turns};
 use crate::domain::run::{Outcome, RunChange, RunCommand, RunState};
 use crate::engine::driver::Driver;
 
 impl Driver {
-    /// Carries out an order; the ones that mean nothing here are not heard.
+    /// Handles `command`. Commands that do not apply to a roll are ignored.
     pub(super) async fn turn_order(&mut self, turns: &mut Turns, order: RunCommand) {
-        // whoever is asked has to hear of the state again, also when it is the same
+        // Force the state to be published again, even if unchanged, so that the client prompts again.
         self.state = None;
         let stuck = turns.stuck().map(|(step, _)| step);
         match order {
@@ -56,6 +56,7 @@ impl Driver {
         self.shared.events.look(|view| Some(view.roll.as_ref()?.turns.first()?.step)).flatten()
     }
 
+    /// Confirms the current step of a waiting node run, or the start of the next node.
     async fn confirm_turn(&mut self, turns: &mut Turns, step: usize) {
         if let Some(child) = turns.active.get(&step) {
             let at = child.view.as_ref().and_then(|view| view.current());
@@ -72,6 +73,7 @@ impl Driver {
         }
     }
 
+    /// Switches the roll and its active node runs to automatic mode, unless that is currently not allowed.
     async fn automatic_turns(&mut self, turns: &mut Turns) {
         let waits = turns.paced.as_ref().and_then(|(.., next)| *next);
         let at = turns.stuck().map(|(step, _)| step).or(waits).or(self.first_turn()).unwrap_or(0);
@@ -79,22 +81,22 @@ impl Driver {
             self.shared.events.emit(RunChange::Noted { step: at, text: why, warn: true }).await;
             return;
         }
-        // whoever lets it go on has looked at the canary
+        // Switching to automatic mode counts as confirming the canary.
         turns.is_released |= waits.is_some();
         self.go_on(at).await;
         for child in turns.active.values_mut().filter(|child| child.state() != RunState::Failed) {
             child.tell(RunCommand::Automatic).await;
-            // until it says something else: whoever has just decided is not asked again
+            // Assume that it is running until it reports otherwise, so that the user is not prompted twice.
             if let Some(view) = &mut child.view {
                 view.state = RunState::Running;
             }
         }
     }
 
-    /// Passes an order on to the run of a node.
+    /// Forwards a command to the node run for `step`.
     async fn tell_turn(&mut self, turns: &mut Turns, step: usize, order: RunCommand) {
         let Some(child) = turns.active.get_mut(&step) else { return };
-        // on the disk first: whoever goes on with the roll knows what was meant
+        // Journal the command first so that a resumed roll can see it.
         self.decided(step, RunCommand::Turn { step, order: Box::new(order.clone()) }, ()).await;
         match order {
             RunCommand::Abort => child.put_back(TurnAim::LeaveOut).await,
@@ -102,7 +104,7 @@ impl Driver {
         }
     }
 
-    /// A node is not serviced in this roll: what was begun on it is put back.
+    /// Excludes a node from this roll and undoes whatever its run has done.
     async fn leave_out(&mut self, turns: &mut Turns, step: usize) {
         self.decided(step, RunCommand::Skip, ()).await;
         match turns.active.get_mut(&step) {
@@ -111,6 +113,7 @@ impl Driver {
         }
     }
 
+    /// Moves a node to the end of the queue, undoing its run if it is active. Refused once its reboot was requested.
     async fn postpone(&mut self, turns: &mut Turns, step: usize) {
         let queued =
             self.shared.events.look(|view| view.roll.as_ref().is_some_and(|roll| roll.queue.contains(&step)));

@@ -1,5 +1,5 @@
-//! Nodes that were put off: the others come before them, and each is tried again as soon as nothing blocks its drain any more,
-//! or after a while.
+//! Tracks postponed nodes. Each waits behind the others and is retried once its drain is unblocked or a delay has
+//! passed.
 
 use super::open::NextTurn;
 use super::remaining::held;
@@ -15,24 +15,27 @@ use crate::engine::forecast::forecast;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// How often to check whether a postponed node can be drained.
 const GLANCE: Duration = Duration::from_secs(5);
 
-/// What is known of nodes that were put off.
+/// The state of the postponed nodes of a roll.
 #[derive(Debug, Default)]
 pub(super) struct PutOff {
-    /// Turns that were put off for another reason than a drain that is blocked: no look at the budgets tells when that is over.
+    /// Steps postponed for a reason other than a blocked drain, so PDBs do not show when to retry them.
     others: BTreeSet<usize>,
+    /// The PDBs and steps that `drainable` was computed from.
     seen: Option<(Vec<BudgetRow>, Vec<usize>)>,
+    /// Steps whose drain was not blocked in the last forecast.
     free: BTreeSet<usize>,
-    /// What blocks the first of the others, with the way to look at it.
+    /// Why the first blocked node cannot be drained, including the command that shows details.
     why: String,
 }
 
 impl PutOff {
-    /// A turn is put off; its run tells why.
+    /// Records that `step` was postponed, taking the cause from its run.
     pub(super) fn note(&mut self, step: usize, child: &NodeRun) {
         let mut steps = child.view.iter().flat_map(|view| &view.steps).filter(|step| !step.is_undo);
-        // a forecast of a block is a warning, and the run waits at the next step
+        // A predicted block ends its step with a warning, and the run waits at the next step.
         let is_odd = |step: &&StepView| {
             matches!(step.state, StepState::Ended(Outcome::Failed(_) | Outcome::Warned(_), _))
         };
@@ -47,8 +50,7 @@ impl PutOff {
 }
 
 impl Driver {
-    /// Takes out of the waiting turns those that were put off and whose time has not come; what is waited for, when there are
-    /// any.
+    /// Removes the postponed nodes that are not due yet from `waiting`. Returns what to wait for if any were removed.
     pub(super) async fn put_off(
         &self,
         turns: &mut Turns,
@@ -77,12 +79,12 @@ impl Driver {
         Some(NextTurn::Wait(text, Some(at), false))
     }
 
-    /// Those of the turns whose drain nothing blocks now. It is forecast anew only when a budget is another than before.
+    /// Returns the steps whose drain is no longer blocked. The forecast is cached until a PDB changes.
     async fn free(&self, turns: &mut Turns, resting: &[&TurnView]) -> BTreeSet<usize> {
         let blocked: Vec<&TurnView> =
             resting.iter().copied().filter(|turn| !turns.put_off.others.contains(&turn.step)).collect();
         let cluster = &self.shared.backends.cluster;
-        // what cannot be read is looked at again; the time passes all the same
+        // On a read error, try again later. The retry delay keeps running.
         let Ok(budgets) = cluster.budgets().await else { return BTreeSet::new() };
         let seen = (budgets, blocked.iter().map(|turn| turn.step).collect::<Vec<_>>());
         if turns.put_off.seen.as_ref() == Some(&seen) {

@@ -1,4 +1,4 @@
-//! What a roll has not done at its end, and why, node by node.
+//! Reports which nodes a roll did not finish, and why.
 
 use crate::domain::forecast::{DrainBlock, DrainVerdict};
 use crate::domain::ids::{BudgetKey, NodeName};
@@ -11,10 +11,11 @@ use crate::engine::forecast::forecast;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// Timeout for gathering the reasons from the cluster.
 const READING: Duration = Duration::from_secs(10);
 
 impl Driver {
-    /// Tells which nodes were not serviced. A run that was stopped in the middle has no end to look at.
+    /// Logs a warning for the nodes that were not serviced. Does nothing if the roll was aborted or cancelled.
     pub(in crate::engine) async fn tell_remaining(&self, end: RunState) {
         let plan = &self.shared.plan;
         let Some(roll) = plan.roll.as_deref().filter(|_| plan.kind == Kind::Roll) else { return };
@@ -28,6 +29,7 @@ impl Driver {
         }
     }
 
+    /// Returns one message for each node that was excluded from the roll or whose drain is still blocked.
     async fn remaining(&self, roll: &Roll) -> Vec<String> {
         let cluster = &self.shared.backends.cluster;
         let mut left: BTreeMap<NodeName, String> =
@@ -52,7 +54,7 @@ impl Driver {
     }
 }
 
-/// Nodes whose turn was begun or put off, and did not end well.
+/// Returns the nodes that were started or postponed but did not succeed.
 fn unfinished(view: &RunView) -> Vec<NodeName> {
     let has_passed = |turn: &TurnView| view.steps.get(turn.step).is_some_and(|step| step.state.has_passed());
     let is_begun = |turn: &&TurnView| turn.began.is_some() || turn.postponed > 0;
@@ -60,6 +62,7 @@ fn unfinished(view: &RunView) -> Vec<NodeName> {
     turns.filter(|turn| !has_passed(turn)).map(|turn| turn.node.clone()).collect()
 }
 
+/// Describes which PDBs block which pods, with the command that lists remedies.
 pub(super) fn held(by: &[DrainBlock]) -> String {
     let budgets: BTreeSet<&BudgetKey> = by.iter().filter_map(|block| block.budget.as_ref()).collect();
     let pods: Vec<String> = by.iter().take(3).map(|block| block.pod.to_string()).collect();

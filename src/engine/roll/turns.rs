@@ -1,4 +1,4 @@
-//! What a roll has under way, what comes next, and what rests.
+//! The in-memory state of a roll: its active node runs, the pauses between them and the canary.
 
 use super::estimate::ExpectedPaces;
 use super::put_off::PutOff;
@@ -18,25 +18,31 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// What is to become of a run that was told to stop.
+/// What the roll does with a node run when it stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum TurnAim {
+    /// Run to completion.
     Carry,
-    /// It is put back, and its node comes last; why.
+    /// Undo the run and move the node to the end of the queue, for the given reason.
     Postpone(String),
+    /// Undo the run and exclude the node from the roll.
     LeaveOut,
+    /// Undo the run because the roll is being aborted.
     Abort,
+    /// Leave the run in its current state.
     Leave,
 }
 
+/// A handle to the run of one node.
 pub(super) struct NodeRun {
     pub node: NodeName,
+    /// The run's command channel. `None` before the run is spawned and after it is detached.
     pub commands: Option<Sender<RunCommand>>,
     pub cancel: CancellationToken,
     pub view: Option<RunView>,
     pub began: Instant,
     pub aim: TurnAim,
-    /// Its run is there; before that, what its plan is made from is read.
+    /// Whether the run has been spawned. Until then, its plan input is being fetched.
     pub is_begun: bool,
 }
 
@@ -53,33 +59,37 @@ impl NodeRun {
         }
     }
 
+    /// Returns the run's last reported state, or `Running` if it has reported none.
     pub fn state(&self) -> RunState {
         self.view.as_ref().map_or(RunState::Running, |view| view.state)
     }
 
+    /// Returns whether the run is waiting for a decision.
     pub fn is_stuck(&self) -> bool {
         self.aim == TurnAim::Carry
             && matches!(self.state(), RunState::Failed | RunState::Waiting | RunState::Paused)
     }
 
+    /// Returns whether the run has sent an irreversible request, such as a reboot.
     pub fn has_asked(&self) -> bool {
         self.view.as_ref().is_some_and(|view| view.steps.iter().any(|step| step.asked))
     }
 
-    /// Its node was drained, and how the others do without it is looked at: what is wrong now concerns all of them.
+    /// Returns whether the post-drain cluster validation has started. From then on, a failure concerns all nodes.
     pub fn is_validated(&self) -> bool {
         let is_begun = |step: &StepView| step.step.kind == StepKind::Components && step.attempts > 0;
         self.view.as_ref().is_some_and(|view| view.steps.iter().any(is_begun))
     }
 
-    /// Tells it something; one that is over needs no orders.
+    /// Sends a command to the run. Does nothing if the run has ended.
     pub async fn tell(&self, order: RunCommand) {
         if let Some(commands) = &self.commands {
             let _ = commands.send(order).await;
         }
     }
 
-    /// Has it put back what it has done, and says what becomes of its turn then. One that has not begun does not begin.
+    /// Makes the run undo its changes and records what happens to the node afterwards. A run that has not been spawned
+    /// is cancelled.
     pub async fn put_back(&mut self, aim: TurnAim) {
         self.aim = aim;
         if self.is_begun {
@@ -89,19 +99,20 @@ impl NodeRun {
         }
     }
 
+    /// Builds the failure for a run that did not succeed.
     pub fn end(&self) -> Report {
-        // what could not be put back weighs more than why it was to be
+        // A failed undo takes precedence over the failure that caused it.
         let failed =
             self.view.iter().flat_map(|view| view.steps.iter().rev()).find_map(|step| match &step.state {
                 StepState::Ended(Outcome::Failed(report), _) => Some(report.kind),
                 _ => None,
             });
-        // one that waited was not green: that is a finding, as a gate is
+        // A run with no failed step was held by a warning, which is classified like a failed check.
         let kind = failed.unwrap_or(FailureKind::Denied);
         Report::new(kind, format!("the run of {} did not end well: {}", self.node, self.trouble()))
     }
 
-    /// Why it does not go on, in one line.
+    /// Returns a one-line explanation of why the run has stopped.
     pub fn trouble(&self) -> String {
         let Some(view) = &self.view else { return "it does not say why".to_owned() };
         let is_undone = view.steps.iter().any(|step| step.is_undo);
@@ -123,35 +134,48 @@ impl NodeRun {
     }
 }
 
-/// What is heard of the turn of a node.
+/// A message from a node run's task to the roll.
 pub(super) enum TurnResult {
-    /// What the plan of its run is made from was read, or could not be.
+    /// The result of fetching the run's plan input.
     Facts(Box<Result<PlanInput, Report>>),
+    /// The run emitted an event.
     Told(Box<RunEvent>),
+    /// The run's event stream has closed.
     Over,
 }
 
-/// The same by the index of its step.
+/// A node run message tagged with its step index.
 type TurnMessage = (usize, TurnResult);
 
+/// The node runs of a roll and the scheduler's state.
 pub(super) struct Turns {
+    /// The active runs, by step index.
     pub active: BTreeMap<usize, NodeRun>,
     pub heard: Receiver<TurnMessage>,
     ears: Sender<TurnMessage>,
     pub siblings: Arc<RollState>,
+    /// The steps whose node run failed.
     pub failed: BTreeSet<usize>,
+    /// The step that the user has confirmed to start next.
     pub confirmed: Option<usize>,
+    /// Whether the workers after the canary may start.
     pub is_released: bool,
-    /// Nothing new begins: the roll is put back, or ends.
+    /// Whether the roll is being aborted. No new run starts.
     pub is_ending: bool,
-    /// Nothing new begins: each run ends after the step that it is in, and somebody else goes on.
+    /// Whether the roll is being handed over to another process. No new run starts, and each active run stops after its
+    /// current step.
     pub is_handing: bool,
+    /// Whether the scheduler must run on the next loop iteration.
     pub is_due: bool,
+    /// When the roll began waiting on an external cause with no active run.
     pub idle: Option<Instant>,
     pub put_off: PutOff,
     pub recheck: ResumeCheck,
+    /// When to next check whether a postponed node can be drained.
     pub glance: Option<Stamp>,
+    /// Historical duration estimates, loaded on first use.
     pub expected: Option<ExpectedPaces>,
+    /// The last published wait status: its message, its end time and the step awaiting confirmation.
     pub paced: Option<(String, Option<Stamp>, Option<usize>)>,
 }
 
@@ -178,8 +202,8 @@ impl Turns {
         }
     }
 
-    /// The turn of a node begins. What the plan of its run is made from is read beside everything else, so that orders and the
-    /// other runs are heard meanwhile.
+    /// Registers a node run and fetches its plan input in a background task, so that commands and other runs are
+    /// handled meanwhile.
     pub fn prepare(
         &mut self,
         step: usize,
@@ -197,7 +221,8 @@ impl Turns {
         });
     }
 
-    /// The runs of the nodes have heard of it; the ones that are not begun do not begin.
+    /// Starts the handover and cancels the runs that have not been spawned. Spawned runs observe the shared handover
+    /// token themselves.
     pub fn hand_over(&mut self) {
         self.is_handing = true;
         for child in self.active.values_mut().filter(|child| !child.is_begun) {
@@ -206,6 +231,7 @@ impl Turns {
         }
     }
 
+    /// Tracks a spawned run and forwards its events to the roll.
     pub fn admit(&mut self, step: usize, node: &NodeName, run: Run, aim: TurnAim) {
         let Run { commands, mut events, cancel, .. } = run;
         self.siblings.enter(node);
@@ -214,7 +240,7 @@ impl Turns {
         child.aim = aim;
         let ears = self.ears.clone();
         tokio::spawn(async move {
-            // when nobody listens any more, the run goes on as it is
+            // If the receiver is gone, keep consuming events so that the run is unaffected.
             while let Some(event) = events.recv().await {
                 let _ = ears.send((step, TurnResult::Told(Box::new(event)))).await;
             }
@@ -222,7 +248,7 @@ impl Turns {
         });
     }
 
-    /// The turn of a node is over, or it does not begin.
+    /// Stops tracking a run that has ended or will not start.
     pub fn dismiss(&mut self, step: usize) -> Option<NodeRun> {
         let child = self.active.remove(&step)?;
         self.siblings.leave(&child.node);
@@ -230,7 +256,7 @@ impl Turns {
         Some(child)
     }
 
-    /// The first run that waits for a decision, a failed one before others.
+    /// Returns the first run that is waiting for a decision, preferring failed runs.
     pub fn stuck(&self) -> Option<(usize, &NodeRun)> {
         let of = |wanted: fn(RunState) -> bool| {
             self.active.iter().find(move |(_, child)| child.is_stuck() && wanted(child.state()))
@@ -239,16 +265,18 @@ impl Turns {
     }
 }
 
-/// Nodes whose pause is not over yet, and when the last of the pauses ends that must be over before another group, or
-/// another control-plane node.
+/// The pauses after finished nodes that have not elapsed yet.
 pub(super) struct Pauses {
+    /// The end of the pause for each worker.
     pub nodes: BTreeMap<NodeName, Stamp>,
+    /// The end of the latest control-plane pause. No other node starts before then.
     pub control_plane: Option<Stamp>,
 }
 
+/// Returns the pauses that are still in effect at `now`.
 pub(super) fn rests(roll: &RollView, now: Stamp) -> Pauses {
     let mut rests = Pauses { nodes: BTreeMap::new(), control_plane: None };
-    // no pause follows where nothing was done
+    // No pause follows a node that was not serviced.
     for turn in roll.turns.iter().filter(|turn| turn.began.is_some() && turn.run.is_some()) {
         let Some(ended) = turn.ended else { continue };
         let role = turn.group.role();
@@ -265,13 +293,16 @@ pub(super) fn rests(roll: &RollView, now: Stamp) -> Pauses {
     rests
 }
 
+/// A canary node that has finished.
 pub(super) struct Canary {
     pub node: NodeName,
+    /// The end of the pause that follows the canary.
     pub until: Stamp,
+    /// Whether the canary finished without warnings.
     pub is_green: bool,
 }
 
-/// The canary; `None` = there was none, or it has not ended well.
+/// Returns the canary, or `None` if there is none or it has not succeeded.
 pub(super) fn canary(roll: &RollView, view: &RunView) -> Option<Canary> {
     let turn = roll.turns.iter().find(|turn| turn.group == RollGroup::Canary)?;
     let is_green = match &view.steps.get(turn.step)?.state {

@@ -1,4 +1,4 @@
-//! Putting back what the run of a node left: its own undo, under the roll's lock.
+//! Undoes an unfinished node run under the roll's lock.
 
 use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, RunChange, RunState};
@@ -8,6 +8,7 @@ use crate::engine::journal;
 use crate::engine::roll_context::RollState;
 use std::sync::Arc;
 
+/// Takes over the unfinished run of the step's node, if any, and executes its undo steps.
 pub(in crate::engine) async fn put_back_turn(job: &Job) -> StepEnding {
     let node = job.node()?;
     let turn = job.shared.events.look(|view| {

@@ -1,5 +1,7 @@
-//! After a node: the applications that had pods on it have as many Ready pods as before, and their Services their endpoints.
-//! Until then no other node goes. What was short before the run is named then, and does not count.
+//! Waits for the applications that had pods on a node to recover before the next node starts.
+//!
+//! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls that predate
+//! the run are logged up front and ignored.
 
 use crate::backend::clock::now;
 use crate::domain::apps::{AppBefore, AppPods, AppSize, Application, LONGEST_START, by_app, short};
@@ -17,13 +19,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So long any application may take, whatever its pods usually take.
+/// Minimum time that any application gets to recover, regardless of its usual startup time.
 const AT_LEAST: Duration = Duration::from_mins(2);
+/// Multiple of an application's usual startup time that is added to the timeout.
 const TIMES: u32 = 3;
 
+/// Plans the workload recovery step for `node`.
 pub(in crate::engine) fn plan(node: &NodeName) -> Step {
     Step {
-        // its own limit comes first
+        // Leave enough time for the step's internal timeout to expire first.
         timeout: AT_LEAST + LONGEST_START * (TIMES + 1),
         may_skip: true,
         ..Step::on(
@@ -35,12 +39,14 @@ pub(in crate::engine) fn plan(node: &NodeName) -> Step {
     }
 }
 
+/// Plans a single workload recovery step for several nodes.
 pub(in crate::engine) fn plan_together(nodes: &[NodeName]) -> Step {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     Step { node: None, ..plan(&names.join(", ").into()) }
 }
 
-/// Notes how the applications are that have pods on a node, before it is touched; `pods` are all that there are.
+/// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the pods on all
+/// nodes.
 pub(in crate::engine) async fn remember<'a>(
     job: &Job,
     node: &NodeName,
@@ -92,6 +98,7 @@ async fn finding(job: &Job, offenders: Vec<Offender>, details: &mut Details) -> 
     gate
 }
 
+/// Polls until the applications have recovered or the timeout expires.
 pub(super) async fn wait(job: &Job) -> StepEnding {
     let before = job.checkpoint().apps;
     if before.is_empty() {
@@ -150,8 +157,9 @@ async fn give_up(job: &Job, gate: Gate) -> StepEnding {
     Ok(if is_open { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
 }
 
-/// The node stays cordoned: after a drain, or as somebody else had cordoned it. When it is the last one, nothing follows that would
-/// make it worse for pods that only such a node takes.
+/// Returns whether this is the run's last node and it stays cordoned, after a drain or because it was already cordoned.
+///
+/// In that case no later step can make things worse for pods that can only run on a cordoned node.
 fn is_last_and_stays(job: &Job) -> bool {
     let plan = &job.shared.plan;
     let has_more = plan.steps.iter().skip(job.index).any(|step| step.kind == StepKind::Drain);
@@ -165,7 +173,8 @@ fn is_last_and_stays(job: &Job) -> bool {
     stays && plan.parent.is_none() && !has_more
 }
 
-/// The applications that are short of pods; apart, in words, those that only wait for a drained node.
+/// Returns the under-replicated applications and, separately, descriptions of those that only lack pods that need a
+/// drained node.
 async fn missing(job: &Job, before: &[AppBefore]) -> Result<(Vec<Offender>, Vec<String>), Report> {
     let cluster = &job.backends().cluster;
     let (is_last, mut homeless) = (is_last_and_stays(job), Vec::new());
@@ -190,7 +199,7 @@ async fn missing(job: &Job, before: &[AppBefore]) -> Result<(Vec<Offender>, Vec<
         let here = before.iter().filter(|one| one.app.namespace == *namespace);
         let off = here.map(|one| (one, apps.get(&one.app).unwrap_or(&none)));
         let off: Vec<_> = off.filter(|(one, pods)| pods.ready.len() < needs(one)).collect();
-        // one that was scaled down meanwhile has what it wants; who may not read that goes by how it was
+        // An application may have been scaled down since. If its size cannot be read, use the earlier count.
         let sizes = if off.is_empty() { None } else { cluster.app_sizes(Some(namespace)).await.ok() };
         let size = |app: &Application| sizes.iter().flatten().find(|size: &&AppSize| size.app == *app);
         let mut is_smaller = false;
@@ -216,7 +225,8 @@ async fn missing(job: &Job, before: &[AppBefore]) -> Result<(Vec<Offender>, Vec<
     Ok((offenders, homeless))
 }
 
-/// Services that have fewer endpoints than before, although the pods are there. Nobody's endpoints are missed while other nodes are away.
+/// Returns the Services in `namespace` that have fewer ready endpoints than before. Returns none while other node runs
+/// are active.
 async fn services(job: &Job, namespace: &Text) -> Vec<Offender> {
     let all = job.checkpoint().endpoints;
     let of = |service: &String| Some(service.strip_prefix(namespace.as_str())?.strip_prefix('/')?.to_owned());

@@ -1,4 +1,4 @@
-//! Waits for the node's return: another boot id over SSH, then the kubelet of that boot, Ready.
+//! Waits for a rebooted node to return: first for a new boot ID, then for that boot's kubelet to report Ready.
 
 use super::power;
 use super::presence::boot_now;
@@ -16,9 +16,12 @@ use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Timing;
 use std::time::Duration;
 
+/// How long to wait before the host's unit states are added to the progress message.
 const QUICK: Duration = Duration::from_secs(30);
+/// How long a host key mismatch is tolerated while the host boots.
 const STRANGER: Duration = Duration::from_mins(2);
 
+/// Plans the step that waits for `node` to return.
 pub(in crate::engine) fn plan(node: &NodeName, timing: &Timing) -> Step {
     Step {
         timeout: timing.back + timing.ready,
@@ -35,6 +38,7 @@ pub(in crate::engine) fn plan(node: &NodeName, timing: &Timing) -> Step {
     }
 }
 
+/// Waits until the node has a new boot ID and is Ready.
 pub(super) async fn back(job: &Job) -> StepEnding {
     let checkpoint = job.checkpoint();
     let before = checkpoint
@@ -55,7 +59,7 @@ pub(super) async fn back(job: &Job) -> StepEnding {
     })
 }
 
-/// The first time that the host answers with another boot id.
+/// Polls until the host reports a boot ID other than `before`, and returns it.
 async fn new_boot(job: &Job, row: &NodeRow, before: &str, began: Stamp) -> Result<String, Report> {
     let timing = &job.backends().settings.timing;
     loop {
@@ -69,8 +73,8 @@ async fn new_boot(job: &Job, row: &NodeRow, before: &str, began: Stamp) -> Resul
             Err(error) if error.kind.is_passing() => {
                 format!("waiting for {} to answer over SSH, {passed}", row.name)
             }
-            // sshd of a host that just came up may refuse for a moment, and until it is up another machine may answer at one of its
-            // addresses; a changed host key never passes
+            // sshd may refuse connections just after boot, and until then another machine may respond at one of the
+            // host's addresses. A host key mismatch that persists is fatal.
             Err(error) if error.kind != FailureKind::Identity || now().since(began) < STRANGER => {
                 format!("{}: {error}, {passed}", row.name)
             }
@@ -89,7 +93,7 @@ async fn new_boot(job: &Job, row: &NodeRow, before: &str, began: Stamp) -> Resul
     }
 }
 
-/// What is known of a node that did not come back, and what can be done: said once, with the failure.
+/// Adds the node's last known state and the recovery options to the failure for a node that did not return.
 async fn last_words(job: &Job, row: &NodeRow, report: Report) -> Report {
     let node = &row.name;
     let seen = match job.backends().cluster.node(node).await {
@@ -125,12 +129,13 @@ async fn last_words(job: &Job, row: &NodeRow, report: Report) -> Report {
     report.hint(ways.join(". "))
 }
 
+/// Returns the host's unit states as a message suffix, or an empty string if they are unavailable.
 async fn units(job: &Job, row: &NodeRow) -> String {
     let Some(hosts) = &job.backends().hosts else { return String::new() };
     hosts.unit_states(row).await.map_or_else(|_| String::new(), |states| format!(": on its host {states}"))
 }
 
-/// The last lines of the kubelet's log, or why they cannot be read.
+/// Adds the last lines of the kubelet log to `failure`, or the reason that they cannot be read.
 async fn kubelet_said(job: &Job, row: &NodeRow, report: Report) -> Report {
     let Some(hosts) = &job.backends().hosts else { return report };
     match hosts.kubelet_log(row).await {
@@ -142,6 +147,7 @@ async fn kubelet_said(job: &Job, row: &NodeRow, report: Report) -> Report {
     }
 }
 
+/// Polls until the node is Ready with boot ID `boot`, and returns it.
 async fn ready(job: &Job, row: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Result<NodeRow, Report> {
     let timing = &job.backends().settings.timing;
     let began = now();
@@ -175,6 +181,7 @@ async fn ready(job: &Job, row: &NodeRow, boot: &str, checkpoint: &Checkpoint) ->
     }
 }
 
+/// Returns why the node does not count as returned yet, or `None` if it does.
 fn missing(seen: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Option<String> {
     let name = &seen.name;
     if seen.boot_id != boot {

@@ -1,5 +1,7 @@
-//! Another cluster takes the place of this one: what pitstop can look at it does, the rest a person does, each part confirmed and kept
-//! in the journal.
+//! Steps for migrating to another cluster.
+//!
+//! pitstop runs the checks that can be automated. The user performs and confirms the other steps, and each confirmation
+//! is journaled.
 
 use super::patch::log;
 use crate::backend::local;
@@ -13,6 +15,7 @@ use crate::engine::job::{Job, StepEnding};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
+/// Plans the migration from the context `from` to the one in `request`.
 pub(in crate::engine) fn plan(from: &str, request: &Request) -> Vec<Step> {
     let to = request.to.as_deref().unwrap_or("NEW");
     let step =
@@ -71,6 +74,7 @@ pub(in crate::engine) fn plan(from: &str, request: &Request) -> Vec<Step> {
     ]
 }
 
+/// Records that the user has confirmed a manual step.
 pub(super) async fn done(job: &Job) -> StepEnding {
     job.asks().await;
     Ok(Outcome::Done(format!("{}: by the word of {}", job.step.what, job.backends().settings.holder)))
@@ -78,7 +82,7 @@ pub(super) async fn done(job: &Job) -> StepEnding {
 
 const LONGEST: Duration = Duration::from_mins(10);
 
-/// Runs the command of the step, which only looks, with this very program.
+/// Runs the step's read-only pitstop command as a subprocess. Exit code 2 is reported as a warning.
 pub(super) async fn inspect(job: &Job) -> StepEnding {
     let words = split(&job.step.command).map_err(|why| Report::new(FailureKind::Unexpected, why))?;
     let mut argv = job.backends().settings.service.program.clone();
@@ -100,9 +104,10 @@ pub(super) async fn inspect(job: &Job) -> StepEnding {
     }
 }
 
-/// So long the probes are asked before they are judged.
+/// How long the probes run before their results are evaluated.
 const LONG_ENOUGH: Duration = Duration::from_secs(15);
 
+/// Samples the application probes and warns if any has degraded.
 pub(super) async fn measure(job: &Job) -> StepEnding {
     let probes = &job.backends().probes;
     if probes.is_idle() {

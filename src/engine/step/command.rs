@@ -1,4 +1,4 @@
-//! The command of a roll: run on this machine for one node, in the place of its reboot.
+//! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
 use super::patch::log;
 use crate::backend::clock::now;
@@ -24,6 +24,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+/// Plans the step that runs the command `name` for `node`.
 pub(in crate::engine) fn plan(
     node: &NodeName,
     name: &str,
@@ -52,6 +53,7 @@ pub(in crate::engine) fn plan(
 
 const NOTHING: &str = "nothing visible changed: the same Node object, boot, kubelet, kernel and OS image";
 
+/// Runs the command, waits for the node to be Ready and then runs the command's check, if it has one.
 pub(super) async fn run(job: &Job) -> StepEnding {
     let node = job.node()?;
     let Some((name, command)) = chosen(job) else {
@@ -64,13 +66,13 @@ pub(super) async fn run(job: &Job) -> StepEnding {
     let row = job.patiently("reading the node", || job.backends().cluster.node(node)).await?;
     let place = job.shared.plan.roll.as_ref().and_then(|roll| roll.place.as_ref());
     let fill = |argv: &[String]| local::fill(&placed(argv, place), node.as_str(), row.address.as_deref());
-    // what was true before the drain may have changed meanwhile
+    // Rerun the guard, whose result may have changed during the drain.
     guard(job.backends(), &job.shared.plan, |_| row.address.clone()).await?;
     let argv = fill(&command.argv)?;
     let check = job.backends().settings.service.checks.get(&name).map(|check| fill(check)).transpose()?;
     let change = Change::Command { node: node.clone(), name: name.clone() };
     job.permit().check(&change)?;
-    // a second try is held against how it was before the first
+    // Keep the node state from before the first attempt as the baseline for retries.
     job.save(|checkpoint| {
         checkpoint.node.get_or_insert(row);
     })?;
@@ -92,8 +94,10 @@ pub(super) async fn run(job: &Job) -> StepEnding {
 
 const CHECK: Duration = Duration::from_mins(5);
 
-/// Asks the program that has to agree before the command of a roll runs: for the node of a turn, and for a whole roll for the first
-/// node of each role. What it said; `None` = there is none.
+/// Runs the guard program that must exit 0 before a roll's command may run.
+///
+/// It runs for the node of a node run, or for the first node of each role in a whole roll. Returns its output, or
+/// `None` if no guard is configured.
 pub async fn guard(
     backends: &Backends,
     plan: &Plan,
@@ -130,7 +134,7 @@ pub async fn guard(
     Ok(Some(said.into_values().collect::<Vec<_>>().join("; ")))
 }
 
-/// The check that belongs to the command says that it would change nothing more. It changes nothing itself, and its lines are kept.
+/// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to the log.
 async fn nothing_is_left(job: &Job, name: &str, argv: &[String]) -> Result<(), Report> {
     let (tell, told) = mpsc::channel(64);
     let (status, (_, last)) = futures::join!(local::run(argv, || CHECK, tell), log(job, told));
@@ -144,11 +148,13 @@ async fn nothing_is_left(job: &Job, name: &str, argv: &[String]) -> Result<(), R
     }
 }
 
+/// Substitutes the placeholders for the node's position in the roll.
 fn placed(argv: &[String], place: Option<&RollPosition>) -> Vec<String> {
     place.map_or_else(|| argv.to_vec(), |place| place.fill(argv))
 }
 
-/// Refuses once, after a process that ended while it ran a command for the node: only whoever sits there can tell what came of it.
+/// Fails once if an earlier process exited while running a command for the node, because only the user can determine
+/// the result.
 pub(super) fn deny_unknown_end(job: &Job, what: &str) -> Result<(), Report> {
     let Some(at) = job.checkpoint().command_started else { return Ok(()) };
     job.save(|checkpoint| {
@@ -164,8 +170,10 @@ pub(super) fn deny_unknown_end(job: &Job, what: &str) -> Result<(), Report> {
         .hint("look whether it still runs, and what it has done; then skip this step (K), or retry, which runs it again"))
 }
 
-/// Runs a program on this machine between the two lines of a change, with its lines in the log; its exit status. What `keep` notes
-/// of that is written in one with the end: a process that dies right after it knows both.
+/// Runs a local program as a journaled change, logs its output and returns its exit status.
+///
+/// The checkpoint update made by `on_exit` is saved together with the program's completion, so a crash cannot record
+/// one without the other.
 pub(super) async fn run_once(
     job: &Job,
     change: &Change,
@@ -182,7 +190,7 @@ pub(super) async fn run_once(
             checkpoint.command_started = None;
             keep(checkpoint, *status);
         })?,
-        // one that could not be started has done nothing
+        // A program that could not be started has changed nothing.
         Err(error) if error.kind == FailureKind::Local => {
             job.save(|checkpoint| checkpoint.command_started = None)?;
         }
@@ -191,8 +199,9 @@ pub(super) async fn run_once(
     Ok(answer?)
 }
 
-/// What of the node is another than before the command, as far as it can be seen; `None` = no command was run for it.
-/// It is looked at again when the gates of the return have passed, as a machine may go down only after the command has ended.
+/// Records and returns how the node differs from before the command. Returns `None` if no command has run for it.
+///
+/// Called again after the post-return checks pass, because a machine may go down only after the command exits.
 pub(super) fn prove(job: &Job, row: &NodeRow) -> Result<Option<String>, Report> {
     let checkpoint = job.checkpoint();
     let (Some(_), Some(before)) = (&checkpoint.serviced, &checkpoint.node) else { return Ok(None) };
@@ -231,7 +240,8 @@ async fn ready(job: &Job) -> Result<NodeRow, Report> {
     }
 }
 
-/// A new object under the name is what the command was for: nothing of ours is left on it.
+/// Records the node's new UID if the command recreated it. That is expected, and the new object has none of this run's
+/// annotations.
 fn adopt(job: &Job, row: &NodeRow) -> Result<(), Report> {
     if job.checkpoint().node_uid.as_ref() == Some(&row.uid) {
         return Ok(());

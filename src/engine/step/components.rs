@@ -1,10 +1,10 @@
-//! Every gate of the whole cluster, twice, against how it was before the first node: between the nodes of a roll that only
-//! drains them, and at the end of any roll.
+//! Runs all cluster-wide checks twice and compares the results with the state before the first node. This happens
+//! between the nodes of a drain-only roll and at the end of every roll.
 //!
-//! A node that stays cordoned has no return to be judged: it has no other boot, and its host is not asked. What is judged
-//! is the rest of the cluster, which now has to do without it: API servers and leaders, every node (the drained one reports
-//! as before), static and system-critical pods (one that found no other node is an offender), network, name service, etcd.
-//! The cordons that the roll leaves on purpose, its own lock, budgets and the age of backups are no matter of this.
+//! A node that stays cordoned has not rebooted, so its host is not probed. The checks cover the rest of the cluster,
+//! which must now work without it: API servers and leaders, all nodes (including the drained one), static and
+//! system-critical pods (an unschedulable one is an offender), networking, DNS and etcd. They ignore the roll's
+//! intentional cordons, its own lock, PDBs and the age of backups.
 
 use super::gates::open_gates;
 use crate::domain::baseline::Baseline;
@@ -20,6 +20,7 @@ use crate::engine::settings::Timing;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
+/// Plans the final check of a roll.
 pub(in crate::engine) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
     let mut gates = read_at(GatePhase::End, true);
     gates.retain(|name| !(leaves_cordons && *name == GateId::Cordons));
@@ -38,7 +39,7 @@ pub(in crate::engine) fn plan(timing: &Timing, leaves_cordons: bool) -> Step {
     }
 }
 
-/// The validation of a node's turn that only drains it.
+/// Plans the cluster check that follows a node's drain in a drain-only roll.
 pub(in crate::engine) fn plan_between(node: &NodeName, timing: &Timing) -> Step {
     Step {
         gates: read_at(GatePhase::Between, true),
@@ -56,7 +57,7 @@ pub(in crate::engine) fn plan_between(node: &NodeName, timing: &Timing) -> Step 
     }
 }
 
-/// The node whose turn this belongs to; `None` = the last look of the roll.
+/// Returns the node whose run this step belongs to, or `None` for the roll's final check.
 fn turn(job: &Job) -> Option<&NodeName> {
     job.shared.plan.parent.as_ref().and(job.step.node.as_ref())
 }
@@ -65,14 +66,16 @@ fn is_asked(job: &Job, gate: &Gate) -> bool {
     gate.name != GateId::Cordons || !job.shared.turns_stay_cordoned()
 }
 
-/// How it was before the first node, by the roll's word.
+/// Returns the state before the first node, preferring the roll's baseline to this run's.
 fn before(job: &Job) -> Baseline {
     let of_roll = job.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
     of_roll.unwrap_or_else(|| job.checkpoint().baseline)
 }
 
-/// Reads all gates until they have passed twice in a row. In the turn of a node, what is not put right in time fails the
-/// step, so that no other node begins; at the end it is told, and is no failure of the roll: that is over.
+/// Runs all checks until they pass twice in a row.
+///
+/// In a node run, a timeout fails the step so that no other node starts. In the final check it is only a warning,
+/// because the roll is already complete.
 pub(super) async fn look(job: &Job) -> StepEnding {
     let timing = &job.backends().settings.timing;
     let end = Instant::now() + timing.verify;

@@ -1,4 +1,4 @@
-//! Makes a node unschedulable, and schedulable again when it was this run that changed it.
+//! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -11,6 +11,7 @@ use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{Outcome, RunView};
 use crate::engine::job::{Job, StepEnding};
 
+/// Plans the step that cordons `node`.
 pub(in crate::engine) fn plan(node: &NodeName) -> Step {
     Step {
         undo: Some(format!("uncordon {node}, if it was schedulable before")),
@@ -23,7 +24,7 @@ pub(in crate::engine) fn plan(node: &NodeName) -> Step {
     }
 }
 
-/// Before a reboot autoscalers are told too: an empty node is one that they delete.
+/// Plans a cordon that also annotates the node, so that autoscalers do not delete it while it is empty for the reboot.
 pub(in crate::engine) fn plan_for_service(node: &NodeName) -> Step {
     let guards: Vec<String> = GUARDS.iter().map(|key| format!("{key}=true")).collect();
     Step {
@@ -33,6 +34,7 @@ pub(in crate::engine) fn plan_for_service(node: &NodeName) -> Step {
     }
 }
 
+/// Plans the step that reverts this run's cordon.
 pub(in crate::engine) fn plan_return(node: &NodeName) -> Step {
     Step {
         may_skip: true,
@@ -46,7 +48,7 @@ pub(in crate::engine) fn plan_return(node: &NodeName) -> Step {
     }
 }
 
-/// The action of its own: whoever cordoned the node.
+/// Plans a standalone uncordon, which applies regardless of who cordoned the node.
 pub(in crate::engine) fn plan_uncordon(node: &NodeName) -> Step {
     Step {
         may_skip: false,
@@ -60,12 +62,13 @@ pub(in crate::engine) fn plan_uncordon(node: &NodeName) -> Step {
     }
 }
 
-/// Whether this run has cordoned this very node, and has not asked to uncordon it.
+/// Returns whether this run cordoned this Node object and has not requested an uncordon since.
 pub(super) fn has_cordoned(job: &Job, row: &NodeRow) -> bool {
     job.changes().is_sure(&Change::Cordon(row.name.clone())) && !job.checkpoint().is_new(row)
 }
 
-/// Whether the node's cordon is of this run, by the note on the node itself: the node was schedulable before.
+/// Returns whether the node's annotation shows that this run or one of its node runs cordoned it while it was
+/// schedulable.
 pub(super) fn is_ours(job: &Job, row: &NodeRow) -> bool {
     let is_of_run = |run: &RunId| *run == job.shared.run || is_of_turn(job, run);
     row.cordon
@@ -80,14 +83,15 @@ fn is_of_turn(job: &Job, run: &RunId) -> bool {
     job.shared.events.look(turns).unwrap_or(false)
 }
 
-/// Whether the cordon was left behind by the very run whose lock this run took over, on a node that was schedulable
-/// before: then it is for this run to take it back.
+/// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run must
+/// uncordon it.
 fn is_inherited(job: &Job, row: &NodeRow) -> bool {
     let from = job.checkpoint().took_over;
     let is_of = |note: &CordonNote| note.run.is_some() && note.run == from;
     row.cordon.as_ref().is_some_and(|note| is_of(note) && note.prior_cordoned == Some(false))
 }
 
+/// Describes who cordoned the node and why, as a phrase starting with "by".
 pub(super) fn by_whom(row: &NodeRow) -> String {
     match &row.cordon {
         Some(note) => {
@@ -98,20 +102,20 @@ pub(super) fn by_whom(row: &NodeRow) -> String {
     }
 }
 
-/// Cordons the node, unless somebody else did before: then it stays theirs.
+/// Cordons the node. An existing cordon by another user or tool is left in place and is not claimed.
 pub(super) async fn cordon(job: &Job) -> StepEnding {
     let node = job.node()?;
     let read = job.patiently("reading the node", || job.backends().cluster.node_object(node)).await;
     let row = read.map_err(|report| super::node_check::explain(report, node))?;
     same_node(job, &row)?;
     if has_cordoned(job, &row) && !row.cordoned {
-        // a conflict puts the cordon in doubt, so that a retry makes it once more
+        // A conflict marks the cordon as unconfirmed, so a retry applies it again.
         let words = format!("{node} is schedulable: somebody uncordoned it after this run had cordoned it");
         return Err(Report::new(FailureKind::Conflict, words)
             .hint("find out who; then abort, or retry, which cordons it again"));
     }
     if job.shared.plan.drain.skip {
-        // its pods stop with it, and nobody has forecast where they go
+        // With no drain there was no forecast to record the applications, and their pods will stop with the node.
         let pods = job.patiently("reading the pods", || job.backends().cluster.pods()).await?;
         super::aftermath::remember(job, node, pods.all()).await?;
     }
@@ -145,10 +149,10 @@ pub(super) async fn cordon(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("{node} {how}{kept}; it was schedulable before")))
 }
 
-/// The node as it is after it, or as somebody else cordoned it meanwhile: theirs is not noted as ours.
+/// Makes one cordon attempt and returns the resulting node. A concurrent cordon by another client is not claimed.
 async fn attempt(job: &Job, first: &NodeRow, fresh: Option<NodeRow>) -> Result<NodeRow, Error> {
     let cluster = &job.backends().cluster;
-    // read anew for each further attempt: the one before may have arrived although its answer did not
+    // Re-read on retries: the previous request may have succeeded even though its response was lost.
     let row = match fresh {
         Some(row) => row,
         None => cluster.node_object(&first.name).await?,
@@ -193,7 +197,7 @@ fn stays(row: &NodeRow) -> Outcome {
     Outcome::needless(format!("{} stays cordoned: it is cordoned {whose}, not by this run", row.name))
 }
 
-/// Uncordons the node: as an action of its own whoever cordoned it, in a run only what the run cordoned.
+/// Uncordons the node. A standalone uncordon removes any cordon, while other runs remove only their own.
 pub(in crate::engine) async fn uncordon(job: &Job) -> StepEnding {
     let node = job.node()?;
     let is_own_action = job.shared.plan.kind.rules().lifts_any_cordon;
@@ -210,7 +214,7 @@ pub(in crate::engine) async fn uncordon(job: &Job) -> StepEnding {
     } else {
         let is_open = job.changes().stands(&Change::Cordon(node.clone())) && !job.checkpoint().is_new(&row);
         if is_own_action || is_open {
-            // whoever uncordoned it left our notes, and what keeps autoscalers away
+            // An external uncordon leaves this run's annotations behind, including those for autoscalers.
             let tidy = || async {
                 match cluster.node_object(node).await? {
                     row if row.cordoned || row.uid != uid => Ok(row),

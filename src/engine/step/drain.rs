@@ -1,4 +1,4 @@
-//! The drain.
+//! The drain step, which evicts or deletes a node's pods.
 
 use crate::domain::config::DrainOptions;
 use crate::domain::gate::GateId;
@@ -7,6 +7,7 @@ use crate::domain::plan::{Step, StepKind};
 use crate::domain::run::Outcome;
 use crate::engine::job::{Job, StepEnding};
 
+/// Plans the drain of `node`.
 pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     let how = if drain.disable_eviction { "delete the pods of" } else { "evict the pods of" };
     let bypass =
@@ -23,6 +24,7 @@ pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     }
 }
 
+/// Plans a single step that drains several nodes concurrently.
 pub(in crate::engine) fn plan_together(nodes: &[NodeName], options: &DrainOptions) -> Step {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     let first = nodes.first().cloned().unwrap_or_else(|| NodeName::from(""));
@@ -48,6 +50,7 @@ pub(in crate::engine) fn plan_together(nodes: &[NodeName], options: &DrainOption
     }
 }
 
+/// Runs the drain and reports any pods left on the node as a finding.
 pub(super) async fn drain(job: &Job) -> StepEnding {
     if let Some(outcome) = Box::pin(crate::engine::resolve::before_deletions(job)).await? {
         return Ok(outcome);

@@ -1,4 +1,4 @@
-//! What the steps that read gates share.
+//! Helpers shared by the steps that run safety checks.
 
 use crate::backend::clock::now;
 use crate::domain::checklist::{summary, worse};
@@ -24,6 +24,9 @@ pub(super) fn checks(job: &Job) -> StepChecks<'_> {
     StepChecks { backends: job.backends(), plan, step: &job.step, accepted, siblings: job.shared.siblings() }
 }
 
+/// Reads the cluster, evaluates all checks for the step's node and publishes the results.
+///
+/// The etcd hashes are compared only once every other check passes.
 pub(super) async fn look(
     job: &Job,
     purpose: ReadingPurpose,
@@ -37,7 +40,8 @@ pub(super) async fn look(
     Ok((scene, gates))
 }
 
-/// `11 gates passed, 1 accepted`, with `how` after the first word on them; what does not apply is not counted.
+/// Formats a summary such as `11 gates passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
+/// checks are not counted.
 pub(super) fn open_gates(gates: &[Gate], how: &str) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
     let accepted = gates.iter().filter(|gate| matches!(gate.verdict, Verdict::Accepted(_))).count();
@@ -45,7 +49,7 @@ pub(super) fn open_gates(gates: &[Gate], how: &str) -> String {
     format!("{} passed{how}{accepted}", count(passed, "gate"))
 }
 
-/// The failure of a step whose gates are not all open.
+/// Returns the step's failure if any check did not pass.
 pub(in crate::engine) fn not_passed(gates: &[Gate]) -> Option<Report> {
     let closed = closed(gates);
     if closed.is_empty() {
@@ -60,7 +64,7 @@ pub(in crate::engine) fn not_passed(gates: &[Gate]) -> Option<Report> {
     let report = causes.iter().fold(Report::new(FailureKind::Denied, message), Report::because);
     let offenders = closed.iter().flat_map(|gate| &gate.offenders);
     let cure = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
-    // what did not answer names its own cure
+    // A check with an unknown result already includes its own hint.
     let is_answered = closed.iter().any(|gate| gate.verdict != Verdict::Unknown);
     let cure = cure.or_else(|| is_answered.then(|| "fix that, then retry".to_owned()));
     Some(match cure {
@@ -69,7 +73,8 @@ pub(in crate::engine) fn not_passed(gates: &[Gate]) -> Option<Report> {
     })
 }
 
-/// What is wrong, in one line: `kube-scheduler is missing on cp-2; etcd …`. The causes name the gates.
+/// Summarizes the failing checks in one line, for example `kube-scheduler is missing on cp-2`. The check names are left
+/// to the failure's causes.
 pub(super) fn reasons(closed: &[&Gate]) -> String {
     if let Some(alarm) = nospace_alarm(closed.iter().copied()) {
         return alarm.words();
@@ -84,11 +89,15 @@ pub(super) fn reasons(closed: &[&Gate]) -> String {
 }
 
 const NAMED: usize = 3;
+/// How long the initial preflight waits for transient failures to clear.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// and for so long after what it has done itself: an API server may miss its etcd for a while when the leader moves.
+/// How long checks wait for transient failures once the run has made changes. An API server may briefly lose etcd when
+/// the leader moves.
 pub(super) const PATIENCE_AFTER: Duration = Duration::from_mins(1);
 
-/// A reading in which every gate is passed, and when it began: it is as old as that. What may pass by itself is waited for.
+/// Polls until all checks pass, failing early on a failure that is not transient.
+///
+/// Returns the passing results with the time that their round started, which determines their age.
 pub(super) async fn pass(job: &Job) -> Result<(Stamp, GateInput, Vec<Gate>), Report> {
     let is_first = job.step.kind == StepKind::Preflight && job.shared.plan.parent.is_none();
     let end = Instant::now() + if is_first { PATIENCE } else { PATIENCE_AFTER };
@@ -104,7 +113,8 @@ pub(super) async fn pass(job: &Job) -> Result<(Stamp, GateInput, Vec<Gate>), Rep
         let is_over = Instant::now() >= end || closed.iter().any(is_permanent);
         match not_passed(&gates) {
             None => return Ok((began, scene, gates)),
-            // kubeadm went on while no process of this run was there, and its new pods may just begin
+            // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and its new
+            // pods may still be starting.
             Some(report) if is_over && !super::upgrade::has_begun(job) => return Err(report),
             Some(_) => show_closed(job, &closed),
         }
@@ -112,7 +122,8 @@ pub(super) async fn pass(job: &Job) -> Result<(Stamp, GateInput, Vec<Gate>), Rep
     }
 }
 
-/// The plan was made by what was known then: steps that it passes over must still be needless.
+/// Fails if the plan skips the backup or the leader transfer although the node now hosts a control plane or an etcd
+/// member.
 pub(super) fn still_fits(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let passes_over = |kind: StepKind| {
         job.shared
@@ -130,11 +141,13 @@ pub(super) fn still_fits(job: &Job, scene: &GateInput) -> Result<(), Report> {
     Err(Report::new(FailureKind::Denied, words).hint("abort, then start again with a new plan"))
 }
 
+/// Returns the purpose for checks that run before the node is serviced or replaced.
 pub(super) fn before(job: &Job) -> ReadingPurpose {
     before_change(&job.shared.plan, Some(job.shared.lock_run().clone()), job.shared.renewer().is_some())
 }
 
-/// The checklist again; `Err` = something is short that was there before, or it cannot be told.
+/// Recounts the components and returns a summary. Fails if any has fewer pods than before or the counts cannot be
+/// compared.
 pub(super) async fn count_after(job: &Job) -> Result<String, String> {
     let Some(before) = job.checkpoint().components else {
         return Err(
@@ -149,7 +162,7 @@ pub(super) async fn count_after(job: &Job) -> Result<String, String> {
     if worse.is_empty() { Ok(words) } else { Err(format!("fewer than before: {}", worse.join("; "))) }
 }
 
-/// The nodes could be read, and this one is not among them.
+/// Fails if the nodes were listed successfully and the step's node is not among them.
 pub(super) fn is_there(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let node = job.node()?;
     if scene.nodes().is_ok() && scene.target().is_none() {
@@ -159,12 +172,14 @@ pub(super) fn is_there(job: &Job, scene: &GateInput) -> Result<(), Report> {
     }
 }
 
+/// Reports the failing checks as progress.
 pub(super) fn show_closed(job: &Job, closed: &[&Gate]) {
     let names: Vec<&str> = closed.iter().map(|gate| gate.name.as_str()).collect();
     let text = format!("{} not passed yet: {}", count(closed.len(), "gate"), names.join(", "));
     job.say(text);
 }
 
+/// Returns the other nodes of the roll whose runs are in progress.
 pub(super) fn beside(job: &Job) -> BTreeSet<NodeName> {
     let mut nodes = job.shared.siblings.as_ref().map(|siblings| siblings.under_way()).unwrap_or_default();
     if let Some(own) = &job.step.node {

@@ -1,4 +1,4 @@
-//! Commands of your own around a run, on this machine: alerts are silenced before it, and ring again after it.
+//! Runs user-defined local commands before and after a run, for example to silence alerts and re-enable them.
 
 use super::patch::log;
 use crate::backend::local;
@@ -15,7 +15,7 @@ use crate::engine::service::{Patch, ServiceOptions};
 use futures::FutureExt;
 use tokio::sync::mpsc;
 
-/// The same plan with those commands: after the lock was taken, and before it is given back. A part of a roll has none.
+/// Inserts the configured hooks after the lock step and before the unlock step. Node runs within a roll get no hooks.
 pub(in crate::engine) fn put_around(mut plan: Plan, facts: &PlanInput) -> Plan {
     let is_meant = plan.kind.rules().reboots && !plan.nodes.is_empty();
     let at = |plan: &Plan, kind| plan.steps.iter().position(|step| step.kind == kind);
@@ -51,13 +51,13 @@ fn step(kind: StepKind, command: &Patch, nodes: &[NodeName]) -> Step {
     }
 }
 
-/// `{node}` is the first node of the run.
+/// Returns the hook's arguments with `{node}` replaced by the run's first node.
 fn filled(command: &Patch, nodes: &[NodeName]) -> Result<Vec<String>, Report> {
     let node = nodes.first().map(NodeName::as_str).unwrap_or_default();
     Ok(local::fill(&command.argv, node, None)?)
 }
 
-/// Runs it. What comes after a run is run also when that was told to stop.
+/// Runs the step's hook. The after hook runs even if the run was cancelled.
 pub(super) async fn run(job: &Job) -> StepEnding {
     let Some(command) = of(&job.backends().settings.service, job.step.kind).cloned() else {
         return Err(Report::new(FailureKind::Local, "this hook is not configured on this machine")
@@ -68,7 +68,7 @@ pub(super) async fn run(job: &Job) -> StepEnding {
     job.permit().check(&change)?;
     let (tell, told) = mpsc::channel(64);
     let work = local::run(&argv, || command.limit + job.extra(), tell).boxed();
-    // what puts something back is not kept from it by an abort
+    // The after hook reverts a change, so an abort must not block it.
     let asked = match job.step.kind {
         StepKind::After => job.restore(&change, work).boxed(),
         _ => job.change(&change, work).boxed(),

@@ -1,4 +1,4 @@
-//! Moves the etcd leadership away from the node, so that nobody waits for an election.
+//! Transfers etcd leadership off a node so that its reboot does not cause an election.
 
 use crate::domain::change::Change;
 use crate::domain::etcd::EtcdView;
@@ -9,6 +9,7 @@ use crate::domain::run::Outcome;
 use crate::engine::facts::PlanInput;
 use crate::engine::job::{Job, StepEnding};
 
+/// Plans the leadership transfer for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
     let leads = facts.cluster.etcd.as_ref().and_then(|etcd| etcd.leader()).map(|leader| leader.node.as_ref());
     let now = match leads {
@@ -28,7 +29,7 @@ pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
     }
 }
 
-/// Moves it when the node's member leads, and saves that it is not to lead when it goes down.
+/// Transfers leadership if the node's member is the leader, and records that it must not lead when the node goes down.
 pub(super) async fn move_away(job: &Job) -> StepEnding {
     let outcome = look_and_move(job).await?;
     if !job.checkpoint().leads_elsewhere {
@@ -37,8 +38,9 @@ pub(super) async fn move_away(job: &Job) -> StepEnding {
     Ok(outcome)
 }
 
-/// An election may have brought it back while the node was drained: right before the reboot it is moved once more. What it was
-/// left out of by the engineer is only said.
+/// Transfers leadership again just before the reboot if an election returned it to the node during the drain.
+///
+/// If the user skipped the transfer step, this only returns a message.
 pub(super) async fn still_elsewhere(job: &Job, view: Option<&EtcdView>) -> Result<Option<String>, Report> {
     let node = job.node()?;
     let clusters = view.into_iter().flat_map(EtcdView::clusters).filter(|view| view.members.len() > 1);

@@ -1,4 +1,4 @@
-//! Takes the maintenance lease, and gives it back.
+//! Acquires, releases and clears the maintenance lease.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -15,6 +15,7 @@ use crate::engine::lock::{LeaseRenewer, refusal, taken, watch_duration, watch_id
 use crate::engine::settings::Settings;
 use std::sync::Arc;
 
+/// Plans the step that acquires the maintenance lock.
 pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     let namespace = &settings.lease_namespace;
     Step {
@@ -32,6 +33,7 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     }
 }
 
+/// Plans the step that releases the maintenance lock.
 pub(in crate::engine) fn plan_return(node: &NodeName, settings: &Settings) -> Step {
     Step::on(
         StepKind::Unlock,
@@ -41,7 +43,8 @@ pub(in crate::engine) fn plan_return(node: &NodeName, settings: &Settings) -> St
     )
 }
 
-/// Not about the node that the lease names: that one may be gone.
+/// Plans the step that clears an abandoned lock. It does not depend on the node in the lease, which may no longer
+/// exist.
 pub(in crate::engine) fn plan_clear(node: Option<&NodeName>, settings: &Settings) -> Step {
     let namespace = &settings.lease_namespace;
     Step {
@@ -57,8 +60,9 @@ pub(in crate::engine) fn plan_clear(node: Option<&NodeName>, settings: &Settings
     }
 }
 
-/// Takes the lock of a run that is taken over, before anything of it is changed: the process that had it may only sleep, and finds
-/// out by its lock.
+/// Acquires the lock of a run that is being taken over, before anything is changed.
+///
+/// The previous process may only be suspended, and losing the lock is how it detects the takeover.
 pub(in crate::engine) async fn take_of_run(job: &Job) -> Result<(), Report> {
     let settings = &job.backends().settings;
     let read = || job.backends().cluster.lease_read(&settings.lease_namespace);
@@ -70,6 +74,7 @@ pub(in crate::engine) async fn take_of_run(job: &Job) -> Result<(), Report> {
     Ok(())
 }
 
+/// Acquires the maintenance lock and starts renewing it.
 pub(super) async fn take(job: &Job) -> StepEnding {
     if job.shared.renewer().is_some_and(|renewer| renewer.gone().is_none()) {
         return Ok(Outcome::Done(format!("held as {}", job.backends().settings.holder)));
@@ -107,7 +112,9 @@ pub(super) async fn take(job: &Job) -> StepEnding {
     Ok(Outcome::Done(words))
 }
 
-/// A cut of the power helps a run on that waits for the very node: beside that run's lock it needs none of its own.
+/// Returns a message if a power operation can skip the lock because the same holder already has it for this node.
+///
+/// The operation then only helps the run that is waiting for the node.
 async fn is_beside(job: &Job) -> Result<Option<String>, Report> {
     if !job.shared.plan.kind.rules().cuts_power {
         return Ok(None);
@@ -119,6 +126,7 @@ async fn is_beside(job: &Job) -> Result<Option<String>, Report> {
     Ok(beside.map(|row| format!("the lock is held for that node already, by {}", row.words(now()))))
 }
 
+/// Makes one attempt to acquire the lease, adopting an existing one if that is allowed.
 async fn attempt(job: &Job, mut claim: LeaseClaim) -> Result<crate::backend::kube::LeaseHeld, Error> {
     let cluster = &job.backends().cluster;
     if let Some(row) = cluster.lease_read(&claim.namespace).await? {
@@ -126,8 +134,8 @@ async fn attempt(job: &Job, mut claim: LeaseClaim) -> Result<crate::backend::kub
         if !is_of_run && row.in_the_way(&claim.holder, job.shared.plan.lock, now()).is_some() {
             return Err(refusal(LeaseRefused::Held(Box::new(row))));
         }
-        // taken by a process that had this journal, as only one has it, or watched already; before a run has noted its lock, nobody
-        // else can have the run
+        // The lease is known to be idle if it was already observed, or if it was taken under this journal, which only
+        // one process can hold. Until a run has recorded its lock, no other process can own the run.
         let locked = job.checkpoint().locked;
         let is_idle = is_of_run && (locked.is_none() || row.since == locked)
             || job.shared.watched.as_ref().is_some_and(|seen| row.is_still(seen));
@@ -139,13 +147,14 @@ async fn attempt(job: &Job, mut claim: LeaseClaim) -> Result<crate::backend::kub
     }
     let request = async {
         let held = cluster.lease_take(&claim, job.permit()).await.map_err(refusal)?;
-        // before the answer: whoever goes on with this journal knows the lock by it
+        // Save this before the response is journaled, so that a resumed run recognizes its lock.
         job.save(|checkpoint| checkpoint.locked = Some(held.since))?;
         Ok(held)
     };
     job.change(&Change::TakeLock, request).await
 }
 
+/// Observes an apparently abandoned lease to confirm that it is not being renewed.
 async fn watch(job: &Job, row: &LeaseRow, namespace: &str) -> Result<Option<LeaseRow>, Error> {
     let span = brief(watch_duration(row));
     job.say(format!("the lock of {} looks abandoned: watching for {span} that nobody renews it", row.holder));
@@ -163,6 +172,7 @@ fn explain(report: Report, namespace: &str) -> Report {
     }
 }
 
+/// Releases the maintenance lock. Fails if another process has taken over the run.
 pub(super) async fn give_back(job: &Job) -> StepEnding {
     let Some(renewer) = job.shared.renewer() else { return give_back_of_earlier(job).await };
     if let Some(words) = job.shared.heir().await {
@@ -182,7 +192,7 @@ pub(super) async fn give_back(job: &Job) -> StepEnding {
     Ok(Outcome::Done("given back".to_owned()))
 }
 
-/// Clears a lease that another run left behind; nothing else is touched.
+/// Clears a lease that another run left behind, without changing anything else.
 pub(super) async fn clear(job: &Job) -> StepEnding {
     let namespace = job.backends().settings.lease_namespace.as_str();
     let cluster = &job.backends().cluster;
@@ -217,6 +227,7 @@ fn alive(report: Report) -> Report {
     }
 }
 
+/// Returns a warning if the run that held the lease left its node cordoned.
 async fn left_by(job: &Job, row: &LeaseRow) -> Option<String> {
     let (node, run) = (row.node.as_ref()?, row.run.as_ref()?);
     let found = job.backends().cluster.node(node).await.ok()?;
@@ -228,7 +239,7 @@ async fn left_by(job: &Job, row: &LeaseRow) -> Option<String> {
     ))
 }
 
-/// The lease that an earlier process of this run took, and could not give back any more.
+/// Releases a lease that an earlier process of this run acquired but never released.
 async fn give_back_of_earlier(job: &Job) -> StepEnding {
     let cluster = &job.backends().cluster;
     let namespace = job.backends().settings.lease_namespace.clone();

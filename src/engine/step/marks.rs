@@ -1,4 +1,5 @@
-//! Marks the nodes to come in a roll, and takes the marks away: a change of the roll as long as one is left.
+//! Taints the pending nodes of a roll and removes the taints again. They count as a temporary change until the last one
+//! is removed.
 
 use crate::backend::error::Error;
 use crate::domain::change::{Change, MARK, TemporaryChange};
@@ -10,6 +11,7 @@ use crate::domain::text::count;
 use crate::engine::job::{Job, StepEnding};
 use std::collections::BTreeSet;
 
+/// Plans the step that taints `nodes` so that evicted pods prefer finished nodes.
 pub(in crate::engine) fn plan(nodes: &[NodeName]) -> Step {
     Step {
         timeout: SHORT * 5,
@@ -26,6 +28,7 @@ pub(in crate::engine) fn plan(nodes: &[NodeName]) -> Step {
     }
 }
 
+/// Plans the step that removes any remaining taints.
 pub(in crate::engine) fn plan_return(nodes: &[NodeName]) -> Step {
     Step {
         timeout: SHORT * 5,
@@ -38,6 +41,7 @@ pub(in crate::engine) fn plan_return(nodes: &[NodeName]) -> Step {
     }
 }
 
+/// Taints every node of the roll whose step has not ended.
 pub(super) async fn mark(job: &Job) -> StepEnding {
     let pending = || super::upgrade::pending_nodes(job.backends(), &job.shared.plan);
     let pending: BTreeSet<NodeName> =
@@ -56,7 +60,7 @@ pub(super) async fn mark(job: &Job) -> StepEnding {
                 .collect()
         })
         .unwrap_or_default();
-    // on the disk before the first is marked
+    // Journal the change before the first node is tainted.
     borrow(job, open.clone()).await?;
     for (done, node) in open.iter().enumerate() {
         job.say(format!("{done} of {} tainted", count(open.len(), "node")));
@@ -75,6 +79,7 @@ pub(super) async fn mark(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("{} tainted", count(open.len(), "node"))))
 }
 
+/// Removes the taint from every node that still has it.
 pub(super) async fn take_away(job: &Job) -> StepEnding {
     let marked: Vec<NodeName> = job
         .checkpoint()
@@ -95,12 +100,13 @@ pub(super) async fn take_away(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("the taints of {} are removed", count(marked.len(), "node"))))
 }
 
+/// Removes the taint from `node` and updates the checkpoint.
 pub(in crate::engine) async fn take_mark(job: &Job, node: &NodeName) -> Result<(), Report> {
     unmark(job, node).await?;
     returned(job, node).await
 }
 
-/// The same of several nodes, for an abort; what was done, in words.
+/// Removes the taint from `nodes` during an abort and returns a summary. Does not update the checkpoint.
 pub(in crate::engine) async fn take_marks(job: &Job, nodes: &[NodeName]) -> Result<String, Error> {
     for node in nodes {
         unmark(job, node).await?;

@@ -1,7 +1,7 @@
-//! What each step does. One file per kind, or per pair of kinds that belong together.
+//! Step implementations, with one module per step kind or group of related kinds.
 //!
-//! A step reads before it changes, announces each change, looks at the effect, and says in words what it achieved.
-//! It may be dropped at any await: what it has announced stands in the journal.
+//! A step reads before it writes, journals each change before making it, verifies the effect and returns a summary. It
+//! may be dropped at any await point, since the journal already records what it started.
 
 pub(super) mod aftermath;
 pub(super) mod back;
@@ -42,6 +42,7 @@ use crate::domain::plan::{Kind, StepKind};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+/// Executes the step in `ctx`, dispatching on its kind.
 pub fn perform(job: &Job) -> BoxFuture<'_, StepEnding> {
     match job.step.kind {
         StepKind::Preflight if job.shared.plan.kind == Kind::Defrag => defragment::preflight(job).boxed(),

@@ -1,10 +1,12 @@
-//! What a run holds of its node between the cordon and the uncordon, and that somebody else let go of it.
+//! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a removed
+//! cordon.
 
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::report::{FailureKind, Report};
 use crate::engine::job::Job;
 
+/// Returns the failure for a Node object that was deleted during the run.
 pub(super) fn gone(node: &NodeName) -> Report {
     Report::new(FailureKind::NotFound, format!("the Node object of {node} was deleted by somebody")).hint(
         "find out who. This run stops here. A kubelet that starts registers its node again, schedulable and \
@@ -12,11 +14,12 @@ pub(super) fn gone(node: &NodeName) -> Report {
     )
 }
 
-/// A failure to read the node, told as what it means when the node is not there.
+/// Converts a not-found failure into one that explains that the node was deleted.
 pub(super) fn explain(report: Report, node: &NodeName) -> Report {
     if report.kind == FailureKind::NotFound { gone(node) } else { report }
 }
 
+/// Fails if the node's UID differs from the one that the run recorded.
 pub(super) fn same(job: &Job, row: &NodeRow) -> Result<(), Report> {
     match job.checkpoint().node_uid {
         Some(uid) if uid != row.uid => Err(Report::new(
@@ -31,13 +34,15 @@ pub(super) fn same(job: &Job, row: &NodeRow) -> Result<(), Report> {
     }
 }
 
+/// Returns the failure for a node that was uncordoned during the run.
 pub(super) fn uncordoned(node: &NodeName) -> Report {
     Report::new(FailureKind::Conflict, format!("{node} is schedulable: somebody uncordoned it"))
         .hint("find out who; then abort, or cordon it again and drain what came back, then retry")
 }
 
-/// Before the reboot: the node is as this run left it. What is only worth a word is noted: a cordon that is somebody
-/// else's by now stays theirs at the end.
+/// Checks before the reboot that this is still the same node and that it is cordoned.
+///
+/// A cordon that now belongs to another user or tool only causes a warning, and stays in place at the end.
 pub(super) async fn check(job: &Job, row: &NodeRow) -> Result<(), Report> {
     same(job, row)?;
     if !row.cordoned {
@@ -49,6 +54,7 @@ pub(super) async fn check(job: &Job, row: &NodeRow) -> Result<(), Report> {
     Ok(())
 }
 
+/// Fetches the step's node and checks it with `ensure_unchanged`.
 pub(super) async fn look(job: &Job) -> Result<(), Report> {
     let node = job.node()?;
     let read = job.patiently("reading the node", || job.backends().cluster.node(node)).await;
@@ -56,7 +62,7 @@ pub(super) async fn look(job: &Job) -> Result<(), Report> {
     check(job, &row).await
 }
 
-/// The cordon was this run's, and is not any more.
+/// Returns a warning if another user or tool has taken over this run's cordon.
 pub(super) fn changed_hands(job: &Job, row: &NodeRow) -> Option<String> {
     let is_lost = super::cordon::has_cordoned(job, row) && row.cordoned && !super::cordon::is_ours(job, row);
     is_lost.then(|| {
@@ -68,7 +74,7 @@ pub(super) fn changed_hands(job: &Job, row: &NodeRow) -> Option<String> {
     })
 }
 
-/// After the reboot: what somebody did to the node meanwhile that does not stop the run, in words.
+/// Describes any external change to the cordon during the reboot. Such changes do not stop the run.
 pub(super) fn meanwhile(job: &Job, row: &NodeRow) -> Option<String> {
     if row.cordoned {
         return changed_hands(job, row);

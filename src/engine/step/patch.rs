@@ -1,4 +1,4 @@
-//! Runs the configured command on the host before its reboot; its lines go to the log as they come.
+//! Runs the configured patch command on a host before its reboot and streams the output to the log.
 
 mod execution;
 
@@ -20,11 +20,11 @@ use execution::PatchExecution;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The configured command on the host; `None` = none is configured.
+/// Plans the patch step, or returns `None` if no patch command is configured.
 pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
     let patch = settings.service.patch.as_ref()?;
     Some(Step {
-        // its own deadline comes first, so that it is told apart
+        // Let the command's own timeout expire first so that the failure is reported as such.
         timeout: patch.limit + SHORT,
         may_skip: true,
         undo: Some("cannot be undone: what it changed on the host stays".to_owned()),
@@ -40,7 +40,7 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Option<St
     })
 }
 
-/// Puts the lines of a program into the log as they come: how many there were, and the last one. Its secrets are not the log's.
+/// Streams a program's output to the log with secrets redacted. Returns the line count and the last line.
 pub(super) async fn log(job: &Job, mut told: mpsc::Receiver<String>) -> (usize, String) {
     let (mut lines, mut last) = (0, String::new());
     while let Some(line) = told.recv().await {
@@ -78,7 +78,7 @@ pub(super) async fn patch(job: &Job) -> StepEnding {
             count(end.lines, "line")
         )
     };
-    // what was rebooted before the command had ended still needs the reboot
+    // A reboot that happened before the command finished must not count as this run's reboot.
     let boot = job.patiently("reading the boot id", || boot_now(job, &row)).await?;
     job.save(|checkpoint| checkpoint.boot_at_start = Some(boot))?;
     Ok(Outcome::Done(summary))

@@ -1,4 +1,4 @@
-//! Takes a machine's power away, and gives it back where that is asked for, through its management controller.
+//! Powers a machine off or power-cycles it through its BMC.
 
 use crate::backend::clock::now;
 use crate::backend::power::Bmc;
@@ -13,6 +13,7 @@ use crate::engine::job::{Job, StepEnding};
 use crate::engine::service::ServiceOptions;
 use std::time::Duration;
 
+/// Plans the power step, optionally setting the next boot device.
 pub(in crate::engine) fn plan(node: &NodeName, kind: Kind, next: Option<NextBoot>, is_locked: bool) -> Step {
     let step = plain(node, kind, is_locked);
     let Some(next) = next.map(NextBoot::word) else { return step };
@@ -57,7 +58,7 @@ fn plain(node: &NodeName, kind: Kind, is_locked: bool) -> Step {
     }
 }
 
-/// The power must be on again within this time.
+/// How long the power may take to come back on after a cycle.
 const ON_AGAIN: Duration = Duration::from_secs(90);
 
 fn bmc(job: &Job) -> Result<&Bmc, Report> {
@@ -75,6 +76,7 @@ pub(in crate::engine) fn configured_bmc<'a>(
     })
 }
 
+/// Powers the machine off or cycles it, depending on the kind of run.
 pub(super) async fn cut(job: &Job) -> StepEnding {
     if job.shared.plan.kind == Kind::PowerOff { off(job).await } else { cycle(job).await }
 }
@@ -127,7 +129,7 @@ async fn cycle(job: &Job) -> StepEnding {
     )))
 }
 
-/// What the controller says of the power now, in words; `None` = none is configured.
+/// Queries the BMC and describes the power state. Returns `None` if the node has no BMC configured.
 pub(super) async fn words(job: &Job) -> Option<String> {
     let node = job.node().ok()?;
     let bmc = job.backends().settings.service.bmc.get(node)?;

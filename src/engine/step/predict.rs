@@ -1,4 +1,4 @@
-//! The forecast of a drain.
+//! The step that forecasts a drain before anything is changed.
 
 use crate::domain::config::DrainOptions;
 use crate::domain::drain::PodClass;
@@ -15,6 +15,7 @@ use crate::engine::job::{Job, StepEnding};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Plans the drain forecast for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     Step {
         unchecked: vec!["room that preemption or an autoscaler would create".to_owned()],
@@ -27,6 +28,7 @@ pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     }
 }
 
+/// Plans the forecast for a whole roll.
 pub(in crate::engine) fn plan_of_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOptions) -> Step {
     let all = roll.counted();
     Step {
@@ -42,16 +44,18 @@ pub(in crate::engine) fn plan_of_roll(nodes: &[NodeName], roll: &Roll, drain: &D
 
 const NAMED: usize = 12;
 
+/// How long a node run waits for PDBs to recover from the roll's other drains.
 const PATIENCE: Duration = Duration::from_secs(45);
 
-/// Says of each pod whether it moves, stays or is blocked, and whether the drain will finish. Pods that may not be moved
-/// without an option fail the step, before anything is touched; of everything else the table of findings decides.
+/// Forecasts whether each pod moves, stays or is blocked, and whether the drain will finish.
+///
+/// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its finding.
 pub(super) async fn predict(job: &Job) -> StepEnding {
     let node = job.node()?;
     job.say("reading nodes, pods and budgets");
     let cluster = &job.backends().cluster;
     let options = &job.shared.plan.drain;
-    // the other nodes of the run spend the same budgets, and take no pods either
+    // The run's other nodes consume the same PDBs and are unschedulable too.
     let plan = &job.shared.plan;
     let is_drain = plan.kind == Kind::Drain && plan.nodes.contains(node);
     let targets = if is_drain { plan.nodes.as_slice() } else { std::slice::from_ref(node) };
@@ -60,7 +64,7 @@ pub(super) async fn predict(job: &Job) -> StepEnding {
         let read = || forecast(cluster, targets, options);
         let mut told = job.patiently("reading nodes, pods and budgets", read).await?;
         told.nodes.retain(|one| one.node == *node);
-        // other nodes of the same roll take room from the budgets, and give it back by themselves
+        // Other nodes of the roll use up allowed disruptions only temporarily.
         let helps = match told.verdict() {
             DrainVerdict::Blocked { by } => by.iter().any(|block| block.helps.is_some()),
             _ => false,
@@ -93,6 +97,7 @@ pub(super) async fn predict(job: &Job) -> StepEnding {
     judge(job, &told).await
 }
 
+/// Returns the step outcome, which is a warning unless every finding is accepted.
 async fn judge(job: &Job, told: &DrainForecast) -> StepEnding {
     let pods: Vec<Forecast> = told.nodes.iter().flat_map(|node| node.pods.clone()).collect();
     refused(&pods)?;
@@ -118,6 +123,7 @@ async fn judge(job: &Job, told: &DrainForecast) -> StepEnding {
     Ok(if is_fine { Outcome::Done(words) } else { Outcome::Warned(words) })
 }
 
+/// Fails if any pod cannot be moved with the current drain options.
 pub(in crate::engine) fn refused(pods: &[Forecast]) -> Result<(), Report> {
     let refused: Vec<&Forecast> =
         pods.iter().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).collect();

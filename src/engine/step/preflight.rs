@@ -1,4 +1,4 @@
-//! Every gate once before anything is touched, and what is kept of that for the return.
+//! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
 
 use super::gates::{PATIENCE_AFTER, checks, not_passed, open_gates, pass};
 use crate::domain::checklist::summary;
@@ -15,6 +15,7 @@ use crate::engine::gate::{Details, GateInput, GatePhase, baseline_of, manifests,
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Timing;
 
+/// Plans the preflight step for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
     let etcd = if is_master { "; etcdctl endpoint status --cluster -w table" } else { "" };
     Step {
@@ -33,6 +34,7 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
     }
 }
 
+/// Runs the checks and the command guard, and saves the baseline.
 pub(super) async fn preflight(job: &Job) -> StepEnding {
     job.say("reading every gate");
     let (_, scene, mut gates) = pass(job).await?;
@@ -50,7 +52,7 @@ pub(super) async fn preflight(job: &Job) -> StepEnding {
         tell_apart(job, &scene).await;
     }
     save(job, &scene)?;
-    // how many workers may be away is the roll's matter, where there is one
+    // Within a roll, the roll itself limits how many workers may be unavailable.
     let away = if job.shared.plan.parent.is_some() { Vec::new() } else { workers_away(&scene) };
     let mut passed = format!("{}; {}", open_gates(&gates, ""), count_before(job, &scene).await?);
     passed.extend(allowed.into_iter().flat_map(|said| ["; ".to_owned(), said]));
@@ -60,7 +62,7 @@ pub(super) async fn preflight(job: &Job) -> StepEnding {
     Ok(job.found(&GateId::NodesAway, format!("{passed}; not Ready already: {}", away.join(", "))).await)
 }
 
-/// What is not in order already is told by name before anything is touched: from here on it is nobody's doing.
+/// Logs the problems that exist before the run, which later checks ignore.
 async fn tell_apart(job: &Job, scene: &GateInput) {
     let mut gates = out_of_order(scene);
     Details::default().add(&job.backends().cluster, &mut gates).await;
@@ -69,7 +71,7 @@ async fn tell_apart(job: &Job, scene: &GateInput) {
     }
 }
 
-/// Goes through the checklist for the first time; a second preflight of a resumed run does not change what was counted.
+/// Counts the components and returns a summary. A resumed run keeps the original counts.
 async fn count_before(job: &Job, scene: &GateInput) -> Result<String, Report> {
     if let Some(known) = job.checkpoint().components {
         return Ok(format!("before: {}", summary(&known)));
@@ -94,7 +96,7 @@ fn workers_away(scene: &GateInput) -> Vec<String> {
         .collect()
 }
 
-/// What the return is judged by is how things were at first: a second preflight of a resumed run does not change it.
+/// Saves the state that the node's return is compared with. A resumed run keeps the original baseline.
 fn save(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let uid = scene.target().map(|row| row.uid.clone());
     if job.checkpoint().node_uid.is_some() {
@@ -122,6 +124,7 @@ fn save(job: &Job, scene: &GateInput) -> Result<(), Report> {
     })
 }
 
+/// Returns the current state of the etcd member on `node`, for comparison after the reboot.
 pub(super) fn before_of(view: &EtcdView, node: &NodeName) -> Option<MemberBefore> {
     let row = view.on_node(node)?;
     let statuses = view.members.iter().filter_map(|member| member.status.as_ref());

@@ -1,4 +1,4 @@
-//! Which boot a node is in: by its host's word over SSH; where hosts are not reached, by its kubelet's.
+//! Reads a node's boot ID from its host over SSH, or from its kubelet if SSH is not configured.
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
@@ -7,6 +7,7 @@ use crate::domain::time::Stamp;
 use crate::engine::job::Job;
 use std::time::Duration;
 
+/// Fetches the node's current boot ID.
 pub(super) async fn boot_now(job: &Job, row: &NodeRow) -> Result<String, Error> {
     match &job.backends().hosts {
         Some(hosts) => hosts.boot_id(row).await,
@@ -14,12 +15,15 @@ pub(super) async fn boot_now(job: &Job, row: &NodeRow) -> Result<String, Error> 
     }
 }
 
+/// Returns whether boot IDs come from the host over SSH.
 pub(super) fn is_by_host(job: &Job) -> bool {
     job.backends().hosts.is_some()
 }
 
-/// Who answers for the boot, over several looks. A host answers for itself. A Node object says the old boot all the time that
-/// its machine is away: only a kubelet that goes on reporting says that it is still in it.
+/// Tracks across polls whether the reported boot ID is current.
+///
+/// A response from the host is always current. A Node object keeps the old boot ID while its machine is down, so it
+/// counts only while the kubelet keeps sending heartbeats.
 #[derive(Default)]
 pub(super) struct BootEvidence {
     beat: Option<Stamp>,
@@ -27,6 +31,7 @@ pub(super) struct BootEvidence {
 }
 
 impl BootEvidence {
+    /// Fetches the boot ID and records whether the response shows that it is current.
     pub(super) async fn boot_now(&mut self, job: &Job, row: &NodeRow) -> Result<String, Error> {
         let Some(hosts) = &job.backends().hosts else {
             let node = job.backends().cluster.node(&row.name).await?;
@@ -43,7 +48,7 @@ impl BootEvidence {
         Ok(boot)
     }
 
-    /// Whether somebody said so of late: the host with its last answer, the kubelet within the time in which it has to report.
+    /// Returns whether the host's last response or a new kubelet heartbeat confirmed the boot ID within `max_age`.
     pub(super) fn is_sure(&self, fresh: Duration) -> bool {
         self.seen.is_some_and(|seen| now().since(seen) <= fresh)
     }

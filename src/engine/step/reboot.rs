@@ -1,4 +1,4 @@
-//! Asks the host to reboot, exactly once, and watches it go.
+//! Requests a reboot exactly once and waits for the host to go down.
 
 use super::patch::log;
 use super::presence::{boot_now, is_by_host};
@@ -22,9 +22,10 @@ use crate::engine::settings::Settings;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// After this time systemd reboots by force (`JobTimeoutSec` of `reboot.target`).
+/// How long a shutdown can be blocked before systemd forces the reboot (`JobTimeoutSec` of `reboot.target`).
 const HELD: Duration = Duration::from_mins(32);
 
+/// Plans the step that requests the reboot of `node`.
 pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
     let (settings, service) = (&facts.settings, &facts.settings.service);
     let outage =
@@ -38,7 +39,7 @@ pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
             format!("reboot {node} by hand, now or after the confirmation; its boot id proves it")
         }
     };
-    // a request whose fate is not known is waited for before another
+    // Allow time to wait out an earlier request with an unknown result before sending another.
     let timeout = SHORT
         + settings.timing.gone
         + if service.executor == RebootMethod::Ssh { Duration::ZERO } else { service.command_limit };
@@ -49,9 +50,10 @@ pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
     }
 }
 
+/// Plans the step that waits for `node` to go down.
 pub(in crate::engine) fn plan_down(node: &NodeName, settings: &Settings) -> Step {
     let timing = &settings.timing;
-    // a person has to walk to it first
+    // Allow extra time for the user to reach the machine.
     let by_hand = settings.service.executor == RebootMethod::Manual;
     let timeout = if by_hand { timing.gone + timing.back } else { timing.gone };
     Step {
@@ -66,7 +68,7 @@ pub(in crate::engine) fn plan_down(node: &NodeName, settings: &Settings) -> Step
     }
 }
 
-/// The back end, or why there is none.
+/// Returns the SSH backend, or fails if SSH is not configured.
 pub(super) fn hosts(job: &Job) -> Result<&Hosts, Report> {
     job.backends().hosts.as_ref().ok_or_else(|| {
         Report::new(FailureKind::Local, "the host cannot be reached: SSH is not configured")
@@ -74,11 +76,11 @@ pub(super) fn hosts(job: &Job) -> Result<&Hosts, Report> {
     })
 }
 
-/// Asks for the reboot.
+/// Requests the reboot.
 ///
-/// The boot id is read immediately before, and every gate again when the last reading is not fresh. When a request was
-/// sent before, whatever was answered, and the boot id is another one now, the host has rebooted: it is never asked a
-/// second time. Nor is one that somebody rebooted since the run began.
+/// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and the boot
+/// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
+/// host that was rebooted externally since the run started.
 pub(super) async fn reboot(job: &Job) -> StepEnding {
     let executor = job.backends().settings.service.executor.clone();
     if executor == RebootMethod::Ssh {
@@ -102,7 +104,7 @@ pub(super) async fn reboot(job: &Job) -> StepEnding {
         ));
     }
     super::recheck::still_open(job).await?;
-    // what was read with the gates may be 15 s old: the node itself is looked at once more
+    // The check results may be 15s old, so read the node again.
     super::node_check::look(job).await?;
     let (before, heartbeat, seen) = (boot.clone(), row.heartbeat, row.clone());
     let change = Change::Reboot(row.name.clone());
@@ -117,6 +119,7 @@ pub(super) async fn reboot(job: &Job) -> StepEnding {
     requested(job, &executor, answer, &row, &boot).await
 }
 
+/// Converts the response to a reboot request into the step's result.
 async fn requested(
     job: &Job,
     executor: &RebootMethod,
@@ -139,19 +142,19 @@ async fn requested(
         // failed before the request was sent
         Err(error) if job.checkpoint().reboot_requested.is_none() => Err(error.into()),
         Err(error) if error.kind.is_passing() => Err(refused(error)),
-        // a command that failed may have asked all the same (a connection that was lost after it)
+        // A failed command may still have sent the request, for example if the connection dropped afterwards.
         Err(error) if matches!(executor, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {
             Err(Report::from(error).hint("the request may have arrived. A retry checks the boot id first"))
         }
         Err(error) => {
-            // a plain no: nothing is on its way
+            // The request was definitely rejected, so no reboot is pending.
             job.save(|checkpoint| checkpoint.reboot_requested = None)?;
             Err(refused(error))
         }
     }
 }
 
-/// Asks whoever reboots. Nothing is sent before `go` has said so.
+/// Sends the reboot request with the configured method. Nothing is sent until `before_send` succeeds.
 async fn ask(
     job: &Job,
     executor: &RebootMethod,
@@ -186,12 +189,13 @@ async fn ask(
     }
 }
 
+/// Fetches the step's node, retrying transient errors.
 pub(super) async fn read_node(job: &Job) -> Result<NodeRow, Report> {
     let node = job.node()?;
     job.patiently("reading the node", || job.backends().cluster.node(node)).await
 }
 
-/// Why it did not work. What passes by itself may have arrived.
+/// Converts a failed request into a failure. After a transient error, the request may still have arrived.
 fn refused(error: Error) -> Report {
     if error.kind.is_passing() {
         return Report::from(error).hint("the request may have arrived. A retry checks the boot id first");
@@ -199,6 +203,7 @@ fn refused(error: Error) -> Report {
     error.into()
 }
 
+/// Polls until the host stops responding or reports a new boot ID.
 pub(super) async fn down(job: &Job) -> StepEnding {
     let checkpoint = job.checkpoint();
     let before = checkpoint.boot_before.unwrap_or_default();
@@ -213,7 +218,7 @@ pub(super) async fn down(job: &Job) -> StepEnding {
                 return Ok(Outcome::Done(format!("{} runs boot {boot} already", row.name)));
             }
             Ok(_) => still_there(job, &row, now().since(began)).await,
-            // without SSH it is the API that does not answer, which says nothing of the node
+            // Without SSH, this error comes from the API server and does not show that the node is down.
             Err(error) if error.kind.is_passing() && is_by_host(job) => {
                 return Ok(Outcome::Done(format!(
                     "{} stopped answering after {}",
@@ -221,9 +226,9 @@ pub(super) async fn down(job: &Job) -> StepEnding {
                     brief(now().since(began))
                 )));
             }
-            // another host key is another host
+            // A different host key means a different host.
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
-            // a host that goes down refuses logins for a while (pam_nologin)
+            // A host that is shutting down refuses logins for a while (`pam_nologin`).
             Err(error) => {
                 let passed = clock(now().since(began));
                 let text = match error.kind {
@@ -239,8 +244,10 @@ pub(super) async fn down(job: &Job) -> StepEnding {
     }
 }
 
-/// Says what holds a host that has taken the request. It is waited for as long as it goes down, and else three times as long as
-/// planned: not everything that holds a shutdown can be seen.
+/// Reports what is delaying the shutdown and extends the step's deadline.
+///
+/// A visibly blocked shutdown gets until systemd forces the reboot. Otherwise the timeout is tripled, because not every
+/// cause of delay is visible.
 async fn still_there(job: &Job, row: &NodeRow, passed: Duration) {
     let name = &row.name;
     let is_by_hand = job.backends().settings.service.executor == RebootMethod::Manual;
@@ -259,8 +266,10 @@ async fn still_there(job: &Job, row: &NodeRow, passed: Duration) {
     }
 }
 
-/// Where hosts are not reached: a node that is not Ready any more is gone. One that is away for less than its kubelet's grace
-/// is never seen to go: then only its return tells, for which the next step waits.
+/// Detects the shutdown without SSH by the node becoming NotReady. Returns `None` to keep polling.
+///
+/// A reboot shorter than the kubelet's grace period is never observed this way. The step is then skipped, and the next
+/// one waits for the node's return.
 async fn by_its_kubelet(job: &Job, row: &NodeRow, began: Stamp) -> Option<Outcome> {
     if is_by_host(job) {
         return None;
@@ -281,7 +290,8 @@ async fn by_its_kubelet(job: &Job, row: &NodeRow, began: Stamp) -> Option<Outcom
     }
 }
 
-/// The node as it was before the reboot: the API may be away now.
+/// Returns the node as recorded before the reboot, since the API may now be unavailable. Fetches it if none was
+/// recorded.
 pub(super) async fn last_known(job: &Job) -> Result<NodeRow, Report> {
     match job.checkpoint().node {
         Some(row) => Ok(row),

@@ -1,4 +1,5 @@
-//! Whether a host has rebooted already: by a request whose fate is not known, or by somebody's hand since the run began.
+//! Detects whether a host has already rebooted, either after a request with an unknown result or externally since the
+//! run started.
 
 use super::presence::{BootEvidence, is_by_host};
 use super::reboot::last_known;
@@ -10,11 +11,14 @@ use crate::domain::time::{Stamp, brief};
 use crate::engine::job::Job;
 use crate::engine::service::RebootMethod;
 
-/// How the step ends when the host is in another boot than at the beginning of the run, or than when it was asked. It is not
-/// asked then, whoever rebooted it: the return is verified as after a request of ours. `None` = it is in the same boot.
+/// Returns the step's outcome if the boot ID has changed since the run started or since the last request, or `None` if
+/// it has not.
+///
+/// No further request is sent, regardless of who rebooted the host. Its return is verified as usual.
 pub(super) async fn since_the_start(job: &Job, row: &NodeRow, boot: &str) -> Result<Option<Outcome>, Report> {
     let checkpoint = job.checkpoint();
-    // set right before asking; even a host that said no may have rebooted, when systemctl gave up but the job was queued
+    // This is set just before a request. Even a host that reported an error may have rebooted, if systemctl gave up
+    // after queuing the job.
     if let Some(before) = &checkpoint.boot_before
         && before != boot
     {
@@ -40,10 +44,12 @@ fn rebooted_already(row: &NodeRow, boot: &str, before: &str) -> String {
     format!("{} has rebooted already: boot {boot} instead of {before}", row.name)
 }
 
-/// After a request whose fate is not known (the process that sent it was killed, the answer got lost): whether the host went
-/// down or came back in another boot. It is given the time in which a host that was asked is gone; one that kept its boot
-/// until then, by its own word or by that of a kubelet that goes on reporting, was not reached by the request. Without such a
-/// word it is not asked again.
+/// Determines the result of an earlier reboot request whose response was lost, for example because the process was
+/// killed.
+///
+/// Returns a message if the host went down or has a new boot ID. Returns `None` if no request is pending, or if the
+/// host or a live kubelet still reports the old boot ID after the shutdown timeout. Fails if there is no such evidence,
+/// since another request would be unsafe.
 pub(super) async fn by_request(job: &Job) -> Result<Option<String>, Report> {
     let checkpoint = job.checkpoint();
     let (Some(requested), Some(before)) = (checkpoint.reboot_requested, checkpoint.boot_before) else {
@@ -51,7 +57,7 @@ pub(super) async fn by_request(job: &Job) -> Result<Option<String>, Report> {
     };
     let row = last_known(job).await?;
     let timing = &job.backends().settings.timing;
-    // a kubelet is heard once in a while only
+    // Allow time for the next kubelet heartbeat.
     let end = requested.plus(timing.gone).max(if is_by_host(job) { now() } else { now().plus(timing.fresh) });
     let (mut silent, mut witness) = (0, BootEvidence::default());
     loop {
@@ -59,13 +65,13 @@ pub(super) async fn by_request(job: &Job) -> Result<Option<String>, Report> {
             Ok(boot) if boot != before => return Ok(Some(rebooted_already(&row, &boot, &before))),
             Ok(_) => silent = 0,
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
-            // one answer that got lost is no reboot
+            // A single lost response does not indicate a reboot.
             Err(error) if error.kind.is_passing() && silent < 2 => silent += 1,
             Err(error) if error.kind.is_passing() && is_by_host(job) => {
                 let words = format!("{} was asked before, in boot {before}, and does not answer", row.name);
                 return Ok(Some(words));
             }
-            // a host that goes down refuses logins
+            // A host that is shutting down refuses logins.
             Err(error) => job.say(format!("{}: {error}", row.name)),
         }
         if now() >= end && !witness.is_sure(timing.fresh) {

@@ -1,4 +1,4 @@
-//! Every gate again, fresh, before the host is asked to reboot or anything is removed.
+//! Reruns all checks just before a host is rebooted or anything is removed.
 
 use super::gates::{PATIENCE_AFTER, beside, open_gates, pass};
 use crate::backend::clock::now;
@@ -15,15 +15,20 @@ use crate::engine::settings::Timing;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Plans the recheck step for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
     let first = super::preflight::plan(node, is_master, timing);
     Step { kind: StepKind::Recheck, what: format!("check every gate again before {node} reboots"), ..first }
 }
 
+/// How long check results remain valid.
 const FRESH: Duration = Duration::from_secs(15);
 
+/// How far in the future a timestamp may be before the clock is assumed to have been set back.
 const JITTER: Duration = Duration::from_secs(1);
 
+/// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when the checks
+/// ran.
 pub(super) async fn recheck(job: &Job) -> StepEnding {
     job.say("reading every gate again");
     let end = Instant::now() + PATIENCE_AFTER;
@@ -32,13 +37,13 @@ pub(super) async fn recheck(job: &Job) -> StepEnding {
         match has_room(job, &read.1) {
             Ok(()) => break read,
             Err(report) if Instant::now() >= end => return Err(report),
-            // a kubelet may only have missed its API server for a moment
+            // A kubelet may have lost contact with its API server only briefly.
             Err(report) => job.say(report.message),
         }
         tokio::time::sleep(job.backends().settings.timing.poll).await;
     };
     match scene.target() {
-        // one that is lost was not cordoned
+        // A lost node was never cordoned.
         Some(row) if job.shared.plan.kind == Kind::Replace => super::node_check::same(job, row)?,
         Some(row) => super::node_check::check(job, row).await?,
         None => {}
@@ -52,7 +57,8 @@ pub(super) async fn recheck(job: &Job) -> StepEnding {
     Ok(Outcome::Done(leads.into_iter().fold(passed, |words, more| words + "; " + &more)))
 }
 
-/// In a roll: no other worker has gone away since it began, or there is room for one more.
+/// In a roll, fails if workers have become NotReady since it started and servicing this node would exceed the
+/// max-unavailable quota.
 fn has_room(job: &Job, scene: &GateInput) -> Result<(), Report> {
     let plan = &job.shared.plan;
     let (Some(roll), Ok(nodes), false) =
@@ -78,7 +84,7 @@ fn is_fresh(read: Option<Stamp>, now: Stamp) -> bool {
     read.is_some_and(|at| at.since(now) <= JITTER && now.since(at) <= FRESH)
 }
 
-/// Gates that were read while the engineer thought about the reboot are no evidence any more: reads them again.
+/// Reruns the checks if their results have expired, for example while the user was deciding whether to reboot.
 pub(super) async fn still_open(job: &Job) -> Result<(), Report> {
     let (read, now) = (job.checkpoint().rechecked, now());
     if is_fresh(read, now) {

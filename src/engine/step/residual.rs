@@ -1,4 +1,4 @@
-//! After the drain: nothing is left on the node but what stays there, and every other volume is detached.
+//! Verifies after a drain that only the expected pods remain on the node and that all other volumes are detached.
 
 use crate::backend::kube::Cluster;
 use crate::domain::gate::GateId;
@@ -15,6 +15,7 @@ use crate::engine::job::{Job, StepEnding};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// Plans the post-drain check for `node`.
 pub(in crate::engine) fn plan(node: &NodeName) -> Step {
     Step {
         timeout: Duration::from_mins(5),
@@ -31,7 +32,7 @@ pub(in crate::engine) fn plan(node: &NodeName) -> Step {
     }
 }
 
-/// Waits until only pods are left that stay, and no volume is attached but theirs.
+/// Waits until only the pods that are meant to stay remain, and only their volumes are attached.
 pub(super) async fn residual(job: &Job) -> StepEnding {
     let node = job.node()?;
     let cluster = &job.backends().cluster;
@@ -51,7 +52,7 @@ pub(super) async fn residual(job: &Job) -> StepEnding {
             super::node_check::look(job).await?;
             let left = left.iter().filter_map(|pod| Some((reason(job, &excused, pod)?, pod)));
             let (words, is_usual) = told(&stay, left, kept.len());
-            // a new kubelet lets the pods run that were left on purpose
+            // Pods that were left on purpose keep running through a kubelet upgrade.
             let action = job.shared.plan.roll.as_ref().map(|roll| &roll.options.action);
             let stays_up = matches!(action, Some(RollAction::Upgrade(Upgrade { reboots: false, .. })));
             let is_fine = is_usual || stays_up;
@@ -72,11 +73,14 @@ pub(super) async fn residual(job: &Job) -> StepEnding {
     }
 }
 
-/// Why a pod stays that is neither of a DaemonSet nor of the node itself.
+/// Why a pod that is neither a DaemonSet pod nor a static pod stays on the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RemainsBecause {
+    /// The user chose to skip the pod.
     Excused,
+    /// The pod does not match the drain's pod selector.
     Unselected,
+    /// The pod tolerates the cordon and was scheduled onto the node again.
     Tolerates,
 }
 
@@ -90,7 +94,7 @@ impl RemainsBecause {
     }
 }
 
-/// Why it stays; `None` = it has to go.
+/// Returns why `pod` may stay, or `None` if it must leave.
 fn reason(job: &Job, excused: &BTreeSet<PodKey>, pod: &PodRow) -> Option<RemainsBecause> {
     if excused.contains(&pod.key) {
         return Some(RemainsBecause::Excused);
@@ -104,7 +108,7 @@ fn reason(job: &Job, excused: &BTreeSet<PodKey>, pod: &PodRow) -> Option<Remains
     }
 }
 
-/// The attached volumes of pods that stay: they are detached when the node goes down, and not before.
+/// Returns the attached volumes of the pods that stay. They are not detached until the node goes down.
 async fn kept<'a>(
     job: &Job,
     cluster: &Cluster,
@@ -123,6 +127,7 @@ async fn kept<'a>(
     Ok(names.filter(|name| attached.contains(name)).collect())
 }
 
+/// Summarizes what remains on the node. The flag is false if any pod was skipped or excluded by the selector.
 fn told<'a>(
     stay: &[PodRow],
     left: impl Iterator<Item = (RemainsBecause, &'a PodRow)>,

@@ -1,4 +1,4 @@
-//! Puts back what a run changed on the way: only what still has the value that we set.
+//! Reverts a run's temporary changes. A value is restored only if it is still the one that the run set.
 
 use crate::domain::change::TemporaryChange;
 use crate::domain::report::Report;
@@ -6,7 +6,7 @@ use crate::domain::run::Outcome;
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::resolve;
 
-/// Pays back the change of the step, or all changes of the run, the last one first.
+/// Reverts the step's own change or, if it has none, all of the run's temporary changes in reverse order.
 pub(super) async fn restore(job: &Job) -> StepEnding {
     let borrowed = match &job.step.puts_back {
         Some(change) => vec![TemporaryChange::clone(change)],

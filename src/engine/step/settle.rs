@@ -1,4 +1,4 @@
-//! Quiet time, then the last look.
+//! Waits for the cluster to settle and then runs the final checks.
 
 use super::gates::{beside, count_after, look, open_gates};
 use crate::backend::clock::now;
@@ -14,6 +14,7 @@ use crate::engine::settings::Timing;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Plans the settle step for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
     let quiet = timing.quiet(is_master);
     Step {
@@ -28,9 +29,11 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
     }
 }
 
-/// What is not in order at the last look may still be on its way for so long.
+/// How long the final checks wait for transient failures to clear.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Waits for the settle period, then runs the final checks and recounts the components. Problems are reported as a
+/// finding.
 pub(super) async fn settle(job: &Job) -> StepEnding {
     debug_assert_eq!(job.step.kind, StepKind::Settle);
     rest(job).await;
@@ -60,6 +63,7 @@ pub(super) async fn settle(job: &Job) -> StepEnding {
     Ok(job.found(&GateId::LastCheck, format!("{node} is {schedulable}, but {}", words.join("; "))).await)
 }
 
+/// Sleeps for the settle period, which can be changed while it runs.
 async fn rest(job: &Job) {
     let began = Instant::now();
     let mut quiet = job.shared.settle.subscribe();

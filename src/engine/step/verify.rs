@@ -1,4 +1,4 @@
-//! The gates of the return, until they have passed twice.
+//! Verifies a node after its return by running the checks until they pass twice.
 
 use super::gates::{beside, is_there, look, open_gates, show_closed};
 use crate::domain::gate::GateId;
@@ -16,6 +16,7 @@ use crate::engine::settings::Timing;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Plans the verification step for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
     Step {
         gates: read_at(GatePhase::Return, is_master),
@@ -30,6 +31,7 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
     }
 }
 
+/// Runs the checks until they pass twice in a row and the node has been Ready for long enough.
 pub(super) async fn verify(job: &Job) -> StepEnding {
     let Timing { verify_interval: pause, poll, .. } = job.backends().settings.timing;
     let mut passed_since: Option<Instant> = None;
@@ -64,7 +66,7 @@ pub(super) async fn verify(job: &Job) -> StepEnding {
                     {
                         words = format!("{words}; {changed}");
                     }
-                    // from here on it counts as steady: what came before is over
+                    // The node counts as stable from here on, so earlier transitions no longer matter.
                     let since = scene.target().and_then(|row| row.ready_since);
                     job.save(|checkpoint| checkpoint.returned = since)?;
                     return Ok(match told {
@@ -117,7 +119,8 @@ impl ReadyTimer {
     }
 }
 
-/// A member that came back without its data is not waited for: going on would risk the others' data.
+/// Fails immediately if the etcd member came back without its data, since continuing would endanger the other members'
+/// data.
 fn has_its_data(scene: &GateInput) -> Result<(), Report> {
     let Some(signs) = lost_data(scene) else { return Ok(()) };
     Err(Report::new(FailureKind::Identity, signs).hint(
@@ -125,8 +128,10 @@ fn has_its_data(scene: &GateInput) -> Result<(), Report> {
     ))
 }
 
-/// A node that comes and goes may look well twice: it has to be Ready for three times the pause between two readings, and
-/// for twelve times when it was seen to go since its return, or came and went before. What is left of that, and why.
+/// Returns how much longer the node must stay Ready, and why, or `None` if it has been Ready for long enough.
+///
+/// A flapping node can pass twice by chance. It must be Ready for three check intervals, or for twelve if it went
+/// NotReady after its return or was unstable before the run.
 fn unproven(job: &Job, scene: &GateInput, observed: Duration) -> Option<(Duration, String)> {
     let pause = job.backends().settings.timing.verify_interval;
     let (checkpoint, row) = (job.checkpoint(), scene.target()?);

@@ -1,4 +1,4 @@
-//! Where a run's events arrive and its questions are answered.
+//! Drives a headless run: prints its events and responds when it waits for input.
 
 use super::RunOptions;
 use crate::backend::clock::now;
@@ -18,25 +18,26 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use tokio::sync::mpsc::Sender;
 
-/// An answer to a run that waits.
+/// The response to a run that is waiting for input.
 pub(super) enum Reply {
     Order(RunCommand),
-    /// Nobody is there to decide: the run ends as it is.
+    /// No user is available to decide, so the run ends in its current state.
     Nobody,
     Quit,
 }
 
-/// Where the run's events arrive and its questions are answered.
+/// Tracks a run's state, prints its events and prompts the user for commands.
 pub(super) struct Conversation {
     pub(super) commands: Option<Sender<RunCommand>>,
+    /// The terminal prompt, or `None` if the run is unattended.
     prompt: Option<LinePrompt>,
     story: Story,
     view: Option<RunView>,
     format: Format,
     end: Option<RunState>,
-    /// With `--yes`: the first step of a run in steps that was not green, and what it said.
+    /// The step name and message of the first warning that stops an unattended run.
     warning: Option<(String, String)>,
-    /// Why the run does not go on by itself, although it was confirmed beforehand.
+    /// The reason why the run does not advance automatically despite `--yes`.
     held: Option<String>,
     notices: RunNotices,
 }
@@ -61,6 +62,7 @@ impl Conversation {
         }
     }
 
+    /// Prints why the run stopped and how to continue, flushes notifications and returns the exit status.
     pub(super) async fn close(self, was_interrupted: bool) -> Exit {
         self.explain_warning();
         self.explain_pending();
@@ -72,7 +74,7 @@ impl Conversation {
         exit
     }
 
-    /// The last words when nobody waits for the run's own: what it leaves as far as it is known, and how to go on.
+    /// Prints the known leftover changes and how to resume or abort, when exiting before the run has ended.
     pub(super) fn leave(&self) {
         let Some(view) = self.view.as_ref().filter(|view| view.ended.is_none()) else { return };
         let left = words(left_unsaid(view, RunState::Interrupted));
@@ -90,6 +92,7 @@ impl Conversation {
         }
     }
 
+    /// Updates the tracked state from `event` and triggers notifications.
     fn keep(&mut self, event: &RunEvent) {
         match &mut self.view {
             Some(view) => view.apply(event),
@@ -107,7 +110,8 @@ impl Conversation {
         }
     }
 
-    /// `--yes` goes on by itself until something is not green. What a flag has accepted by name (`--adopt-lock`) is green.
+    /// Records the first warning that stops a `--yes` run. A warning accepted by a flag such as `--adopt-lock` does not
+    /// count.
     fn keep_warning(&mut self, event: &RunEvent) {
         let RunChange::StepEnded { step, outcome: Outcome::Warned(words), .. } = &event.change else {
             return;
@@ -116,7 +120,7 @@ impl Conversation {
         let Some(step) = view.steps.get(*step) else { return };
         let kind = step.step.kind;
         let is_turn = kind == StepKind::Turn && !step.is_undo;
-        // what a node meets on its way is told by its own run
+        // Warnings about a single node are reported by that node's run.
         let is_told = view.kind != Kind::Roll
             || is_turn
             || matches!(kind, StepKind::Preflight | StepKind::Backup | StepKind::Components);
@@ -127,12 +131,12 @@ impl Conversation {
         }
     }
 
-    /// Why it stopped, and how it goes on.
+    /// Prints why the run stopped and how to continue.
     fn explain_warning(&self) {
         if let Some(why) = self.held.as_ref().filter(|_| !self.is_in_window()) {
             notice(&format!("{why}: --yes changes nothing outside of the maintenance window"));
         }
-        // what holds the run rests on the warning, and speaks of keys
+        // Prefer the warning: the hold reason derives from it and refers to console keys.
         let warning =
             self.warning.as_ref().map(|(step, words)| format!("{step} ended with a warning: {words}"));
         let held = self.held.clone().filter(|_| self.is_in_window());
@@ -168,7 +172,7 @@ impl Conversation {
         notice(&format!("to continue anyway: {resume}{}", flags.join(" ")));
     }
 
-    /// Which of several nodes were not drained.
+    /// Prints the nodes of a multi-node drain that were not drained.
     fn explain_pending(&self) {
         let Some(view) = self.view.as_ref().filter(|view| view.kind == Kind::Drain && view.nodes.len() > 1)
         else {
@@ -188,8 +192,9 @@ impl Conversation {
         }
     }
 
-    /// Nobody can be told or asked any more: waits until the run, which was told to stop, has done so, and says on
-    /// standard error what is left.
+    /// Waits for the canceled run to stop, prints its leftover changes to stderr and returns `error`.
+    ///
+    /// Used when output or prompting has failed.
     pub(super) async fn give_up(
         mut self,
         error: Report,
@@ -208,6 +213,7 @@ impl Conversation {
         error
     }
 
+    /// Records `event` and prints it. Fails if stdout is closed.
     pub(super) fn tell(&mut self, event: &RunEvent) -> Result<(), Report> {
         self.keep(event);
         match self.format {
@@ -215,10 +221,11 @@ impl Conversation {
             Format::Json => json(event)?,
             Format::Text => self.story.lines(event).iter().try_for_each(|text| line(text))?,
         }
-        // a run changes things: it does not go on unseen
+        // A run changes the cluster, so it must not continue unobserved.
         if is_unread() { Err(unwritten(ErrorKind::BrokenPipe.into())) } else { Ok(()) }
     }
 
+    /// Prints progress lines that have become due since the last event.
     pub(super) fn tell_late(&mut self) -> Result<(), Report> {
         match self.format {
             Format::Json => Ok(()),
@@ -226,13 +233,15 @@ impl Conversation {
         }
     }
 
+    /// Sends a command to the run.
     pub(super) async fn order(&mut self, order: RunCommand) {
         if let Some(commands) = &self.commands {
-            // a run that is over needs no orders
+            // The send fails only if the run has already ended.
             let _ = commands.send(order).await;
         }
     }
 
+    /// Decides how to respond to `event`, prompting if possible. Returns `None` if the run is not waiting for input.
     pub(super) async fn answer(&mut self, event: &RunEvent) -> Result<Option<Reply>, Report> {
         let RunChange::State { state, .. } = &event.change else { return Ok(None) };
         let Some(index) = self.view.as_ref().and_then(RunView::current) else { return Ok(None) };
@@ -241,7 +250,7 @@ impl Conversation {
         let is_held = self.held.is_some() && !(ends && self.is_in_window());
         match (state, &mut self.prompt) {
             (RunState::Waiting | RunState::Paused, None) if is_held => Ok(Some(Reply::Nobody)),
-            // what a run does last is done in any case: it gives the lock back
+            // The closing steps always run, because they release the lock.
             (RunState::Waiting | RunState::Paused, None) if self.warning.is_some() && !ends => {
                 Ok(Some(Reply::Nobody))
             }
@@ -255,7 +264,7 @@ impl Conversation {
         }
     }
 
-    /// What holds the run is not the maintenance window.
+    /// Returns `true` if the maintenance window is open and therefore not the reason for a hold.
     fn is_in_window(&self) -> bool {
         self.view.as_ref().is_none_or(|view| view.window.is_open())
     }

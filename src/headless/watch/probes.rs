@@ -1,4 +1,4 @@
-//! The probes beside a watch: asked as long as it lasts, told when they are judged otherwise, and at its end.
+//! Runs probes during a watch and prints their results whenever a verdict changes and at the end.
 
 use super::WatchLine;
 use crate::domain::probe::{Moment, ProbeReading};
@@ -15,12 +15,14 @@ use std::time::Duration;
 
 const LOOK: Duration = Duration::from_secs(1);
 
+/// The running probes of a watch.
 pub(super) struct Probes {
     runner: ProbeRunner,
     _guard: ProbeGuard,
     story: ProbeStory,
     has_baseline: bool,
     looked: Stamp,
+    /// The file to save the baseline to once it has been measured.
     keep_in: Option<PathBuf>,
 }
 
@@ -38,7 +40,9 @@ struct ProbesJson<'a> {
 }
 
 impl Probes {
-    /// Begins to ask, with a baseline of now, or the one that a file has; `None` = there is no probe.
+    /// Starts the probes, or returns `None` if there are none.
+    ///
+    /// The baseline is loaded from `baseline_path` if that file exists. Otherwise it is measured now.
     pub(super) fn begin(probes: &ProbeRunner, kept: Option<PathBuf>) -> Result<Option<Self>, Report> {
         if probes.is_idle() {
             let nothing = || Report::new(FailureKind::Local, "--baseline: there is no probe");
@@ -57,6 +61,7 @@ impl Probes {
         }))
     }
 
+    /// Prints new readings, at most once per `POLL_INTERVAL`. Saves the baseline when it is complete.
     pub(super) fn look(&mut self, at: Stamp, format: Format) -> Result<(), Report> {
         if at.since(self.looked) < LOOK {
             return Ok(());
@@ -82,10 +87,12 @@ impl Probes {
         }
     }
 
+    /// Returns `true` if any probe is worse than its baseline.
     pub(super) fn are_worse(&self) -> bool {
         self.has_baseline && self.runner.readings().iter().any(|reading| reading.verdict.is_worse())
     }
 
+    /// Prints the final results.
     pub(super) fn end(&self, at: Stamp, format: Format) -> Result<(), Report> {
         tell(at, format, Moment::End, "end", &self.runner.account())
     }

@@ -1,4 +1,5 @@
-//! What SSH asks, answered in the real console: a passphrase and an unknown host; and that nothing of it is told to anybody.
+//! Tests for SSH in the console, including the passphrase and unknown host prompts. The passphrase must never be shown
+//! or stored.
 
 use crate::desk::sit;
 use crossterm::event::{Event, KeyCode, KeyModifiers};
@@ -6,7 +7,7 @@ use std::path::Path;
 
 const PLANTED: &str = "correct-horse-PLANTED";
 
-/// Every file below a directory that holds a text.
+/// Returns every file under `dir` that contains `text`.
 fn holding(dir: &Path, text: &str) -> Vec<std::path::PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
@@ -38,7 +39,7 @@ fn a_passphrase_opens_the_key_and_is_nowhere_to_be_found() {
         assert!(!screen.contains("wrong"));
         desk.key(KeyCode::Enter, KeyModifiers::NONE).await;
         desk.see("the passphrase is wrong").await;
-        // pasted, as from a safe
+        // Paste it, as from a password manager.
         desk.event(Event::Paste(format!("{PLANTED}\n"))).await;
         desk.see("********").await;
         desk.key(KeyCode::Enter, KeyModifiers::NONE).await;

@@ -1,4 +1,4 @@
-//! The bench of a rule: a cluster, a namespace, a node, and plain requests whose answers are seen as they are.
+//! The fixture for the contract tests: a cluster, a namespace, a Node and helpers for raw API requests.
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -17,20 +17,21 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// How long anything may take that the server does by itself.
+/// How long to wait for anything that the server does asynchronously.
 pub const SOON: Duration = Duration::from_secs(10);
 
-/// Everything that a rule works with.
+/// The clients and objects that one contract test works with.
 pub struct Bench {
     pub client: Client,
     pub cluster: Cluster,
     pub namespace: String,
-    /// A Node object of our own: nothing runs on it.
+    /// The name of the Node created for this test. It has no kubelet.
     pub node: String,
     pub is_real: bool,
     _sim: Option<sim::Cluster>,
 }
 
+/// An unprocessed response from the API server.
 #[derive(Debug)]
 pub struct Answer {
     pub code: u16,
@@ -39,7 +40,8 @@ pub struct Answer {
     pub text: String,
 }
 
-/// Runs a rule. On the simulated cluster time is paused, so that waiting costs nothing.
+/// Runs `test` with a new fixture and cleans up even if it panics. Against the simulator, the clock is paused so that
+/// waits take no time.
 pub fn rule<F, Fut>(test: F)
 where
     F: FnOnce(std::sync::Arc<Bench>) -> Fut + Send + 'static,
@@ -93,14 +95,14 @@ impl Bench {
     async fn lay_out(&self) {
         let name = json!({"metadata": {"name": self.namespace}});
         self.post("/api/v1/namespaces", &name).await.expect(201);
-        // the ServiceAccount admission wants one; where a controller makes it, ours comes second
+        // The ServiceAccount admission plugin requires this account. A controller may have created it already.
         let account = json!({"metadata": {"name": "default"}});
         let made = self.post(&self.core("serviceaccounts"), &account).await;
         assert!(matches!(made.code, 201 | 404 | 409), "{made:?}");
         self.node_object(&self.node).await;
     }
 
-    /// Creates a Node object that rules may cordon.
+    /// Creates a Node that the test may cordon.
     pub async fn node_object(&self, name: &str) {
         let node = json!({"metadata": {"name": name, "labels": {"pitstop.dev/test": "true"}}});
         self.post("/api/v1/nodes", &node).await.expect(201);
@@ -129,7 +131,7 @@ impl Bench {
             }
             return;
         }
-        // nothing finalises namespaces here; everything in it is gone already
+        // No controller finalizes namespaces here, and this one's contents are already deleted.
         self.send("DELETE", &self.core("serviceaccounts/default"), "application/json", None).await;
         let mut left = self.get(&namespace).await.body;
         if left["spec"]["finalizers"].is_array() {
@@ -138,14 +140,14 @@ impl Bench {
         }
     }
 
-    /// Whether a controller manager lives here, which empties and finalises namespaces.
+    /// Returns whether a controller manager is running to empty and finalize namespaces.
     async fn has_manager(&self) -> bool {
         let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
         let published = self.get(&self.core("configmaps")).await.body["items"].as_array().map_or(0, Vec::len);
         published > 0 || self.get(lease).await.code == 200
     }
 
-    /// A collection of the core group in our namespace.
+    /// Returns the path of a core API collection in the test namespace.
     pub fn core(&self, plural: &str) -> String {
         format!("/api/v1/namespaces/{}/{plural}", self.namespace)
     }
@@ -199,7 +201,7 @@ impl Bench {
         self.send("DELETE", path, "application/json", Some(options)).await
     }
 
-    /// A watch as a stream of `(TYPE, object)`; ends when the server closes it.
+    /// Opens a watch and returns its events as `(type, object)` pairs. The stream ends when the server closes it.
     pub async fn watch(&self, path_and_query: &str) -> BoxStream<'static, (String, Value)> {
         let request = http::Request::get(path_and_query).body(Body::empty()).unwrap();
         let response = self.client.send(request).await.unwrap();
@@ -208,7 +210,8 @@ impl Bench {
         Box::pin(futures::stream::unfold((chunks, Vec::new()), next_event))
     }
 
-    /// Follows one object of a collection until a test holds (given `None` when it is not there); `false` = not in time.
+    /// Watches the object selected by `fields` until `predicate` is true, passing `None` while the object does not
+    /// exist. Returns `false` on timeout.
     pub async fn until(
         &self,
         collection: &str,
@@ -240,7 +243,7 @@ impl Bench {
         tokio::time::timeout(within, follow).await.unwrap_or(false)
     }
 
-    /// Creates a pod on our node and gives it a phase and a readiness.
+    /// Creates a pod on the test node with the given phase and readiness.
     pub async fn pod(&self, name: &str, phase: &str, ready: bool) -> PodKey {
         let pod = json!({
             "metadata": {"name": name, "labels": {"app": "contract", "name": name}},
@@ -269,7 +272,7 @@ impl Bench {
         self.get(&format!("{}/{name}", self.core("pods"))).await
     }
 
-    /// Posts an eviction with these delete options.
+    /// Requests the eviction of a pod with the given `deleteOptions`.
     pub async fn evict(&self, name: &str, options: &Value) -> Answer {
         let body = json!({
             "apiVersion": "policy/v1", "kind": "Eviction",
@@ -278,18 +281,18 @@ impl Bench {
         self.post(&format!("{}/{name}/eviction", self.core("pods")), &body).await
     }
 
-    /// The pods of our namespace: daemons of the cluster may come to our node as well.
+    /// Keeps only the pods in the test namespace, since DaemonSet pods may also land on the test node.
     pub fn ours(&self, mut pods: Vec<PodRow>) -> Vec<PodRow> {
         pods.retain(|pod| pod.key.namespace == self.namespace);
         pods
     }
 
-    /// Our node's name as the product has it.
+    /// Returns the name of the test node.
     pub fn node_name(&self) -> NodeName {
         self.node.as_str().into()
     }
 
-    /// Leave for changes of our node, given as the ladder gives it.
+    /// Grants a permit for a run of `kind` on the test node.
     pub fn permit(&self, kind: Kind) -> Permit {
         let drain = DrainOptions::default();
         let request = Request { drain, ..Request::new(kind, vec![self.node_name()]) };
@@ -299,7 +302,7 @@ impl Bench {
 }
 
 impl Answer {
-    /// Panics unless it has this code.
+    /// Asserts that the status code is `code` and returns the response.
     pub fn expect(self, code: u16) -> Self {
         self.expect_ref(code);
         self
@@ -309,7 +312,7 @@ impl Answer {
         assert_eq!(self.code, code, "{}", self.text);
     }
 
-    /// Panics unless it is a failure `Status` of this code and reason.
+    /// Asserts that the body is a failure `Status` with the given code and reason.
     pub fn expect_failure(&self, code: u16, reason: &str) {
         self.expect_ref(code);
         assert_eq!(self.body["kind"], "Status", "{}", self.text);
@@ -319,7 +322,7 @@ impl Answer {
         assert!(self.body["message"].as_str().is_some_and(|text| !text.is_empty()), "{}", self.text);
     }
 
-    /// The causes, as `(reason, message)`.
+    /// Returns `details.causes` as `(reason, message)` pairs.
     pub fn causes(&self) -> Vec<(String, String)> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let causes = self.body["details"]["causes"].as_array();
@@ -327,7 +330,7 @@ impl Answer {
     }
 }
 
-/// The next line of a watch.
+/// Reads the next event from a watch stream.
 async fn next_event(
     (mut chunks, mut bytes): (axum::body::BodyDataStream, Vec<u8>),
 ) -> Option<((String, Value), (axum::body::BodyDataStream, Vec<u8>))> {
@@ -344,7 +347,7 @@ async fn next_event(
 
 static CONTROLLERS: OnceLock<bool> = OnceLock::new();
 
-/// Whether the disruption controller was found to live; `None` = nobody needed to know yet.
+/// Returns whether a disruption controller is running, or `None` if no test has checked yet.
 pub fn has_controllers() -> Option<bool> {
     CONTROLLERS.get().copied()
 }
@@ -353,7 +356,7 @@ pub fn found_controllers(live: bool) {
     let _ = CONTROLLERS.set(live);
 }
 
-/// Says which part of a rule this server does not let us check.
+/// Prints which part of a test could not be checked against this server.
 pub fn unchecked(what: &str) {
     println!("not checked here: {what}");
 }

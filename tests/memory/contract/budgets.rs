@@ -1,4 +1,4 @@
-//! Evictions under budgets: what is allowed, what is refused and how it is said, what the controller counts.
+//! Contract tests for evictions under a PodDisruptionBudget and for the disruption controller's counts.
 
 use super::bench::{Answer, Bench, SOON, found_controllers, has_controllers, rule, unchecked};
 use pitstop::backend::kube::RefusalClass;
@@ -8,14 +8,14 @@ use pitstop::domain::report::FailureKind;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// A budget over all pods of the bench with `minAvailable`.
+/// Creates a PDB with `minAvailable` that selects all test pods. `extra_spec` is merged into its spec.
 async fn budget(bench: &Bench, name: &str, min: i32, more: &Value) -> Answer {
     let mut spec = json!({"minAvailable": min, "selector": {"matchLabels": {"app": "contract"}}});
     json_patch::merge(&mut spec, more);
     bench.post(&bench.policy(), &json!({"metadata": {"name": name}, "spec": spec})).await.expect(201)
 }
 
-/// Waits until the budget's status says this; writes it where no controller does.
+/// Waits for the PDB's status to show these counts, or writes them directly if no controller is running.
 async fn settle(bench: &Bench, name: &str, healthy: i32, desired: i32, expected: i32) {
     let path = format!("{}/{name}", bench.policy());
     let generation = bench.get(&path).await.body["metadata"]["generation"].clone();

@@ -1,4 +1,4 @@
-//! Evictions without budgets: the answer, what it does to the pod, its preconditions, and who needs no budget.
+//! Contract tests for evictions without a PDB: the response, the effect on the pod and preconditions.
 
 use super::bench::{SOON, rule};
 use pitstop::backend::kube::{Eviction, RefusalClass};
@@ -90,7 +90,7 @@ fn nothing_is_evicted_into_a_terminating_namespace() {
     rule(|bench| async move {
         let key = bench.pod("a", "Running", true).await;
         bench.delete(&format!("/api/v1/namespaces/{}", bench.namespace), &json!({})).await;
-        // admission learns of it a moment later; dry runs do no harm meanwhile
+        // Admission sees the deletion after a short delay, so poll with harmless dry runs.
         let begun = Instant::now();
         let refused = loop {
             let answer = bench.evict("a", &json!({"dryRun": ["All"]})).await;

@@ -1,4 +1,4 @@
-//! Cordoning: one patch with its notes, who is named for it, and what guards it.
+//! Contract tests for cordoning: the patch and its annotations, attribution and conflict detection.
 
 use super::bench::{Bench, rule};
 use pitstop::domain::node::{CordonNote, NodeRow};

@@ -1,4 +1,4 @@
-//! Reading: lists in pages, selectors, failures, readiness, what the product makes of it.
+//! Contract tests for reads: pagination, selectors, errors, readiness and conversion to pitstop's types.
 
 use super::bench::{rule, unchecked};
 use kube::client::Body;
@@ -40,7 +40,7 @@ fn fields_and_labels_select() {
     rule(|bench| async move {
         bench.pod("a", "Pending", false).await;
         bench.pod("b", "Pending", false).await;
-        // daemons of the cluster may come to our node as well
+        // DaemonSet pods may also land on the test node.
         let count = async |query: &str| {
             let list = bench.get(&format!("/api/v1/pods?{query}")).await.expect(200);
             let items = list.body["items"].as_array().cloned().unwrap_or_default();
@@ -111,7 +111,7 @@ fn the_server_names_its_own_endpoints() {
     rule(|bench| async move {
         let endpoints = bench.cluster.learn_endpoints().await.unwrap();
         if endpoints.is_empty() {
-            // a server that advertises its loopback address is not listed
+            // A server that advertises a loopback address is not listed.
             let service = bench.get("/api/v1/namespaces/default/endpoints/kubernetes").await;
             assert!(service.body["subsets"][0]["addresses"][0].is_null(), "{}", service.text);
             return unchecked("the addresses of the Service kubernetes (it has none)");

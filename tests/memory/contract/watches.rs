@@ -1,4 +1,4 @@
-//! Watching: order, resuming, bookmarks, forgotten versions, and the product's own feeds over them.
+//! Contract tests for watches: ordering, resumption, bookmarks, expired versions and pitstop's streams built on them.
 
 use super::bench::{SOON, rule, unchecked};
 use futures::StreamExt as _;

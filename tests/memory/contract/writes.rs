@@ -1,4 +1,4 @@
-//! Writing: optimistic locking, preconditions, leases.
+//! Contract tests for writes: optimistic concurrency, preconditions and Leases.
 
 use super::bench::rule;
 use pitstop::backend::kube::{LeaseClaim, LeaseRefused};
@@ -125,7 +125,7 @@ fn the_maintenance_lease_has_one_holder() {
         bench.cluster.lease_renew(&mut held, "drain", &permit).await.unwrap();
         let row = bench.cluster.lease_read(&bench.namespace).await.unwrap().unwrap();
         assert_eq!((row.step.as_deref(), &row.holder), (Some("drain"), &held.claim.holder));
-        // kept alive for one second only
+        // Let the 1s lease expire.
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let refused = bench.cluster.lease_take(&claim(other, false), &permit).await;
         assert!(matches!(refused, Err(LeaseRefused::Held(_))), "{refused:?}");

@@ -1,4 +1,4 @@
-//! What a roll over 50 nodes leaves in the cluster, and what it costs to keep it there.
+//! Tests the size and write count of the in-cluster journal copy for a roll of 50 nodes.
 
 use super::network::Network;
 use super::{Driven, bob, found};

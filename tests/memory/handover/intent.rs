@@ -1,4 +1,5 @@
-//! A handover by intent: the run ends after the step under way, and goes on from another machine at once.
+//! Tests for a requested handover, in which the run stops after its current step and can be resumed elsewhere
+//! immediately.
 
 use super::{Driven, begin, bob, check_world, found, take_over};
 use crate::stage::Stage;

@@ -1,4 +1,4 @@
-//! The network of a process that can be stopped and woken: what it sends meanwhile waits, as with SIGSTOP.
+//! A suspendable network that simulates SIGSTOP by holding a process's requests until it is resumed.
 
 use http::{Method, Request};
 use kube::client::Body;
@@ -11,9 +11,9 @@ use tower::ServiceExt;
 #[derive(Clone)]
 pub struct Network {
     is_up: watch::Sender<bool>,
-    /// Requests for paths with this in them are refused.
+    /// Rejects requests whose path contains this string with 403.
     pub denies: Option<&'static str>,
-    /// It stops once a path with this in it was changed.
+    /// Suspends the network after a successful write to a path that contains this string.
     pub stops_after: Option<&'static str>,
     changes: Arc<Mutex<Vec<String>>>,
 }
@@ -46,7 +46,7 @@ impl Network {
             return Ok(refusal());
         }
         let response = endpoint.oneshot(request).await?;
-        // questions about rights are no changes
+        // Access reviews do not count as writes.
         if method != Method::GET && response.status().is_success() && !path.starts_with("/apis/auth") {
             self.changes.lock().unwrap().push(format!("{method} {path}"));
             if self.stops_after.is_some_and(|part| path.contains(part)) {
@@ -56,7 +56,7 @@ impl Network {
         Ok(response)
     }
 
-    /// From here on nothing gets through.
+    /// Holds all further requests and clears the recorded writes.
     pub fn stop(&self) {
         self.is_up.send_replace(false);
         self.changes.lock().unwrap().clear();
@@ -66,7 +66,7 @@ impl Network {
         self.is_up.send_replace(true);
     }
 
-    /// What was changed since it was stopped.
+    /// Returns the successful writes since the network was created or last suspended.
     pub fn changes(&self) -> Vec<String> {
         self.changes.lock().unwrap().clone()
     }

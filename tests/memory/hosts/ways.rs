@@ -1,4 +1,4 @@
-//! How members are reached when a way is closed: the next one is taken, and what was wrong is said.
+//! Tests that etcd access falls back to the next method when one fails, and reports each failure.
 
 use super::{Site, dialer};
 use crate::rows;
@@ -63,7 +63,7 @@ async fn a_port_forward_leads_to_each_pod() {
     };
     assert!(report.line().contains("dial tcp4 127.0.0.1:2379"), "{}", report.line());
 
-    // no certificate at all: the health port, through the same way
+    // Without certificates, fall back to the health port over the same port-forward.
     let bare = EtcdOptions { access: Access::PortForward, ..EtcdOptions::default() };
     let bare = located(&site, Etcd::new(bare, dialer(&site.cluster), None), &cluster).await;
     let view = bare.look().await.expect("health ports");
@@ -96,7 +96,7 @@ async fn where_hosts_forward_nothing_the_api_server_does() {
     assert_eq!(view.words().as_deref(), Some("etcd 3/3, can lose 1"), "{view:#?}");
     assert_eq!(view.access, "port-forward");
     assert!(view.tried.iter().any(|words| words.starts_with("cp-1: ssh: ") && words.contains("forbids it")));
-    // both closed: each is named with its reason
+    // If both methods fail, the error gives the reason for each.
     let options = EtcdOptions { access: Access::Auto, ..EtcdOptions::default() };
     let etcd = Etcd::new(options, dialer(&site.cluster), Some(site.hosts.clone())).through(cluster);
     etcd.set_nodes(&site.nodes);
@@ -125,7 +125,7 @@ async fn without_sudo_the_health_ports_are_read_over_ssh() {
     let view = etcd.look().await.expect("health ports");
     assert!(view.members.iter().all(|member| !member.health.is_healthy()), "{view:#?}");
     site.cluster.ensemble().change_faults("cp-2", |faults| faults.nospace = false);
-    // and where the host forwards nothing either, curl asks there
+    // If SSH forwarding is prohibited too, curl runs on the host instead.
     for node in MASTERS {
         site.cluster.host(node).expect("host").change_faults(|faults| faults.forwarding_prohibited = true);
     }

@@ -1,4 +1,4 @@
-//! The bench: a cluster of blocked budgets, and remedies carried out on it as the command line does.
+//! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI does.
 
 use crate::stage::Stage;
 use pitstop::domain::config::{DrainOptions, Policy};
@@ -50,7 +50,7 @@ impl Bench {
         self.object(&DEPLOYMENTS, text)["spec"]["replicas"].clone()
     }
 
-    /// The pods of an application that are not going.
+    /// Returns the pods with this `app` label that are not terminating.
     pub fn pods(&self, namespace: &str, app: &str) -> Vec<Value> {
         let pods = self.stage.sim.store().list(&PODS, Some(namespace));
         let is_meant = |pod: &&std::sync::Arc<Value>| {
@@ -59,7 +59,7 @@ impl Bench {
         pods.iter().filter(is_meant).map(|pod| Value::clone(pod)).collect()
     }
 
-    /// Cordons the node of one pod of an application; gives the node.
+    /// Cordons the node of the application's first pod and returns the node's name.
     pub fn cordon(&self, namespace: &str, app: &str) -> String {
         let pod = self.pods(namespace, app).into_iter().next().expect("a pod");
         let node = pod["spec"]["nodeName"].as_str().expect("placed").to_owned();
@@ -83,7 +83,7 @@ impl Bench {
         (facts, permit)
     }
 
-    /// Starts a remedy as the command line does.
+    /// Diagnoses `budget` and starts `remedy`, as the CLI does.
     pub async fn start(&self, budget: &str, remedy: Remedy) -> Run {
         let chosen = self.choose(budget, remedy).await;
         self.begin(chosen).await
@@ -110,13 +110,14 @@ impl Bench {
         start(self.stage.backends.clone(), plan(&request, &facts), permit, OpId(1), false)
     }
 
-    /// Carries a remedy out to its end.
+    /// Runs `remedy` to completion.
     pub async fn carry_out(&self, budget: &str, remedy: Remedy) -> RunView {
         let run = self.start(budget, remedy).await;
         follow(run, |_| {}).await
     }
 
-    /// What the server was asked to change, by us: verb and the end of the path.
+    /// Returns the successful writes to the API server, each as its verb, its resource or subresource, and the `spec`
+    /// of its body.
     pub fn asked(&self) -> Vec<String> {
         let history = self.stage.sim.store().history();
         history
@@ -137,7 +138,8 @@ impl Bench {
     }
 }
 
-/// Follows a run to its end; one that failed is left as it is.
+/// Consumes a run's events until it ends, passing each change to `on_change`. A failed run is neither retried nor
+/// aborted.
 pub async fn follow(mut run: Run, mut told: impl FnMut(&RunChange)) -> RunView {
     let mut view: Option<RunView> = None;
     loop {

@@ -1,4 +1,4 @@
-//! What was chosen does not hold any more, takes too long, or is told to a drain: remedies that look again before they act.
+//! Tests that remedies recheck the cluster before acting, handle timeouts and pass skip requests to the right drain.
 
 use super::bench::{Bench, assert_done, follow, outcome};
 use crate::stage::Stage;
@@ -32,7 +32,7 @@ async fn the_replacement_is_ready_before_it_is_said_so() {
     assert!(is_ready(&pods[0]), "{:?}", outcome(&view, StepKind::Aftermath));
 }
 
-/// A budget that blocked when the remedy was chosen, and has room when it is carried out.
+/// Chooses `remedy` while the PDB blocks, then runs it after the PDB has started to allow a disruption.
 async fn eased(remedy: Remedy) -> (Bench, pitstop::domain::run::RunView) {
     let bench = bench("replicas = 3\nbudget = { max_unavailable = 0 }");
     bench.cordon("a", "x");

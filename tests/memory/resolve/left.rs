@@ -1,4 +1,4 @@
-//! What a killed program leaves behind, and how it is put back from its journal.
+//! Tests that the temporary changes left by a killed process can be reverted from its journal.
 
 use super::bench::{Bench, assert_done, follow, outcome};
 use pitstop::domain::change::TemporaryChange;
@@ -17,12 +17,13 @@ use pitstop::sim::scenario::Span;
 use serde_json::json;
 use std::time::Duration;
 
-/// What a killed program leaves: the API is away when the run is stopped, so that nothing can be put back.
+/// Simulates a process killed during `remedy` and returns its journal. The API is down when the run is cancelled, so
+/// nothing can be reverted.
 async fn left_behind(bench: &Bench, budget: &str, remedy: Remedy) -> journal::Record {
     left_while_stalled(bench, budget, remedy, None).await
 }
 
-/// The same, with a disruption controller that stalls for so long.
+/// Like `interrupt_remedy`, but stalls the disruption controller for `length`, or indefinitely if it is `None`.
 async fn left_while_stalled(
     bench: &Bench,
     budget: &str,
@@ -51,7 +52,7 @@ async fn left_while_stalled(
     records.into_iter().next().expect("a journal").expect("readable")
 }
 
-/// Puts back what a journal says, as an abort does.
+/// Reverts the temporary changes recorded in a journal, as an abort does.
 async fn put_back(bench: &Bench, record: &journal::Record) -> RunView {
     let view = record.view.clone().expect("a view");
     let steps = undo(&view).steps;
@@ -132,7 +133,7 @@ async fn what_somebody_else_set_meanwhile_stays() {
     assert!(words.contains("not touched"), "{words}");
 }
 
-/// As another process does it, in the journal of the one that was killed.
+/// Resumes or aborts the interrupted run from its journal, as another process would.
 async fn taken_up(bench: &Bench, record: &journal::Record, permit_for: PermitFor) -> RunView {
     let request = record.request();
     let world = GuardInput::default();

@@ -1,4 +1,4 @@
-//! Rolls that were left in the middle of a node, that are told to stop there, or whose node is not green at the end.
+//! Tests for rolls that are interrupted or stopped during a node run, or whose node fails its final check.
 
 use super::*;
 use pitstop::backend::clock::now;
@@ -12,7 +12,7 @@ use pitstop::engine::{Backends, put_back};
 use pitstop::sim::api::faults::{Effect, Matching, Rule};
 use std::path::PathBuf;
 
-/// Of the plan of a node's run.
+/// The index of the drain step in a node run's plan.
 const DRAIN: usize = 6;
 
 fn begins(wanted: usize) -> impl Fn(&RunChange) -> bool {
@@ -34,7 +34,7 @@ fn is_turn(view: &RunView, step: usize) -> bool {
     view.steps[step].step.kind == StepKind::Turn && !view.steps[step].is_undo
 }
 
-/// Stops it where it is; its journal.
+/// Cancels the roll and returns its journal.
 async fn left(stage: &Stage, roll: Rolling) -> Record {
     roll.run.cancel.cancel();
     let (view, _) = roll.end().await;
@@ -69,7 +69,7 @@ fn take(
     Rolling { run, view: None, stop, watch }
 }
 
-/// The same in a window that is closed for hours.
+/// Returns backends whose maintenance window opens only in six hours.
 fn outside(stage: &Stage) -> Backends {
     let clock = |at: i64| {
         let minutes = at.div_euclid(60_000).rem_euclid(24 * 60);
@@ -103,7 +103,7 @@ async fn what_was_confirmed_beforehand_is_held_outside_of_the_window_when_it_is_
     }
 }
 
-/// What speaks against touching another node is no reason to leave kubeadm alone where it is at work.
+/// A reason not to start another node must not stop the roll from following a kubeadm that is already running.
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_that_goes_on_while_nobody_is_there_is_followed_first() {
     let stage = Stage::new("default");
@@ -127,7 +127,7 @@ async fn an_upgrade_that_goes_on_while_nobody_is_there_is_followed_first() {
     assert_eq!(view.state, RunState::Done, "{}", told(&view));
 }
 
-/// An abort cannot stop kubeadm: it waits, and says that the node has the new version in part.
+/// An abort cannot stop kubeadm, so it waits and reports that the node is partially upgraded.
 #[tokio::test(start_paused = true)]
 async fn an_abort_while_kubeadm_is_at_work_gives_the_node_back_after_it() {
     let stage = Stage::new("default");
@@ -189,7 +189,7 @@ async fn a_turn_whose_run_had_not_begun_comes_again() {
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
 }
 
-/// Both had begun and failed before their reboots: they are tried again one after the other.
+/// The nodes had all started and failed before their reboots, so they are retried one at a time.
 #[tokio::test(start_paused = true)]
 async fn control_planes_that_had_failed_are_resumed_one_after_the_other() {
     let stage = Stage::new("default");
@@ -234,7 +234,7 @@ async fn a_canary_that_is_not_green_at_the_end_stops_the_roll() {
     assert!(format!("{held:?}").contains("worker-3"), "{held:?}");
 }
 
-/// A node is put off in its drain, and cannot be made schedulable again.
+/// The node is postponed during its drain, and uncordoning it fails.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_could_not_be_put_back_is_not_called_put_back() {
     let stage = Stage::new("default");
@@ -258,7 +258,7 @@ async fn a_node_that_could_not_be_put_back_is_not_called_put_back() {
     );
     assert_eq!(watch.order, ["worker-1"]);
     assert!(view.left.iter().any(|left| left.contains("worker-1 is cordoned")), "{:?}", view.left);
-    // it is put back first, and comes again as if it had not been touched
+    // On resume, the undo finishes first and the node is then rolled from the start.
     tokio::time::sleep(Duration::from_mins(5)).await;
     let record = record(&stage, &view);
     let (view, watch) = go_on(&stage, &stage.backends, &record, true).end().await;
@@ -334,7 +334,7 @@ async fn an_order_is_heard_before_the_run_of_a_node_begins() {
     assert_eq!(roll.view().state, RunState::Aborted, "{}", told(roll.view()));
 }
 
-/// Whoever aborts a roll that goes on by itself is asked before each step of putting it back.
+/// Aborting an automatic roll requires confirmation of each undo step.
 #[tokio::test(start_paused = true)]
 async fn an_abort_ends_the_automatic_mode() {
     let stage = Stage::new("default");

@@ -1,4 +1,4 @@
-//! What stands between two nodes: the validation after each action, the window, pauses, and nodes that were put off.
+//! Tests for what happens between node runs: validation, maintenance windows, pauses and postponed nodes.
 
 use super::*;
 use pitstop::backend::clock::now;
@@ -20,7 +20,7 @@ fn has_begun(change: &RunChange, view: &RunView, kind: StepKind) -> bool {
 }
 
 impl Rolling {
-    /// Goes on until the run of some node begins a step of this kind.
+    /// Consumes events until any node run starts a step of this kind.
     async fn until_step(&mut self, kind: StepKind) {
         loop {
             let event = self.next().await.unwrap_or_else(|| panic!("never begun: {}", told(self.view())));
@@ -31,7 +31,7 @@ impl Rolling {
     }
 }
 
-/// The runs of the nodes, by their journals.
+/// Returns the journals of the node runs.
 fn turns_of(stage: &Stage) -> Vec<journal::Record> {
     let all = journal::list_all(&stage.backends.settings.state_dir).into_iter().flatten();
     all.filter(|record| record.header.parent.is_some()).collect()
@@ -52,7 +52,7 @@ fn crash(namespace: &str, name: &str) -> Action {
 #[tokio::test(start_paused = true)]
 async fn every_drained_node_is_followed_by_two_readings_of_the_gates() {
     let stage = Stage::new("default");
-    // what is not well before the roll is kept apart
+    // Failures that predate the roll are ignored.
     stage.sim.act(crash("kube-system", "kube-proxy-*")).await;
     tokio::time::sleep(Duration::from_mins(1)).await;
     let (view, _) = Rolling::start(&stage, &["worker-1", "worker-2"], drain_only(), flag()).await.end().await;
@@ -130,10 +130,10 @@ async fn a_flapping_node_stops_our_own_roll_by_its_name() {
     assert!(view.left.iter().any(|left| left.contains("worker-2 is cordoned")), "{:?}", view.left);
 }
 
-/// A cluster with a command that ends at once.
+/// Returns a cluster and roll options for a custom command that exits immediately.
 fn with_command(toml: &str) -> (Stage, RollOptions) {
     let mut stage = Stage::new(toml);
-    // the clock of a test runs while the program does
+    // The paused clock keeps advancing while the real process runs.
     let command = Patch { argv: vec!["true".to_owned()], limit: Duration::from_hours(1000) };
     stage.backends.settings.service.commands.insert("patch".to_owned(), command);
     (stage, RollOptions { action: RollAction::Command("patch".to_owned()), ..options() })
@@ -143,7 +143,7 @@ fn with_command(toml: &str) -> (Stage, RollOptions) {
 async fn a_command_is_followed_by_what_it_changed() {
     let (stage, options) = with_command("default");
     let mut roll = Rolling::start(&stage, &["worker-1", "worker-2"], options, flag()).await;
-    // what the command does to the first of them: its kubelet is another one soon after
+    // Simulate the command's effect on the first node, whose kubelet restarts with a new version.
     roll.until_step(StepKind::Verify).await;
     let software = Action::Software {
         node: "worker-1".to_owned(),
@@ -166,7 +166,7 @@ async fn a_command_is_followed_by_what_it_changed() {
     assert_eq!(watch.unsettled(), Vec::<&str>::new());
 }
 
-/// What has to agree before the command: it does until the command has run once, as a provisioner whose state has changed.
+/// The guard passes until the command has run once, like a provisioner whose state has changed.
 #[tokio::test(start_paused = true)]
 async fn a_command_runs_for_no_node_that_its_provisioner_does_not_agree_to() {
     let (mut stage, options) = with_command("default");
@@ -187,7 +187,8 @@ async fn a_command_runs_for_no_node_that_its_provisioner_does_not_agree_to() {
     );
 }
 
-/// A window that closes in so long, on a full minute.
+/// Returns a maintenance window that closes in `remaining`, and its closing time. Sleeps first so that it closes on a
+/// full minute.
 async fn closes_in(left: Duration) -> (Windows, Stamp) {
     let goal = i64::try_from(left.as_millis()).expect("a span of a test");
     let rest = (-(now().0 + goal)).rem_euclid(60_000);
@@ -205,7 +206,7 @@ async fn closes_in(left: Duration) -> (Windows, Stamp) {
 #[tokio::test(start_paused = true)]
 async fn a_turn_that_would_not_end_in_the_window_does_not_begin() {
     let mut stage = Stage::new("default");
-    // a worker is assumed to take five minutes, and takes about one and a half; a quarter more is allowed for
+    // A worker is estimated at five minutes and actually takes about 90s. The estimate gets a 25% margin.
     let (windows, closes) = closes_in(Duration::from_secs(400)).await;
     stage.backends.settings.timing.windows = windows;
     let options = RollOptions { node_interval: Duration::from_mins(1), ..options() };
@@ -224,7 +225,7 @@ async fn a_turn_that_would_not_end_in_the_window_does_not_begin() {
 #[tokio::test(start_paused = true)]
 async fn a_roll_that_cannot_begin_a_turn_in_the_window_touches_no_node() {
     let mut stage = Stage::new("default");
-    // a worker is assumed to take five minutes
+    // A worker is estimated at five minutes.
     stage.backends.settings.timing.windows = closes_in(Duration::from_mins(3)).await.0;
     let (view, watch) = Rolling::start(&stage, &WORKERS, options(), flag()).await.end().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", told(&view));
@@ -265,7 +266,7 @@ async fn a_worker_that_somebody_cordons_meanwhile_is_theirs_until_it_takes_pods_
     assert_eq!(turns.iter().map(|turn| turn.node.as_str()).collect::<Vec<_>>(), WORKERS);
 }
 
-/// It is drained by then, and takes pods again until there is room.
+/// The node is already drained by then, and is uncordoned until the roll can afford to take it down.
 #[tokio::test(start_paused = true)]
 async fn a_node_does_not_go_while_another_one_has_died() {
     let slow = "[[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 3\nspread = true\n\
@@ -292,7 +293,7 @@ async fn a_node_waits_for_a_job_that_a_drain_would_fail_for_good() {
     assert_eq!(jobs[0]["status"]["succeeded"], 1, "{}", jobs[0]["status"]);
 }
 
-/// With two members etcd can spare none, before the roll as after it.
+/// A two-member etcd cluster cannot lose a member, either before or after the roll.
 #[tokio::test(start_paused = true)]
 async fn a_worker_is_rolled_beside_two_control_planes() {
     let stage = Stage::new("[size]\ncontrol_planes = 2\nworkers = 2\n");
@@ -312,7 +313,7 @@ async fn the_canary_is_followed_by_a_pause_of_its_own() {
     let at =
         |number: usize| (roll.turns[number].began.expect("begun"), roll.turns[number].ended.expect("over"));
     let (first, second, third) = (at(0), at(1), at(2));
-    // stamps are whole milliseconds
+    // Timestamps have millisecond precision.
     let rest = second.0.since(first.1) + Duration::from_millis(1);
     assert!(rest >= canary_pause, "{rest:?}");
     assert!(third.0.since(second.1) < canary_pause, "the others have their own");

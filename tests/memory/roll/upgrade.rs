@@ -1,4 +1,4 @@
-//! Upgrades: the whole way, the rules that refuse one, and each failure with its page and its second try.
+//! Tests for rolling upgrades: complete runs, rejected upgrades, and the diagnosis and retry of each failure.
 
 use super::*;
 use pitstop::backend::clock::now;
@@ -13,7 +13,7 @@ fn to(version: &str) -> RollOptions {
     RollOptions { action: RollAction::Upgrade(Upgrade { to, reboots: false }), ..options() }
 }
 
-/// The kubelets' versions, and those of the API servers' images.
+/// Returns the kubelet versions and the image tags of the API servers.
 pub(super) fn versions(stage: &Stage) -> (Vec<String>, Vec<String>) {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     let kubelets =
@@ -24,7 +24,7 @@ pub(super) fn versions(stage: &Stage) -> (Vec<String>, Vec<String>) {
     (kubelets, servers.map(|pod| tag(text(&pod["spec"]["containers"][0]["image"]))).collect())
 }
 
-/// How often the pods of DaemonSets, which no drain moves, have started again.
+/// Returns the total restart count of all DaemonSet pods, which a drain never evicts.
 fn restarts(stage: &Stage) -> i64 {
     let pods = stage.sim.store().list(&pitstop::sim::store::resources::PODS, None);
     let is_agent = |pod: &&std::sync::Arc<serde_json::Value>| {
@@ -37,7 +37,7 @@ fn restarts(stage: &Stage) -> i64 {
 }
 
 impl Rolling {
-    /// The engineer tries the failed step again, and lets the run go on by itself when that went well.
+    /// Retries the failed step, then switches the run back to automatic mode once the step succeeds.
     async fn try_again(&mut self) {
         self.tell(RunCommand::Retry).await;
         self.until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
@@ -63,7 +63,7 @@ async fn a_cluster_goes_to_the_next_minor_node_by_node() {
     assert!(all.iter().all(|node| watch.reboots(node) == 0));
     assert_eq!(restarts(&stage), 0, "needrestart was at work");
     assert_eq!(watch.unsettled(), Vec::<&str>::new());
-    // another cluster of the same engineer is told so
+    // The upgrade history is available when the same user upgrades another cluster.
     let before = |to: &str| {
         let to = to.parse().expect("a version");
         done_before(&past_upgrades(&stage.backends.settings.state_dir), "production", to, now())
@@ -72,7 +72,7 @@ async fn a_cluster_goes_to_the_next_minor_node_by_node() {
     assert_eq!(before("v1.35.2"), "v1.35.2: never done before from this machine");
 }
 
-/// kubeadm 1.34 brings etcd 3.6, which takes its members from another store than 3.5.
+/// kubeadm 1.34 installs etcd 3.6, which reads its member list from a different store than 3.5 does.
 #[tokio::test(start_paused = true)]
 async fn an_old_etcd_is_judged_by_what_its_databases_say() {
     let old =
@@ -87,7 +87,7 @@ async fn an_old_etcd_is_judged_by_what_its_databases_say() {
     let (view, watch) = Rolling::start(&stage, &all, to("v1.34.3"), flag()).await.end().await;
     assert_eq!(view.state, RunState::Failed, "{}", told(&view));
     assert!(told(&view).contains("cp-0"), "{}", told(&view));
-    // it is known before anything is done
+    // The mismatch is detected before anything is changed.
     let has_run = |kind| view.steps.iter().any(|step| step.step.kind == kind && step.attempts > 0);
     assert!(has_run(StepKind::Versions) && !has_run(StepKind::Lock) && !has_run(StepKind::Backup));
     assert_eq!(watch.order, Vec::<String>::new());
@@ -104,7 +104,7 @@ async fn a_pending_reboot_is_taken_along() {
     assert_eq!((watch.reboots("cp-1"), watch.reboots("worker-1")), (1, 1));
 }
 
-/// The API is away while the only control-plane node reboots, and the roll lives through it.
+/// The roll must survive the API outage while the only control-plane node reboots.
 #[tokio::test(start_paused = true)]
 async fn the_only_control_plane_node_is_upgraded_and_rebooted_once_its_outage_is_accepted() {
     let stage = Stage::new("minimal");
@@ -188,7 +188,7 @@ async fn a_node_on_which_kubeadm_fails_has_its_page_and_goes_on_after_it() {
         roll.until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
         assert!(told(roll.view()).contains(page), "{upgrade:?}: {}", told(roll.view()));
         assert!(told(roll.view()).contains("no other node was touched"), "{}", told(roll.view()));
-        // the same version once more puts it right
+        // Retrying with the same version recovers the node.
         fault(&stage, "cp-2", None).await;
         roll.try_again().await;
         let (view, watch) = roll.end().await;
@@ -200,7 +200,7 @@ async fn a_node_on_which_kubeadm_fails_has_its_page_and_goes_on_after_it() {
 
 #[tokio::test(start_paused = true)]
 async fn no_worker_begins_before_every_api_server_has_the_minor() {
-    // one that is left out is told before anything is touched
+    // An API server that is not part of the roll is reported before anything is changed.
     let stage = Stage::new("default");
     let (view, watch) =
         Rolling::start(&stage, &["cp-2", "worker-1"], to("v1.35.1"), flag()).await.end().await;
@@ -208,7 +208,7 @@ async fn no_worker_begins_before_every_api_server_has_the_minor() {
     assert!(told(&view).contains("kube-apiserver on cp-1"), "{}", told(&view));
     assert_eq!(watch.order, Vec::<String>::new());
 
-    // one that fails stops the others, whatever the flag says
+    // A failed control-plane node blocks the workers even with `keep_going`.
     let stage = Stage::new("default");
     fault(&stage, "cp-2", Some(UpgradeFault::PodHash)).await;
     let options = RollOptions { keep_going: true, ..to("v1.35.1") };
@@ -223,7 +223,7 @@ async fn no_worker_begins_before_every_api_server_has_the_minor() {
     assert_eq!(watch.order.last().map(String::as_str), Some("worker-1"));
 }
 
-/// The words of all warnings until the end, beside the view.
+/// Runs the roll to its end and also returns its warnings, one per line.
 async fn warned(mut roll: Rolling) -> (RunView, Watch, String) {
     let mut warnings = String::new();
     while let Some(event) = roll.next().await {
@@ -252,10 +252,10 @@ async fn workers_that_were_out_of_service_before_are_named_and_hold_nobody_up() 
     {
         assert!(warnings.contains(words), "{warnings}");
     }
-    // out of service: two from the beginning, then the four that are upgraded
+    // Two nodes were unavailable from the start, followed by the four that are upgraded.
     assert_eq!(watch.order[..2], ["worker-1", "worker-2"]);
     assert_eq!(watch.order.len(), 6, "{:?}", watch.order);
-    // named alone it is meant
+    // A cordoned node is upgraded if it is the only one requested.
     let (view, _) = Rolling::start(&stage, &["worker-2"], to("v1.34.5"), flag()).await.end().await;
     assert_eq!((view.state, &*versions(&stage).0[4]), (RunState::Done, "v1.34.5"), "{}", told(&view));
 }

@@ -1,5 +1,4 @@
-//! Looks over the shoulder of the simulated server while nodes are rolled: who is away at the same time, and how often each
-//! node boots.
+//! Observes nodes in the simulated API server during a roll, recording concurrent unavailability and reboot counts.
 
 use pitstop::sim::store::Store;
 use pitstop::sim::store::feed::Subscription;
@@ -10,27 +9,30 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+/// The observed state of one node.
 #[derive(Debug, Clone, Default)]
 struct Known {
     is_master: bool,
     zone: String,
+    /// Whether the node is cordoned or not Ready.
     is_away: bool,
     boots: BTreeSet<String>,
     marked: bool,
 }
 
+/// Records node availability over the course of a roll.
 pub struct Watch {
     changes: Subscription,
     nodes: BTreeMap<String, Known>,
-    /// The most control-plane nodes away at a time.
+    /// The peak number of control-plane nodes that were unavailable at once.
     pub masters: usize,
-    /// The most workers away at a time.
+    /// The peak number of workers that were unavailable at once.
     pub workers: usize,
-    /// The most workers of one zone away at a time.
+    /// The peak number of workers in a single zone that were unavailable at once.
     pub of_zone: usize,
-    /// Nodes in the order in which they first went away.
+    /// Node names, in the order in which they first became unavailable.
     pub order: Vec<String>,
-    /// A worker was away while a control-plane node was.
+    /// Whether a worker and a control-plane node were ever unavailable at the same time.
     pub mixed: bool,
 }
 
@@ -57,7 +59,7 @@ impl Watch {
         watch
     }
 
-    /// Looks until it is told to stop; what it saw comes back.
+    /// Spawns a task that records changes until `stop` is cancelled and then returns the watcher.
     pub fn look(mut self, stop: CancellationToken) -> JoinHandle<Self> {
         tokio::spawn(async move {
             loop {
@@ -109,12 +111,12 @@ impl Watch {
         self.mixed |= masters > 0 && workers > 0;
     }
 
-    /// How often a node booted while it was looked at.
+    /// Returns the number of times `node` rebooted while it was observed.
     pub fn reboots(&self, node: &str) -> usize {
         self.nodes[node].boots.len() - 1
     }
 
-    /// Nodes that are away, or marked, at the end.
+    /// Returns the nodes that are still unavailable or still carry the roll's taint.
     pub fn unsettled(&self) -> Vec<&str> {
         let is_odd = |known: &Known| known.is_away || known.marked;
         self.nodes.iter().filter(|(_, known)| is_odd(known)).map(|(name, _)| name.as_str()).collect()

@@ -1,4 +1,4 @@
-//! An abort in the middle of a drain: what was sent is answered or told, and what was let go is counted.
+//! Tests that aborting a drain accounts for evictions in flight and for pods that are already evicted.
 
 use super::Driven;
 use crate::stage::Stage;
@@ -8,7 +8,8 @@ use pitstop::engine::journal;
 use pitstop::sim::api::faults::{Effect, Matching, Rule};
 use std::time::Duration;
 
-/// A cluster whose second worker opens once the pods are on the first; each pod takes its time to stop.
+/// A cluster whose pods all start on the first worker and terminate slowly. The second worker is uncordoned after they
+/// are scheduled.
 const SLOW_STOPS: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n[[node]]\nname = \"worker-2\"\ncordoned = true\n\
     [[event]]\nat = \"1ms\"\naction = { do = \"uncordon\", node = \"worker-2\" }\n\
     [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 12\nstop = \"20s\"\n";

@@ -1,5 +1,5 @@
-//! The way to another cluster: what can be looked at is, the rest waits for the word of whoever does it, also in a run that goes on by
-//! itself, and the removal for the old cluster's name, after its date.
+//! Tests for migrating to another cluster. Automated checks run on their own, manual steps need confirmation even in
+//! automatic mode, and removing the old cluster requires its name and the end of the retention period.
 
 use crate::stage::Stage;
 use pitstop::backend::clock::now;
@@ -11,7 +11,7 @@ use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, StepState};
 use pitstop::engine::{PlanInput, journal, plan, start};
 use std::time::Duration;
 
-// programs run here, in their own time
+// This test spawns real processes, so the clock is not paused.
 #[tokio::test]
 async fn each_part_of_a_move_is_confirmed_and_kept() {
     let mut stage = Stage::new("default");

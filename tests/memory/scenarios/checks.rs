@@ -1,4 +1,4 @@
-//! `pitstop check` against clusters with planted offenders: it names these objects, and no others.
+//! Tests that `pitstop check` reports exactly the objects that a scenario makes unhealthy.
 
 use crate::stage::Stage;
 use pitstop::domain::finding::findings;
@@ -6,7 +6,7 @@ use pitstop::domain::gate::{Gate, Verdict};
 use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
 use std::time::Duration;
 
-/// A check after some time of the cluster's life: the findings as `Kind title`, and every gate.
+/// Lets the cluster run for `after`, then returns the sorted findings as `Kind title` and all evaluated checks.
 async fn check(stage: &Stage, after: Duration) -> (Vec<String>, Vec<Gate>) {
     tokio::time::sleep(after).await;
     let scene = GateInput::read(&stage.backends, None, ReadingPurpose::Check).await;
@@ -25,7 +25,7 @@ fn on_paused_clock(work: impl Future<Output = ()>) {
     runtime.expect("a runtime").block_on(work);
 }
 
-/// The findings of a scenario must be exactly these, and nothing may be untold.
+/// Asserts that the scenario produces exactly the `expected` findings and that no check has an unknown verdict.
 fn finds(scenario: &str, after_secs: u64, expected: &[&str]) {
     on_paused_clock(async {
         let stage = Stage::new(scenario);
@@ -85,7 +85,7 @@ fn an_ailing_cluster_is_named_object_by_object() {
     ];
     on_paused_clock(async {
         let stage = Stage::new("ailing");
-        // worker-4 is back for the third time, and has been Ready for a while
+        // By now worker-4 has recovered for the third time and has been Ready for a while.
         let (named, gates) = check(&stage, Duration::from_secs(290)).await;
         let generic: Vec<String> = named
             .iter()
@@ -117,7 +117,7 @@ fn members_with_alarms_learners_and_silent_ones_are_named() {
     for faults in ["corrupt = true", "stopped = true", "lag = 6000"] {
         finds(&with(faults), 60, &["EtcdMember cp-3"]);
     }
-    // two voters are left, of which none may be lost
+    // Only two voters remain, so the cluster tolerates no failure.
     finds(&with("learner = true"), 60, &["EtcdCluster etcd", "EtcdMember cp-3"]);
 }
 
@@ -136,7 +136,7 @@ fn marks_of_other_tools_are_locks_and_old_ones_are_none() {
     }
     let over = "annotations = { \"machineconfiguration.openshift.io/state\" = \"Done\" }\n\
                 labels = { \"plan.upgrade.cattle.io/k3s\" = \"0123\" }";
-    // both say that a node is to be serviced some day
+    // Both annotations only mean that the node is due for maintenance at some point.
     let wanted = "annotations = { \"weave.works/kured-reboot-in-progress\" = \"2026-11-20T03:04:05Z\", \
                   \"kops.k8s.io/needs-update\" = \"\" }";
     for mark in [over, wanted] {

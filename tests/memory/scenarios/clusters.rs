@@ -1,7 +1,7 @@
-//! Small clusters of every kind: what is forecast of a drain is what comes of it.
+//! Property test that checks drain predictions against real drains on small random clusters.
 //!
-//! Owners, budgets, crashing pods, room, taints, cordons and volumes are chosen at random; the real drain runs on the
-//! simulated cluster, which counts budgets and places pods by arithmetic of its own.
+//! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its own
+//! implementation of PDB accounting and scheduling.
 
 use crate::stage::{self, Stage, follow};
 use crate::story::Story;
@@ -20,13 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::time::Duration;
 
-/// Clusters by default; `PROPTEST_CASES` asks for more.
+/// The default number of clusters. Override it with `PROPTEST_CASES`.
 const CASES: u32 = 24;
 
-/// How often two nodes are drained in one run.
+/// The probability that a run drains two nodes.
 const BOTH: f64 = 0.25;
 
-/// One workload, `app-N` in the namespace `a`.
+/// A workload named `app-N` in namespace `a`.
 #[derive(Debug, Clone)]
 struct Load {
     kind: &'static str,
@@ -35,14 +35,15 @@ struct Load {
     spread: bool,
     cpu: Option<&'static str>,
     local: bool,
-    /// The field, what it asks for, and whether pods that are not Ready may always go.
+    /// The PDB's field name, its value, and whether unhealthy pods may always be evicted.
     budget: Option<(&'static str, &'static str, bool)>,
+    /// Whether a second PDB selects the same pods.
     overlap: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Small {
-    /// CPU of each worker, and whether it is cordoned or tainted.
+    /// Each worker's CPU capacity, whether it is cordoned, and whether it is tainted.
     workers: Vec<(&'static str, bool, bool)>,
     loads: Vec<Load>,
     both: bool,
@@ -76,7 +77,7 @@ fn small() -> impl Strategy<Value = Small> {
     let workers = prop::collection::vec(worker, 1..=3);
     (workers, prop::collection::vec(load(), 1..=3), prop::bool::weighted(BOTH)).prop_map(
         |(mut workers, loads, both)| {
-            // the one to be drained takes pods at the start
+            // The node to drain starts out schedulable.
             workers.insert(0, ("8", false, false));
             Small { workers, loads, both }
         },
@@ -129,7 +130,7 @@ impl Small {
     }
 }
 
-/// What is seen of pods: uid to app, node, whether on the way out.
+/// Returns the pods in namespace `a`, keyed by UID.
 fn pods(stage: &Stage) -> BTreeMap<String, Value> {
     let all = stage.sim.store().list(&PODS, Some("a"));
     all.iter()
@@ -137,7 +138,7 @@ fn pods(stage: &Stage) -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// How many pods of each app no node takes.
+/// Returns the number of unscheduled pods per app.
 fn unplaced(pods: &BTreeMap<String, Value>) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for pod in pods.values().filter(|pod| pod["spec"]["nodeName"].as_str().unwrap_or_default().is_empty()) {
@@ -158,7 +159,7 @@ async fn drain(small: &Small) -> Result<(), TestCaseError> {
     let told = forecast(&stage.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
     let before = pods(&stage);
     let view = run(&story, &stage, &request, &facts).await;
-    // the last replacements are created and looked at by the scheduler
+    // Give the last replacement pods time to be created and scheduled.
     tokio::time::sleep(Duration::from_secs(30)).await;
     let after = pods(&stage);
     compare(&told, &view, &before, &after)
@@ -189,12 +190,13 @@ fn compare(
         DrainVerdict::Blocked { .. } => prop_assert!(view.state == RunState::Failed, "{}", why()),
         DrainVerdict::Unclear { .. } => {}
     }
-    // what comes after a node that is not drained is not tried
+    // Nodes after the first blocked one are not attempted.
     let tried = told.nodes.iter().take_while(|node| !node.verdict.is_blocked()).count() + 1;
     if told.nodes.iter().take(tried).any(|node| matches!(node.verdict, DrainVerdict::Unclear { .. })) {
         return Ok(());
     }
-    // on a further node the replacements from the first, whose names nobody knows, stand in the same line
+    // Check only the first node. On later nodes its replacement pods, whose names are unknown, compete for the same
+    // disruptions.
     for pod in told.nodes.iter().take(1).flat_map(|node| &node.pods) {
         let is_there = after.contains_key(pod.pod.uid.as_str());
         match &pod.expectation {
@@ -211,7 +213,7 @@ fn compare(
     compare_places(told, before, after, &why)
 }
 
-/// Apps whose replacements have nowhere to run.
+/// Checks the prediction of unschedulable replacement pods against the actual result.
 fn compare_places(
     told: &DrainForecast,
     before: &BTreeMap<String, Value>,
@@ -225,7 +227,7 @@ fn compare_places(
     };
     let homeless = of(|replacement| matches!(replacement, Replacement::Nowhere { .. }));
     let doubtful = of(|replacement| matches!(replacement, Replacement::Unclear { .. }));
-    // which of several rivals is left without room is a matter of moments: that somebody is, is not
+    // Which of several competing pods stays unschedulable depends on timing, so check only whether any does.
     let all = |pods: &BTreeMap<String, Value>| unplaced(pods).values().sum::<usize>();
     let found_none = all(after) > all(before);
     prop_assert!(!found_none || !homeless.is_empty() || !doubtful.is_empty(), "no place\n{}", why());

@@ -1,4 +1,5 @@
-//! `pitstop check` against healthy clusters in the shape of ten distributions (`tests/checkpoint/distributions`): it has no finding.
+//! Tests that `pitstop check` has no findings on healthy sample clusters of ten distributions
+//! (`tests/memory/distributions`).
 
 use crate::stage::Stage;
 use axum::body::Body;
@@ -10,7 +11,7 @@ use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// When the clusters were looked at: the server's clock stands there.
+/// The time at which the samples are valid. The mock server's clock is fixed to it.
 const DATE: &str = "Fri, 18 Dec 2026 09:00:00 GMT";
 
 const KINDS: [(&str, &str); 5] = [
@@ -26,7 +27,7 @@ fn answer(code: u16, body: &Value) -> Response {
     head.body(Body::from(body.to_string())).expect("an answer")
 }
 
-/// What an API server with these objects says to a GET.
+/// Responds to a GET request like an API server that holds `objects`.
 fn serve(objects: &[Value], path: &str) -> Response {
     match path {
         "/readyz" | "/livez" => return answer(200, &json!("ok")),
@@ -34,7 +35,7 @@ fn serve(objects: &[Value], path: &str) -> Response {
         "/apis" => return answer(200, &json!({"kind": "APIGroupList", "groups": []})),
         _ => {}
     }
-    // api/v1/… or apis/GROUP/VERSION/…
+    // Skip the `api/v1` or `apis/GROUP/VERSION` prefix.
     let from = if path.starts_with("/api/") { 2 } else { 3 };
     let parts: Vec<&str> = path.trim_matches('/').split('/').skip(from).collect();
     let (namespace, rest) = match parts.as_slice() {
@@ -58,7 +59,7 @@ fn serve(objects: &[Value], path: &str) -> Response {
     )
 }
 
-/// The lease that a node's kubelet has just renewed.
+/// Returns a freshly renewed heartbeat Lease for `node`.
 fn beat(node: &Value) -> Value {
     let name = &node["metadata"]["name"];
     json!({
@@ -67,7 +68,7 @@ fn beat(node: &Value) -> Value {
     })
 }
 
-/// The findings, and the gates that could not be told.
+/// Checks the named sample and returns the findings and the names of the checks with an unknown verdict.
 async fn check(name: &str) -> (Vec<String>, Vec<String>) {
     let path = format!("{}/tests/memory/distributions/{name}.json", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).expect("a sample");
@@ -97,7 +98,7 @@ fn healthy_clusters_of_ten_distributions_have_no_findings() {
         {
             let (found, mut untold) = check(name).await;
             assert!(found.is_empty(), "{name}: {found:#?}");
-            // neither etcd nor each API server by its own address is asked here
+            // This test queries neither etcd nor the individual API servers.
             untold.retain(|gate| !matches!(gate.as_str(), "api" | "etcd-quorum" | "etcd-healthy"));
             assert!(untold.is_empty(), "{name}: {untold:?}");
         }

@@ -1,4 +1,4 @@
-//! Cutting a machine's power, and the maintenance lock: real steps on the simulated cluster, without a management controller.
+//! Tests how a power cycle uses the maintenance lock. The real steps run on the simulated cluster, without a BMC.
 
 use crate::stage::{HOLDER, Stage};
 use pitstop::domain::config::Policy;
@@ -66,7 +66,7 @@ fn the_power_of_a_control_plane_is_cut_under_the_lock() {
         let stage = Stage::new("default");
         let view = power_cycle(&stage, "cp-1").await;
         assert!(matches!(ended(&view, StepKind::Lock), Some(Outcome::Done(_))), "{view:#?}");
-        // no controller is configured here: it fails, has changed nothing, and the lock is free again
+        // No BMC is configured, so the step fails without changing anything and the lock is released.
         let Some(Outcome::Failed(report)) = ended(&view, StepKind::Power) else { panic!("{view:#?}") };
         assert!(report.message.contains("no management controller"), "{report}");
         assert!(view.left.is_empty(), "{:?}", view.left);

@@ -1,4 +1,4 @@
-//! The maintenance lock between consoles: real client code on one simulated API server, in memory.
+//! Tests for contention on the maintenance lock, with real clients and one in-memory API server.
 
 use crate::stage::Stage;
 use pitstop::backend::kube::{Cluster, LeaseClaim, LeaseHeld, LeaseRefused};
@@ -43,7 +43,7 @@ fn permit() -> Permit {
 
 type Taken = Result<LeaseHeld, LeaseRefused>;
 
-/// Exactly one has it, the other is told who.
+/// Asserts that exactly one client acquired the lock and that the other's error names the holder.
 async fn one_winner(api: &Cluster, answers: [Taken; 2], round: usize) -> LeaseHeld {
     let row = api.lease_read(NAMESPACE).await.expect("an answer").expect("a holder");
     let mut winner = None;
@@ -73,7 +73,8 @@ async fn a_hundred_races_have_one_winner_each() {
     let permit = permit();
     let mut winners = std::collections::BTreeMap::<String, usize>::new();
     for round in 0..ROUNDS {
-        // who asks first changes, and every other lease is left marked and adopted instead of given back
+        // Vary which client goes first. Every other Lease is left with a failure note and adopted instead of being
+        // released.
         let mut claims = [claim("ann", round), claim("bob", round)];
         let adopts = round % 2 == 1;
         for claim in &mut claims {
@@ -117,7 +118,7 @@ async fn of_two_that_watched_a_frozen_lock_one_takes_it_over() {
     assert!(matches!(lost, Err(LeaseRefused::Held(_))), "{lost:?}");
 }
 
-/// A reboot as another process would start it; it is stopped once it has the lock. What it told, and whether it got there.
+/// Starts a reboot as a separate process would, cancels it once it holds the lock, and returns its final view.
 async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -> RunView {
     backends.settings.state_dir = backends.settings.state_dir.join(holder);
     backends.settings.holder = format!("{holder}@desk");
@@ -138,7 +139,7 @@ async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -
             RunChange::StepEnded { step, outcome: Outcome::Done(_), .. }
                 if known.steps[*step].step.kind == StepKind::Lock =>
             {
-                // it is held long enough for the other one to run into it
+                // Hold the lock long enough for the other run to contend for it.
                 tokio::time::sleep(Duration::from_secs(2)).await;
                 run.cancel.cancel();
             }
@@ -157,8 +158,8 @@ async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -
     view.expect("a run")
 }
 
-/// Two consoles begin a reboot of two control-plane nodes in the same moment: with both past their gates, one gets the lock,
-/// and the other has changed nothing.
+/// Two consoles start rebooting different control-plane nodes at the same time. Even if both pass their checks, only
+/// one acquires the lock and the other changes nothing.
 #[test]
 fn of_two_runs_that_begin_together_one_goes_on() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();

@@ -1,4 +1,4 @@
-//! The shipped roles against what the program really asks for: the simulated API server enforces them.
+//! Tests the shipped RBAC roles against the requests that pitstop makes. The simulated API server enforces the roles.
 
 use crate::stage::Stage;
 use pitstop::domain::config::Policy;
@@ -13,12 +13,13 @@ use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
 use pitstop::engine::{PlanInput, plan, start};
 use std::time::Duration;
 
+/// Runs `future` on a single-threaded runtime with a paused clock.
 pub(super) fn on_paused_clock(work: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     runtime.expect("a runtime").block_on(work);
 }
 
-/// What was refused for want of a right, apart from what was refused on purpose.
+/// Returns the verb and resource of each request that was rejected with 403 Forbidden.
 fn refused(stage: &Stage) -> Vec<String> {
     let lines = stage.sim.tally();
     lines
@@ -28,12 +29,13 @@ fn refused(stage: &Stage) -> Vec<String> {
         .collect()
 }
 
+/// Builds a request for `node`, or for no node if it is empty.
 pub(super) fn request(kind: Kind, node: &str) -> Request {
     let nodes = if node.is_empty() { Vec::new() } else { vec![node.into()] };
     Request::new(kind, nodes)
 }
 
-/// A whole run under the roles.
+/// Executes a run until it finishes, fails or waits for input, and returns that state.
 async fn run(stage: &Stage, kind: Kind, node: &str) -> RunState {
     let facts = PlanInput::read(&stage.backends).await.expect("facts");
     let request = request(kind, node);
@@ -53,7 +55,7 @@ async fn run(stage: &Stage, kind: Kind, node: &str) -> RunState {
     panic!("the run ends with an event")
 }
 
-/// What the console watches, for a while.
+/// Runs the console's watches for 90 seconds.
 async fn observe(stage: &Stage) {
     let cancel = tokio_util::sync::CancellationToken::new();
     let mut seen = pitstop::backend::kube::observe(&stage.backends.cluster, Generation(1), cancel.clone());
@@ -93,7 +95,7 @@ fn a_viewer_sees_everything_and_changes_nothing() {
     });
 }
 
-/// `--read-only` refuses twice: no permit is granted, and the client sends nothing that changes something even with one.
+/// `--read-only` is enforced twice: no permit is granted, and the client rejects writes even with a permit.
 #[test]
 fn read_only_refuses_at_the_ladder_and_at_the_client() {
     on_paused_clock(async {
@@ -105,7 +107,7 @@ fn read_only_refuses_at_the_ladder_and_at_the_client() {
         let policy = Policy { read_only: true, ..Policy::default() };
         let denied = grant(&policy, &request, world, flag()).expect_err("no permit");
         assert!(denied.message.contains("read-only"), "{denied}");
-        // a permit that slipped through changes nothing
+        // Even a wrongly granted permit cannot change anything.
         stage.backends.cluster = stage.backends.cluster.read_only();
         let permit = grant(&Policy::default(), &request, world, flag()).expect("a permit");
         let row = stage.backends.cluster.node(&"worker-1".into()).await.expect("reading is allowed");

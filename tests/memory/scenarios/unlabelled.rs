@@ -1,4 +1,4 @@
-//! A cluster whose control planes bear no label, as a distribution of its own may set them up.
+//! Tests for clusters whose control-plane nodes have no role label, as in some custom distributions.
 
 use super::roles::{on_paused_clock, request};
 use crate::stage::Stage;
@@ -39,7 +39,7 @@ fn control_planes_are_rolled_first_and_one_by_one() {
 fn none_is_rebooted_while_another_is_away() {
     on_paused_clock(async {
         let mut stage = stage();
-        // the members are not to be asked: only the nodes tell
+        // Without etcd access, the decision must rest on the Node objects alone.
         stage.backends.etcd = None;
         let cp_1 =
             stage.sim.machines().iter().find(|machine| machine.name() == "cp-1").expect("a machine").clone();

@@ -1,4 +1,4 @@
-//! A cluster of three control planes and five workers at three in the morning.
+//! Console fixtures for a cluster with three control-plane nodes and five workers.
 
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
@@ -15,9 +15,11 @@ use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::shared::Shared;
 use std::time::Duration;
 
+/// The generation of the first connection.
 pub const FIRST: Generation = Generation(1);
 const DAY: i64 = 86_400;
 
+/// Returns a healthy node. Names that start with `cp-` get the control-plane role.
 pub fn node(name: &str) -> NodeRow {
     let control_plane = name.starts_with("cp-");
     NodeRow {
@@ -62,7 +64,7 @@ fn nodes() -> Vec<NodeRow> {
     vec![node("cp-1"), node("cp-2"), node("cp-3"), node("worker-1"), cordoned, pressed, broken, silent]
 }
 
-/// A Ready pod of a `ReplicaSet`, labelled `app=APP`.
+/// Returns a Ready pod of a ReplicaSet, labelled `app=APP`.
 pub fn pod(namespace: &str, app: &str, number: usize, on: &str) -> PodRow {
     let name = format!("{app}-6d4cf56db6-{}", ["x7k2p", "9sqlm", "tw4zd", "c8v5n", "hj6rb"][number % 5]);
     let uid = format!("{name}-{number}-{on}").into();
@@ -84,7 +86,7 @@ fn pods() -> Vec<PodRow> {
         .iter()
         .flat_map(|(namespace, app, nodes)| {
             nodes.iter().enumerate().map(|(number, on)| {
-                // the node controller takes readiness from the pods of nodes that are not Ready
+                // The node controller marks pods as not ready when their node is not Ready.
                 let ready = !matches!(*on, "worker-4" | "worker-5");
                 PodRow { ready, ..pod(namespace, app, number, on) }
             })
@@ -92,7 +94,8 @@ fn pods() -> Vec<PodRow> {
         .collect()
 }
 
-/// A budget over `app=NAME`: `demand`, then healthy, desired, expected, allowed.
+/// Returns a PDB that selects `app=NAME`. `counts` holds the healthy, desired and expected pods and the allowed
+/// disruptions.
 fn budget(namespace: &str, name: &str, demand: Demand, figures: [i32; 4]) -> BudgetRow {
     let [healthy, desired, expected, allowed] = figures;
     BudgetRow { allowed, ..budget::sample_of(namespace, name, demand, [healthy, desired, expected]) }
@@ -113,7 +116,7 @@ fn budgets() -> Vec<BudgetRow> {
     ]
 }
 
-/// A healthy member on a node; the first one leads.
+/// Returns a healthy etcd member on `node_name`. Member 1 is the leader.
 pub fn member(id: u64, on: &str) -> MemberRow {
     MemberRow {
         id,
@@ -141,7 +144,7 @@ pub fn member(id: u64, on: &str) -> MemberRow {
     }
 }
 
-/// Three healthy members.
+/// Returns an etcd cluster with three healthy members.
 pub fn etcd() -> EtcdView {
     EtcdView {
         at: ago(2),
@@ -152,7 +155,7 @@ pub fn etcd() -> EtcdView {
     }
 }
 
-/// The same after the leadership moved to another member.
+/// Returns the healthy etcd cluster after a leadership transfer to `leader`.
 pub fn etcd_led_by(leader: u64) -> EtcdView {
     let mut view = etcd();
     for status in view.members.iter_mut().filter_map(|member| member.status.as_mut()) {
@@ -165,19 +168,19 @@ fn line(secs: i64, level: Level, origin: Origin, on: &str, text: &str) -> LogLin
     LogLine { at: ago(secs), level, origin, op: None, node: Some(NodeName::from(on)), text: text.to_owned() }
 }
 
-/// A console that has just been started.
+/// Returns the model of a console that has just started.
 pub fn connecting() -> Model {
     Model::new(Setup::default(), (120, 40), NOW)
 }
 
-/// Everything known, all sources alive.
+/// Returns a fully loaded model in which all data sources are live.
 pub fn connected() -> Model {
     let mut model = known();
     send(&mut model, Msg::Tick(NOW));
     model
 }
 
-/// The same, and the clock still stands 15 minutes before [`NOW`].
+/// Returns a fully loaded model whose clock is still 15 minutes before `NOW`.
 pub fn known() -> Model {
     let setup = Setup { policy: Policy::default(), ..Setup::default() };
     let mut model = Model::new(setup, (120, 40), ago(900));
@@ -220,7 +223,8 @@ pub fn known() -> Model {
     model
 }
 
-/// The API went away 37 seconds ago, and with it one etcd member; the rest is of then.
+/// Returns a model in which the API server became unreachable 37 seconds ago, along with one etcd member. The other
+/// data is stale.
 pub fn unreachable() -> Model {
     let mut model = connected();
     let mut view = etcd_led_by(2);
@@ -244,7 +248,7 @@ pub fn unreachable() -> Model {
     model
 }
 
-/// Nothing answers from the start, and the context has a long name.
+/// Returns a model that never connected because its token was rejected. Its context has a long name.
 pub fn refused() -> Model {
     let setup = Setup {
         policy: Policy { read_only: true, protected: vec!["*prod*".to_owned()], context: String::new() },

@@ -1,4 +1,4 @@
-//! Models in realistic states, for tests that look at screens; built through the console's own messages.
+//! Realistic console models for rendering tests, built by sending the console's own messages.
 
 pub mod cluster;
 pub mod others;
@@ -19,19 +19,20 @@ use ratatui::style::{Color, Modifier};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// When the screens are: 2026-11-20 03:12:44 UTC.
+/// The current time in all fixtures: 2026-11-20 03:12:44 UTC.
 pub const NOW: Stamp = Stamp(1_795_144_364_000);
 
-/// So many seconds before [`NOW`].
+/// Returns the time `secs` seconds before `NOW`.
 pub fn ago(secs: i64) -> Stamp {
     Stamp(NOW.0 - secs * 1000)
 }
 
+/// Applies `msg` to the model and returns the resulting effects.
 pub fn send(model: &mut Model, msg: Msg) -> Vec<Effect> {
     update(model, msg)
 }
 
-/// Presses keys, half a second apart, and then lets a second pass.
+/// Presses `keys` half a second apart, then advances the clock by one second.
 pub fn press(model: &mut Model, keys: &[Key]) {
     for key in keys {
         let at = model.now.plus(Duration::from_millis(500));
@@ -41,13 +42,14 @@ pub fn press(model: &mut Model, keys: &[Key]) {
     update(model, Msg::Tick(at));
 }
 
-/// Presses the keys of a text.
+/// Presses the key for each character of `text`.
 pub fn type_text(model: &mut Model, text: &str) {
     press(model, &text.chars().map(Key::char).collect::<Vec<_>>());
 }
 
 pub const ENTER: Key = Key::of(Code::Enter);
 
+/// Renders the model into a buffer of the given size.
 pub fn frame(model: &Model, width: u16, height: u16) -> Buffer {
     let area = Rect::new(0, 0, width, height);
     let mut buffer = Buffer::empty(area);
@@ -55,14 +57,14 @@ pub fn frame(model: &Model, width: u16, height: u16) -> Buffer {
     buffer
 }
 
-/// The same model in other colours or signs.
+/// Returns a copy of the model with a different theme and character set.
 pub fn with_look(model: &Model, theme: Theme, ascii: bool) -> Model {
     let mut model = model.clone();
     model.setup.look = Appearance { theme, ascii };
     model
 }
 
-/// The text of a frame, a line a row, without blanks at the ends.
+/// Returns the text of a frame, one line per row, without trailing whitespace.
 pub fn text(buffer: &Buffer) -> String {
     let mut out = String::new();
     for y in 0..buffer.area.height {
@@ -79,7 +81,7 @@ pub fn text(buffer: &Buffer) -> String {
     out
 }
 
-/// The runs of cells that do not look plain: `row:column fg/bg+modifiers text`.
+/// Lists the styled spans of a frame as `row:column fg/bg modifiers text`.
 pub fn styles(buffer: &Buffer) -> String {
     let mut out = String::new();
     for y in 0..buffer.area.height {

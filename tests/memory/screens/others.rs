@@ -1,5 +1,4 @@
-//! What other runs and missing rights look like: the lock of somebody else, what an earlier run left, keys that are not
-//! allowed, a gate that may be accepted.
+//! Console fixtures for another user's lock, missing permissions and the leftovers of an earlier run.
 
 use super::cluster::{FIRST, connected};
 use super::{ago, send};
@@ -13,7 +12,7 @@ use pitstop::domain::open_change::{OpenChange, OpenState};
 use pitstop::domain::plan::Kind;
 use std::time::Duration;
 
-/// Somebody else holds the maintenance lock, and keeps it alive or not.
+/// Returns a model in which another user holds the maintenance lock. The lock is stale unless `is_alive` is set.
 pub fn locked(is_alive: bool) -> Model {
     let mut model = connected();
     model.known.cluster.lock = Some(LeaseRow {
@@ -30,7 +29,7 @@ pub fn locked(is_alive: bool) -> Model {
     model
 }
 
-/// No rights but to look and to cordon.
+/// Returns a model in which the user lacks permission to evict pods.
 pub fn not_allowed() -> Model {
     let mut model = connected();
     let answer = |right: access::Right| {
@@ -42,7 +41,8 @@ pub fn not_allowed() -> Model {
     model
 }
 
-/// What an earlier run left was looked up: one thing is still so, one was put back by somebody, one cannot be told.
+/// Returns a model with the verified leftovers of an earlier run: one still in effect, one already reverted and one
+/// unknown.
 pub fn left_behind() -> Model {
     let mut model = connected();
     let run = RunId::from("reboot-cp-2-20261120T025901-77aa");

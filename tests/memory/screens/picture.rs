@@ -1,21 +1,22 @@
-//! A frame as an SVG picture: one `<text>` for each run of equal cells, stretched to its columns.
+//! Renders frames as SVG. Each span of identically styled cells becomes a `<text>` element that is stretched to its
+//! columns.
 
 use ratatui::buffer::Buffer;
 use ratatui::style::{Color, Modifier};
 use std::fmt::Write as _;
 
-/// Size of a cell in units of the picture.
+/// The width and height of a cell, in SVG units.
 const CELL: (u16, u16) = (9, 19);
-/// Blank around the screen, and the height of the bar above it.
+/// The padding around the screen, in SVG units.
 const MARGIN: u16 = 18;
 const BAR: u16 = 30;
 const PAPER: &str = "#12161c";
 const INK: &str = "#d3d7de";
 
-/// So many seconds each screen of a film is shown.
+/// How long each frame of an animation is shown, in seconds.
 const STAY: usize = 4;
 
-/// The pictures of several screens of one size, one after the other, again and again. Where nothing moves, the first one stays.
+/// Renders equally sized frames as a looping animation. Viewers without animation support show the first frame.
 pub fn film(screens: &[Buffer]) -> String {
     let area = screens.first().expect("a screen").area;
     let (wide, tall) = (area.width * CELL.0 + 2 * MARGIN, area.height * CELL.1 + MARGIN + BAR + 10);
@@ -66,7 +67,7 @@ fn same(buffer: &Buffer, a: u16, b: u16, y: u16) -> bool {
     (a.fg, a.bg, a.modifier) == (b.fg, b.bg, b.modifier)
 }
 
-/// Paper and ink of a run of cells.
+/// Writes the background and text of one span of cells.
 fn run(out: &mut String, buffer: &Buffer, (start, end, y): (u16, u16, u16), text: &str) {
     let cell = &buffer[(start, y)];
     let (mut ink, mut paper) = (colour(cell.fg, INK), colour(cell.bg, PAPER));
@@ -83,7 +84,7 @@ fn run(out: &mut String, buffer: &Buffer, (start, end, y): (u16, u16, u16), text
         )
         .unwrap();
     }
-    // pieces between wide gaps stand for themselves: blanks in a picture are not of equal width everywhere
+    // Position the text after each wide gap separately, because the width of a space varies between SVG renderers.
     let mut at = 0;
     for piece in text.split_inclusive("  ") {
         let shown = piece.trim();
@@ -109,7 +110,7 @@ fn columns(text: &str) -> u16 {
     u16::try_from(unicode_width::UnicodeWidthStr::width(text)).unwrap()
 }
 
-/// A colour of the 256-colour cube as `#rrggbb`.
+/// Converts an indexed color to `#rrggbb`. Returns `default` for other colors and for the first 16 indices.
 fn colour(colour: Color, default: &str) -> String {
     let Color::Indexed(index) = colour else { return default.to_owned() };
     let (red, green, blue) = match index {

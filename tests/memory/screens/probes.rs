@@ -1,4 +1,4 @@
-//! A run with probes beside it: one of them held it up.
+//! Console fixtures for a run with probes, including one that pauses the run.
 
 use super::runs::{rebooting, tell};
 use super::{NOW, ago};
@@ -35,7 +35,7 @@ fn reading(name: &str, target: &str, at: i64, p95_ms: u64, failed: u32) -> Probe
     }
 }
 
-/// The node is away, and the shop does not answer.
+/// Returns a model in which the node is rebooting and the `shop` probe is failing.
 pub fn alarmed() -> Model {
     let mut model = rebooting();
     for at in (1..40_i64).rev() {
@@ -52,7 +52,7 @@ pub fn alarmed() -> Model {
     model
 }
 
-/// A gate that is not passed names who is to blame, and what is known of it.
+/// Returns a model with a failed check that lists the offending pod with its last event and log line.
 pub fn offenders() -> Model {
     let mut model = rebooting();
     let pod = Offender::new("Pod", "kube-proxy-x2m4q", "is not Ready (CrashLoopBackOff, 7 restarts)")
@@ -72,7 +72,7 @@ pub fn offenders() -> Model {
     model
 }
 
-/// It ended well, and the probes say so.
+/// Returns a model of a finished run whose probe results match the baseline.
 pub fn compared() -> Model {
     let mut model = super::runs::finished();
     let words = "as the baseline: 1204 asked, 0 failed, p50 22 ms, p95 41 ms, p99 80 ms; baseline of 100: 0 failed, \

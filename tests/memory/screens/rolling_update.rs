@@ -1,4 +1,4 @@
-//! Rolling updates in several states, on a cluster of three control planes and 47 workers.
+//! Console fixtures for rolling updates on a cluster with three control-plane nodes and 47 workers.
 
 use super::cluster::{FIRST, node, pod};
 use super::{NOW, ago, send};
@@ -13,7 +13,7 @@ use pitstop::domain::selector::Selector;
 use pitstop::domain::time::Stamp;
 use std::collections::BTreeMap;
 
-/// A roll as it is played; its own clock goes from 40 minutes before [`NOW`] on.
+/// Builds a model by simulating a rolling update. Its clock starts 40 minutes before `NOW`.
 struct Play {
     model: Model,
     at: i64,
@@ -25,7 +25,7 @@ fn nodes() -> Vec<NodeRow> {
     names.map(|name| node(&name)).collect()
 }
 
-/// `shop/web`: needs 3 of its pods.
+/// Returns the PDB `shop/web`, which requires three healthy pods.
 fn budget(healthy: i32) -> BudgetRow {
     BudgetRow {
         key: BudgetKey { namespace: "shop".to_owned().into(), name: "web".to_owned().into() },
@@ -102,7 +102,7 @@ impl Play {
         });
     }
 
-    /// The pods of an app leave a node.
+    /// Removes up to `limit` pods of `app` from the node.
     fn evict(&mut self, name: &str, app: &str, most: usize) {
         let of = |row: &&PodRow| {
             let is_app = row.labels.get("app").is_some_and(|label| label == app);
@@ -114,6 +114,7 @@ impl Play {
         send(&mut self.model, Msg::Seen(FIRST, Observation::Pods(gone)));
     }
 
+    /// Simulates a full node update: cordon, drain, reboot into the new version and uncordon.
     fn turn(&mut self, name: &str) {
         self.cordon(name);
         self.pass(4);
@@ -133,7 +134,7 @@ impl Play {
         self.change(name, |row, _| (row.cordoned, row.cordon) = (false, None));
     }
 
-    /// Until [`NOW`], with the focus on the roll.
+    /// Advances the clock to `NOW`, focuses the rolling update pane and returns the model.
     fn end(mut self) -> Model {
         self.pass(self.at);
         super::type_text(&mut self.model, "6");
@@ -141,7 +142,8 @@ impl Play {
     }
 }
 
-/// After the control planes and two workers, with a third away and a fourth draining.
+/// Returns an update that has finished the control plane and two workers. A third worker is down and a fourth is
+/// draining.
 pub fn moving() -> Model {
     let mut play = Play::new();
     play.pass(1860);
@@ -158,7 +160,7 @@ pub fn moving() -> Model {
     play.end()
 }
 
-/// A budget has blocked the fourth worker for 14 minutes.
+/// Returns an update in which a PDB has blocked the drain of worker-4 for 14 minutes.
 pub fn stuck() -> Model {
     let mut play = Play::new();
     play.pass(850);
@@ -172,7 +174,7 @@ pub fn stuck() -> Model {
     play.end()
 }
 
-/// The same, seen from the other panes.
+/// Returns the stuck update as announced while another pane has focus.
 pub fn announced() -> Model {
     let mut model = stuck();
     model.watch.is_called = true;
@@ -180,7 +182,7 @@ pub fn announced() -> Model {
     model
 }
 
-/// Two control planes of three, and then nobody has looked for long: the roll is given up.
+/// Returns an update that was abandoned after two of the three control-plane nodes.
 pub fn stopped() -> Model {
     let mut play = Play::new();
     play.turn("cp-1");
@@ -189,6 +191,7 @@ pub fn stopped() -> Model {
     play.end()
 }
 
+/// Returns a cluster with no update in progress.
 pub fn idle() -> Model {
     Play::new().end()
 }

@@ -1,4 +1,4 @@
-//! Runs in several states, as their events tell them.
+//! Console fixtures for runs in various states, built from run events.
 
 use super::cluster::{FIRST, etcd_led_by, known};
 use super::{NOW, ago, send};
@@ -22,7 +22,7 @@ fn run_id() -> RunId {
     RunId::from("reboot-cp-1-20261120T030731-9f3a")
 }
 
-/// Kind, what it does, the command, gates, undo.
+/// A step's kind, description, command, checks and undo action.
 type Row = (StepKind, &'static str, &'static str, &'static [&'static str], Option<&'static str>);
 
 const STEPS: [Row; 16] = [
@@ -152,11 +152,12 @@ fn step(row: &Row) -> Step {
     }
 }
 
+/// Sends an event of the fixture run to the model.
 pub fn tell(model: &mut Model, at: Stamp, change: RunChange) {
     send(model, Msg::Run(RunEvent { op: OP, run: run_id(), at, change }));
 }
 
-/// How the steps before the drain end.
+/// The duration in milliseconds and the outcome message of each step.
 const ENDINGS: [(u64, &str); 16] = [
     (1_840, "12 gates passed"),
     (38, "held by anna@bastion-2"),
@@ -176,7 +177,7 @@ const ENDINGS: [(u64, &str); 16] = [
     (41, "given back"),
 ];
 
-/// The gates that a step reads.
+/// Returns a passed check with the given name.
 fn gate(name: &str) -> Gate {
     let (asks, evidence) = match name {
         "nodes-ready" => ("every other control-plane node is Ready", "cp-2 and cp-3 are Ready"),
@@ -192,7 +193,7 @@ fn gate(name: &str) -> Gate {
     Gate::new(name, asks, Verdict::Passed, evidence, ago(6))
 }
 
-/// Begins the run and ends its first `done` steps; the cluster moves along.
+/// Starts the run and completes its first `done` steps, updating the cluster state to match.
 fn advanced(done: usize) -> Model {
     let mut model = known();
     let spent: u64 = ENDINGS[..done].iter().map(|(took, _)| took + 4_000).sum();
@@ -217,7 +218,7 @@ fn advanced(done: usize) -> Model {
     model
 }
 
-/// What the cluster looks like after a step.
+/// Updates the cluster state to reflect a completed step.
 fn moved_along(model: &mut Model, kind: StepKind) {
     let cordon = CordonNote {
         run: Some(run_id()),
@@ -267,7 +268,7 @@ fn state(model: &mut Model, state: RunState, automatic: bool) {
     tell(model, ago(12), RunChange::State { state, automatic });
 }
 
-/// Six steps done, the drain waits for its confirmation.
+/// Returns a run that has completed six steps and awaits confirmation of the drain.
 pub fn waiting() -> Model {
     let mut model = advanced(6);
     for name in STEPS[6].3 {
@@ -277,7 +278,7 @@ pub fn waiting() -> Model {
     model
 }
 
-/// Nine steps done, the reboot waits for its confirmation.
+/// Returns a run that has completed nine steps and awaits confirmation of the reboot.
 pub fn before_reboot() -> Model {
     let mut model = advanced(9);
     for name in STEPS[9].3 {
@@ -287,7 +288,7 @@ pub fn before_reboot() -> Model {
     model
 }
 
-/// The drain is under way, two pods are blocked by a budget.
+/// Returns a run whose drain is in progress, with two pods blocked by PDBs.
 pub fn draining() -> Model {
     let mut model = advanced(6);
     state(&mut model, RunState::Running, true);
@@ -314,6 +315,7 @@ pub fn draining() -> Model {
     model
 }
 
+/// Returns a run that is waiting for the node to come back from its reboot.
 pub fn rebooting() -> Model {
     let mut model = advanced(11);
     state(&mut model, RunState::Running, false);
@@ -327,7 +329,7 @@ pub fn rebooting() -> Model {
     model
 }
 
-/// The gates before the reboot did not pass.
+/// Returns a run whose checks failed before the reboot.
 pub fn failed() -> Model {
     let mut model = advanced(8);
     state(&mut model, RunState::Running, false);
@@ -361,7 +363,7 @@ pub fn failed() -> Model {
     model
 }
 
-/// Before the reboot a gate did not pass that the engineer may accept.
+/// Returns a run that failed before the reboot on a check that the user may override.
 pub fn acceptable() -> Model {
     let mut model = advanced(8);
     state(&mut model, RunState::Running, false);
@@ -381,7 +383,7 @@ pub fn acceptable() -> Model {
     model
 }
 
-/// Two workers are drained in one run, the second one now; nothing waits for the person.
+/// Returns a run that drains two workers and is working on the second. No confirmation is pending.
 pub fn several() -> Model {
     let mut model = super::cluster::connected();
     let nodes: Vec<NodeName> = ["worker-1", "worker-3"].map(NodeName::from).to_vec();
@@ -405,6 +407,7 @@ pub fn several() -> Model {
     model
 }
 
+/// Returns a run that completed successfully.
 pub fn finished() -> Model {
     let mut model = advanced(16);
     tell(
@@ -415,7 +418,7 @@ pub fn finished() -> Model {
     model
 }
 
-/// Stopped in the drain; the first step of the undo waits for its confirmation.
+/// Returns a run that was aborted during the drain and awaits confirmation of its first undo step.
 pub fn undo_waits() -> Model {
     let mut model = draining();
     tell(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
@@ -425,7 +428,7 @@ pub fn undo_waits() -> Model {
     model
 }
 
-/// Stopped in the drain; two undo steps are appended.
+/// Returns a run that was aborted during the drain and has completed its two undo steps.
 pub fn undoing() -> Model {
     let mut model = draining();
     tell(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });

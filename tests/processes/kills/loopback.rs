@@ -1,11 +1,11 @@
-//! A simulated cluster leads to nobody else's host: in a network of its own, with a way out that counts what takes it, a whole
-//! reboot and a look without the cluster's own configuration send nothing there.
+//! Tests that using a simulated cluster never contacts another host. In an isolated network namespace, neither a full
+//! reboot nor commands run without the cluster's own config file send a packet over the default route.
 
 use crate::served::pitstop;
 use std::process::Command;
 
-/// Both processes in one network namespace; a packet sent on purpose at the end, to the far end of its own wire, shows that the
-/// way out counts.
+/// Runs both processes in one network namespace. A final packet to the other end of the namespace's veth pair proves
+/// that the packet counter works.
 const SCRIPT: &str = r#"
 set -e
 ip link set lo up

@@ -1,12 +1,12 @@
-//! A replacement whose process is killed right before and right after each thing that it removes or makes: nothing is removed
-//! twice, and the run comes to its end.
+//! Crash recovery test for node replacement. The process is killed immediately before and after each removal or
+//! creation. Nothing may be removed twice, and the run must complete.
 
 use super::{Stage, is_killed};
 use crate::served::Served;
 use serde_json::Value;
 use std::time::Duration;
 
-/// What cannot be taken back, in its order.
+/// The irreversible changes, in order.
 const CHANGES: [&str; 3] = ["remove the etcd member", "delete the Node object", "make a new machine"];
 
 #[test]
@@ -28,13 +28,13 @@ fn a_replacement_that_is_killed_removes_nothing_twice() {
             assert_eq!(death, None, "it ended before it was killed: {said}");
             break;
         } else {
-            // what became of a command is asked once
+            // A command with an unknown result fails the run once.
             assert!(said.contains("its result is unknown"), "{said}");
             refused += 1;
         }
         let run = stage.journal().file_stem().expect("a name").to_string_lossy().into_owned();
         args = vec!["runs".to_owned(), "resume".to_owned(), run];
-        // a machine that was made takes a moment to join
+        // A new machine takes a moment to join.
         std::thread::sleep(Duration::from_secs(2));
     }
     assert_eq!(

@@ -1,4 +1,4 @@
-//! A snapshot of the size that real clusters have, against etcd's own tools and a real restore.
+//! Tests a production-sized snapshot against etcd's own tools and a real restore.
 
 use super::members::{Members, healthy};
 use crate::ports::free_port;
@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// A member started on restored data; ends with the test.
+/// An etcd process running on restored data. It is killed on drop.
 struct Restored(Child);
 
 impl Drop for Restored {
@@ -63,7 +63,7 @@ async fn two_hundred_megabytes_are_snapshotted_and_restored() {
     assert_eq!(got.trim(), "200", "keys in the restored etcd");
 }
 
-/// Restores as a cluster of one, starts it, and counts the keys.
+/// Restores `file` as a single-member cluster and starts it. Returns the member and its key count.
 fn start_restored(members: &Members, file: &Path) -> (Restored, String) {
     let data = members.path("restored");
     let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));

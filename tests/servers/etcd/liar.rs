@@ -1,4 +1,4 @@
-//! A member that answers like etcd and sends spoilt snapshots.
+//! A mock etcd member that can send corrupt snapshots.
 
 use futures::stream::{self, BoxStream};
 use pitstop::backend::dial::{Dialer, Stream};
@@ -19,19 +19,19 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// What is wrong with the snapshot.
+/// The fault to inject into the snapshot stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
     None,
     FlippedByte,
-    /// Ends early, as if all had been sent.
+    /// The stream ends early without an error.
     CutStream,
-    /// Ends early with an error.
+    /// The stream ends early with an error.
     BrokenStream,
     NoDigest,
     WrongSize,
     NotADatabase,
-    /// Stops in the middle and says nothing more.
+    /// The stream stalls after its first message.
     Hanging,
 }
 
@@ -42,7 +42,7 @@ fn header() -> ResponseHeader {
     ResponseHeader { cluster_id: 0xabc, member_id: ID, revision: 9, raft_term: 2 }
 }
 
-/// Serves one such member in memory.
+/// Serves a mock member in memory and returns a client for it.
 pub async fn serve(lie: Lie) -> Etcd {
     let (sender, receiver) = mpsc::channel::<DuplexStream>(4);
     let incoming = ReceiverStream::new(receiver).map(Ok::<_, std::io::Error>);

@@ -1,4 +1,4 @@
-//! Real etcd members with mutual TLS on loopback, in processes that end with their owner.
+//! Runs real etcd members with mutual TLS on loopback. Their processes are killed on drop.
 
 use crate::ports::free_port;
 use pitstop::backend::dial::Dialer;
@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// One member: its process and its ports.
+/// The process and ports of one etcd member.
 pub struct Member {
     pub name: String,
     pub client: u16,
@@ -22,29 +22,30 @@ pub struct Member {
     process: Option<Child>,
 }
 
-/// What has not come to be by then will not, however busy the machine is.
+/// How long to wait for a condition. Generous enough for a heavily loaded machine.
 const LIMIT: Duration = Duration::from_mins(2);
 
-/// A cluster of members and what a client needs to talk to them.
+/// A running etcd cluster and the certificates needed to connect to it.
 pub struct Members {
     pub dir: tempfile::TempDir,
     pub all: Vec<Member>,
     flags: Vec<String>,
 }
 
+/// Writes a certificate and its key to `NAME.crt` and `NAME.key` in `dir`.
 pub fn write_pair(dir: &Path, name: &str, pair: &Pair) {
     std::fs::write(dir.join(format!("{name}.crt")), &pair.cert).expect("write");
     std::fs::write(dir.join(format!("{name}.key")), &pair.key).expect("write");
 }
 
-/// A client's certificate of an authority.
+/// Issues a client certificate.
 pub fn client_of(authority: &Authority) -> Pair {
     let subject =
         Subject { common_name: "pitstop", organization: None, names: &[], server: false, client: true };
     authority.issue(&subject).expect("certificate")
 }
 
-/// A server's certificate for this machine's loopback.
+/// Issues a server certificate for the loopback interface.
 pub fn server_of(authority: &Authority) -> Pair {
     let names = ["127.0.0.1".to_owned(), "localhost".to_owned()];
     let subject =
@@ -53,11 +54,12 @@ pub fn server_of(authority: &Authority) -> Pair {
 }
 
 impl Members {
-    /// Starts `count` members, `cp-1` to `cp-N`, and waits until all are healthy and one leads.
+    /// Starts `count` members, `cp-1` to `cp-N`, and waits until all are healthy and a leader is elected.
     pub async fn start(count: usize) -> Self {
         Self::start_with(count, &[]).await
     }
 
+    /// Starts a cluster like `start`, passing extra `flags` to each member.
     pub async fn start_with(count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("directory");
         let authority = Authority::generate("etcd-ca").expect("authority");
@@ -84,6 +86,7 @@ impl Members {
         members
     }
 
+    /// Returns the value for etcd's `--initial-cluster` flag.
     pub fn initial_cluster(&self) -> String {
         let peers: Vec<String> = self
             .all
@@ -93,7 +96,7 @@ impl Members {
         peers.join(",")
     }
 
-    /// Starts the process of a member.
+    /// Starts the process of the member at `index`.
     pub fn launch(&mut self, index: usize, initial: &str, state: &str) {
         let dir = self.dir.path().to_owned();
         let member = &mut self.all[index];
@@ -130,6 +133,7 @@ impl Members {
         }));
     }
 
+    /// Registers another member without starting it.
     pub fn add(&mut self, name: &str, client: u16, peer: u16) {
         let health = free_port();
         self.all.push(Member { name: name.to_owned(), client, peer, health, process: None });
@@ -142,7 +146,7 @@ impl Members {
         assert!(sent.success(), "kill {signal}");
     }
 
-    /// Stops a member and waits until its process has ended.
+    /// Stops a member and waits for its process to exit.
     pub fn stop(&mut self, index: usize) {
         self.signal(index, "-TERM");
         let ended = self.all[index].process.take().map(|mut process| process.wait());
@@ -168,6 +172,7 @@ impl Members {
         self.dir.path().join(name)
     }
 
+    /// Returns options for connecting directly to all members.
     pub fn options(&self) -> EtcdOptions {
         let endpoint =
             |member: &Member| (NodeName(member.name.clone().into()), format!("127.0.0.1:{}", member.client));
@@ -182,10 +187,12 @@ impl Members {
         }
     }
 
+    /// Returns an etcd backend that connects to this cluster.
     pub fn etcd(&self) -> Etcd {
         Etcd::new(self.options(), Dialer::tcp(), None)
     }
 
+    /// Returns an `etcdctl` command configured for the member at `index`.
     pub fn client(&self, index: usize) -> Command {
         let mut command = Command::new("etcdctl");
         command
@@ -197,7 +204,7 @@ impl Members {
         command
     }
 
-    /// Puts a value that is too long for a command line; whether etcd took it.
+    /// Writes a value through stdin, so it can exceed the command-line limit. Returns whether the write succeeded.
     pub fn put(&self, index: usize, key: &str, value: &[u8]) -> bool {
         let mut child = self
             .client(index)
@@ -211,7 +218,7 @@ impl Members {
         child.wait().expect("ended").success()
     }
 
-    /// Fills the store with so many values of 1 MiB, no two alike.
+    /// Writes `count` distinct values of 1 MiB each.
     pub fn fill(&self, count: usize) {
         let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
         for number in 0..count {
@@ -227,7 +234,7 @@ impl Members {
         }
     }
 
-    /// Runs etcd's own client against a member.
+    /// Runs `etcdctl` against a member and returns its output. Panics if it fails.
     pub fn etcdctl(&self, index: usize, arguments: &[&str]) -> String {
         let output = self.client(index).args(arguments).output().unwrap_or_else(|error| {
             panic!("etcdctl cannot be started ({error}): tests/run installs what the tests need")
@@ -237,7 +244,8 @@ impl Members {
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// Judges a snapshot file (`status`), or restores it (`restore`), with etcd's own tool: etcdutl since 3.5.
+    /// Runs a `snapshot` subcommand such as `status` or `restore` with `etcdutl` (etcd 3.5 and later), falling back to
+    /// `etcdctl`.
     pub fn snapshot_file(&self, arguments: &[&str]) -> String {
         let arguments = [&["snapshot"], arguments].concat();
         let Ok(output) = Command::new("etcdutl").args(&arguments).output() else {
@@ -248,6 +256,7 @@ impl Members {
         String::from_utf8(output.stdout).expect("text")
     }
 
+    /// Polls the cluster until `predicate` holds and returns that view. Panics with the members' logs on timeout.
     pub async fn until(&self, etcd: &Etcd, holds: impl Fn(&EtcdView) -> bool) -> EtcdView {
         let mut last = String::new();
         let end = Instant::now() + LIMIT;
@@ -285,6 +294,7 @@ impl Drop for Members {
     }
 }
 
+/// Returns the number of healthy members.
 pub fn healthy(view: &EtcdView) -> usize {
     view.members.iter().filter(|member| member.health.is_healthy()).count()
 }

@@ -1,5 +1,5 @@
-//! Whole reboots of a control-plane node on the simulated cluster, in real time, with real etcd members beneath it that live and
-//! die with their machines: the gates before, the leadership moved away, and the gates after.
+//! Tests complete control-plane reboots in real time, with real etcd members that stop and start with their simulated
+//! machines. Covers the checks before the reboot, the leadership transfer and the checks afterwards.
 
 use super::members::{Members, healthy};
 use crate::ended::{all, ended, to_its_end};
@@ -16,11 +16,11 @@ use pitstop::sim::pace::Pace;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// In which state a member comes back with its machine.
+/// The state in which a member restarts with its machine.
 #[derive(Clone, Copy)]
 enum Comes {
     Whole,
-    /// With an empty data directory, as another member of the same name.
+    /// With an empty data directory, as a new member of the same name.
     Anew,
 }
 
@@ -28,7 +28,7 @@ fn stage(members: &Members) -> Stage {
     paced(members, "[size]\ncontrol_planes = 3\nworkers = 2\n").0
 }
 
-/// A simulated cluster with real members beneath it, and the way to the simulated ones that they stand for.
+/// Returns a simulated cluster backed by real etcd members, and a client for the simulated members that they replace.
 pub fn paced(members: &Members, scenario: &str) -> (Stage, Etcd) {
     let mut stage = Stage::paced(scenario, None, Pace::new(20.0));
     let simulated = stage.backends.etcd.replace(members.etcd()).expect("a way to etcd");
@@ -50,14 +50,14 @@ async fn reboot(stage: &Stage, node: &str) -> RunView {
     to_its_end(run).await
 }
 
-/// What a step's gate rested on.
+/// Returns the verdict and evidence of a step's check.
 pub fn evidence(view: &RunView, kind: StepKind, gate: &str) -> String {
     let step = view.steps.iter().find(|step| step.step.kind == kind).expect("a step");
     let found = step.gates.iter().find(|found| found.name == gate).expect("a gate");
     format!("{:?}: {}", found.verdict, found.evidence)
 }
 
-/// Lets the member of a machine go and come with its power.
+/// Stops and starts a machine's etcd member as the machine powers off and on.
 async fn follow(members: Arc<Mutex<Members>>, machine: Machine, comes: Comes) {
     let mut power = machine.power();
     let mut was_on = true;
@@ -85,7 +85,7 @@ fn take_away(members: &mut Members, name: &str, comes: Comes) {
         let id = line.split(',').next().expect("its id");
         members.etcdctl(other, &["member", "remove", id]);
         let peer = format!("--peer-urls=https://127.0.0.1:{}", members.all[index].peer);
-        // etcd takes no new member before the others have been connected for 5 s
+        // etcd rejects a new member until the others have been connected for 5 seconds.
         let add = || members.client(other).args(["member", "add", name, &peer]).output();
         let is_added = (0..40).any(|_| {
             std::thread::sleep(Duration::from_millis(500));
@@ -156,7 +156,7 @@ async fn with_another_member_stopped_nothing_is_touched_and_with_its_own_it_may_
     assert_eq!(view.state, RunState::Failed);
     assert!(view.left.is_empty(), "{:?}", view.left);
 
-    // it comes back with the machine's reboot
+    // The member starts again when its machine reboots.
     let machine = stage.sim.machine("cp-3").expect("a machine").clone();
     let starting = tokio::spawn(async move {
         let mut power = machine.power();

@@ -1,5 +1,5 @@
-//! A member that is lost for good, with real etcd: removed by its id through another one, never while it answers or is needed,
-//! and a whole replacement in which a fresh member takes its place.
+//! Tests replacing a permanently lost member of a real etcd cluster. It is removed by ID through another member, but
+//! never while it responds or is needed for quorum, and a new member takes its place.
 
 use super::members::{Members, healthy};
 use super::reboot::{evidence, paced};
@@ -20,12 +20,12 @@ async fn id_of(etcd: &Etcd, node: &NodeName) -> u64 {
     etcd.look().await.expect("view").on_node(node).expect("a member").id
 }
 
-/// Adds a member as `kubeadm join` does, with an empty data directory, and starts it.
+/// Adds a member with an empty data directory, as `kubeadm join` does, and starts it.
 fn join_anew(members: &mut Members, name: &str) {
     let index = members.index_of(name);
     let peer = format!("--peer-urls=https://127.0.0.1:{}", members.all[index].peer);
     let add = || members.client(0).args(["member", "add", name, &peer]).output();
-    // etcd takes no new member before the others have been connected for 5 s
+    // etcd rejects a new member until the others have been connected for 5 seconds.
     let is_added = (0..40).any(|_| {
         let output = add();
         std::thread::sleep(Duration::from_millis(300));
@@ -90,7 +90,7 @@ async fn a_fresh_member_takes_the_place_of_one_that_is_lost() {
     let run = start(stage.backends.clone(), plan(&request, &facts), permit.clone(), OpId(1), true);
     let run = tokio::spawn(to_its_end(run));
 
-    // the operator's part, once the old node is gone
+    // Act as the operator once the old Node is deleted.
     while stage.sim.store().get(&NODES, "", "cp-2").is_some() && !run.is_finished() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -1,5 +1,5 @@
-//! The hour for which snapshots exist: two of three members are gone for good, and the API with them. A snapshot is taken of the one
-//! that is left, and the way back is followed as it is printed.
+//! Disaster recovery test in which two of three etcd members are lost, and the API server with them. It snapshots the
+//! surviving member and runs the printed restore procedure verbatim.
 
 use super::members::{Members, healthy};
 use super::reboot::paced;
@@ -20,7 +20,7 @@ use std::process::Command;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// etcd as a service of its hosts, with the first member's files.
+/// Returns the location of an etcd that runs as a host service, with the first member's files.
 fn place(members: &Members) -> EtcdLocation {
     let path = |name: &str| members.path(name).display().to_string();
     EtcdLocation {
@@ -50,7 +50,8 @@ async fn snapshot(backends: &Backends) -> String {
     ended(&view, StepKind::Backup)
 }
 
-/// Stands for the ways to `cp-1`, which is this machine; every other host is dead. What is no part of etcd does nothing.
+/// Installs stub commands and returns a `PATH` that finds them first. `cp-1` maps to this machine, other hosts are
+/// unreachable, and commands unrelated to etcd do nothing.
 fn hosts(members: &Members) -> String {
     let dir = members.path("bin");
     std::fs::create_dir(&dir).expect("a directory");
@@ -83,7 +84,7 @@ async fn two_of_three_members_are_lost_and_the_printed_way_brings_the_data_back(
     let etcd = backends.etcd.clone().expect("etcd");
     etcd.set_place(Discovery::Found(place(&members)));
 
-    // the API is away, etcd is whole
+    // The API server is unavailable, but etcd is healthy.
     stage.sim.faults().set_connection(Connection::Hanging);
     let taken = snapshot(&backends).await;
     assert!(taken.contains("verified snapshot of cp-"), "{taken}");
@@ -92,7 +93,7 @@ async fn two_of_three_members_are_lost_and_the_printed_way_brings_the_data_back(
     assert!(recipe.notes[0].contains("restore nothing"), "{recipe:?}");
     require_quorum_lost(&backends).await.expect_err("etcd has quorum");
 
-    // two members are gone for good; what was written after the snapshot is on the last one only
+    // Two members are lost. Data written after the snapshot exists only on the survivor.
     members.etcdctl(0, &["put", "/registry/pods/last", "kept"]);
     members.until(&etcd, |view| view.members.iter().all(|member| member.lag == Some(0))).await;
     members.stop(1);
@@ -113,7 +114,7 @@ async fn two_of_three_members_are_lost_and_the_printed_way_brings_the_data_back(
     let (joining, parts) = recipe.parts.split_last().expect("parts");
     assert!(joining.lines.iter().any(|line| line.contains("member add cp-2")), "{joining:?}");
     for line in parts.iter().flat_map(|part| &part.lines) {
-        // the service itself is played here
+        // Emulate the service manager.
         if line.contains("systemctl stop etcd") {
             members.stop(0);
         }

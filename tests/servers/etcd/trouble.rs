@@ -1,4 +1,4 @@
-//! Clusters in trouble, and what is denied there.
+//! Tests for degraded etcd clusters and the operations that are denied on them.
 
 use super::members::{Members, healthy};
 use super::reboot::paced;
@@ -15,7 +15,7 @@ use pitstop::domain::report::{FailureKind, Report};
 use pitstop::engine::upgrade_plan;
 use std::time::Duration;
 
-/// What the ladder says to the reboot of a node.
+/// Returns the confirmation that rebooting `node` requires, or the reason why it is denied.
 fn asked(view: &EtcdView, node: &str) -> Result<ConfirmLevel, Report> {
     let rows = ["cp-1", "cp-2", "cp-3"].map(|name| rows::node(name, "127.0.0.1"));
     let mut cluster = ClusterState::of_nodes(rows);
@@ -57,7 +57,7 @@ async fn a_full_database_denies_the_reboot_and_says_why() {
     let denied = asked(&view, "cp-2").expect_err("denied");
     assert!(denied.message.contains("rebooting cp-2 is denied: etcd has an alarm NOSPACE"), "{denied}");
     assert!(denied.message.contains("pitstop defrag"), "{denied}");
-    // a snapshot is what is needed now
+    // Snapshots must still work, since this is when one is needed.
     let dir = members.path("snapshots");
     let permit = rows::permit(Kind::Snapshot, &[]);
     let cancel = tokio_util::sync::CancellationToken::new();
@@ -65,14 +65,14 @@ async fn a_full_database_denies_the_reboot_and_says_why() {
     assert!(file.meta.has_quorum, "{file:?}");
 }
 
-/// What the databases of all members say that is not so by the list of members.
+/// Returns, for each member, how the member list in its database differs from the live one.
 async fn untrue(etcd: &Etcd) -> Vec<Vec<String>> {
     let view = etcd.look().await.expect("view");
     let stored = etcd.stored_members(&view, Duration::from_secs(20)).await;
     stored.into_iter().map(|stored| stored.expect("read").differences(&view.members)).collect()
 }
 
-/// What the plan of an upgrade from 1.33 to 1.34 says of these members.
+/// Returns the etcd check from the plan for an upgrade from 1.33 to 1.34.
 async fn gate(members: &Members) -> Gate {
     let (stage, _) =
         paced(members, "[cluster]\nversion = \"v1.33.4\"\n[size]\ncontrol_planes = 3\nworkers = 1\n");
@@ -94,7 +94,7 @@ async fn the_databases_tell_whether_removed_members_would_come_back() {
     assert_eq!(untrue(&etcd).await, vec![Vec::<String>::new(); 2]);
     assert_eq!(gate(&members).await.verdict, Verdict::Passed, "however old this etcd is");
 
-    // restored from a snapshot, etcd 3.4 keeps the members of before
+    // After a snapshot restore, etcd 3.4 keeps the previous members in its database.
     let snapshot = members.path("two.db").display().to_string();
     members.etcdctl(0, &["snapshot", "save", &snapshot]);
     members.stop(1);

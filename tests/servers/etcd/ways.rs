@@ -1,4 +1,5 @@
-//! Other ways to real members: a program's input and output, health ports without a certificate, two clusters.
+//! Tests other access methods with real etcd members: a proxy command, health ports without a client certificate, and
+//! two clusters at once.
 
 use super::members::{Members, healthy};
 use crate::rows;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tokio_util::sync::CancellationToken;
 
-/// What `nc HOST PORT` does, in bash.
+/// A bash equivalent of `nc HOST PORT`.
 const CONNECT: &str = "exec 3<>/dev/tcp/$1/$2 || exit 1\ncat <&3 &\ncat >&3\nkill $! 2>/dev/null\n";
 
 fn script(dir: &Path, name: &str, text: &str) -> Vec<String> {
@@ -92,7 +93,7 @@ async fn health_ports_fill_the_pane_without_a_certificate() {
         assert!(told.db_size > 0 && told.applied > 0 && told.quota == Some(2 << 30), "{told:?}");
         assert_eq!(told.revision, known.revision);
     }
-    // good as it looks, nothing follows from it for the quorum
+    // Health ports give no information about quorum, even if all members are healthy.
     assert!(view.quorum().is_none() && view.leader().is_none());
     assert!(view.unseen.as_ref().is_some_and(|words| words.contains("no certificate")), "{:?}", view.unseen);
     assert_eq!(view.words().as_deref(), Some("etcd: 3 answer, quorum unknown"));
@@ -113,7 +114,7 @@ async fn health_ports_fill_the_pane_without_a_certificate() {
     assert!(!why.is_empty());
 }
 
-/// The pods of kops' two clusters.
+/// Returns the etcd-manager pods of the two etcd clusters that kops runs.
 fn managed() -> Vec<ControlPod> {
     let pod = |what: &str, node: &str| ControlPod {
         namespace: "kube-system".to_owned(),
@@ -128,12 +129,12 @@ fn managed() -> Vec<ControlPod> {
     on("main").into_iter().chain(on("events")).collect()
 }
 
-/// Three nodes, each with an address of its own.
+/// Returns three nodes with distinct addresses.
 fn addressed() -> Vec<NodeRow> {
     (1..=3).map(|n| rows::node(&format!("cp-{n}"), &format!("10.0.0.{n}"))).collect()
 }
 
-/// A network in which these addresses lead to ports of this machine.
+/// Returns a dialer that maps the given addresses to loopback ports.
 fn network(ports: BTreeMap<String, u16>) -> Dialer {
     Dialer::new(move |address| {
         let port = ports.get(&address).copied();
@@ -145,7 +146,7 @@ fn network(ports: BTreeMap<String, u16>) -> Dialer {
     })
 }
 
-/// What a client has that knows nothing but the files of some members.
+/// Returns a client that has only certificates configured and discovers its endpoints.
 fn located(options: EtcdOptions, ports: BTreeMap<String, u16>) -> Etcd {
     let options = EtcdOptions { access: Access::Direct, endpoints: BTreeMap::new(), ..options };
     let (nodes, etcd) = (addressed(), Etcd::new(options, network(ports), None));
@@ -162,7 +163,7 @@ async fn a_second_cluster_that_refuses_is_unknown_and_not_good() {
         ports.insert(format!("10.0.0.{n}:4001"), first.client);
         ports.insert(format!("10.0.0.{n}:4002"), second.client);
     }
-    // both authorities are trusted, and each cluster accepts the clients of its own only
+    // The client trusts both CAs, but each cluster accepts only its own client certificates.
     let read = |members: &Members| std::fs::read_to_string(members.path("ca.crt")).expect("a file");
     let both = main.path("both.crt");
     std::fs::write(&both, read(&main) + &read(&events)).expect("written");
@@ -177,7 +178,7 @@ async fn a_second_cluster_that_refuses_is_unknown_and_not_good() {
 #[tokio::test]
 async fn both_clusters_of_kops_are_looked_at() {
     let mut members = Members::start(3).await;
-    // the same members twice over: as different as two clusters are to who looks at them
+    // The same members serve as both clusters, which makes no difference to the client.
     let ports = (1..=3)
         .flat_map(|n| [4001, 4002].map(|port| (format!("10.0.0.{n}:{port}"), members.all[n - 1].client)))
         .collect();

@@ -1,4 +1,4 @@
-//! `ipmi_sim` of `OpenIPMI`: a BMC with one machine that is off.
+//! Runs OpenIPMI's `ipmi_sim` as a BMC for one machine that is initially off.
 
 use crate::ports::free_port;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// The password of the user `ipmiusr`.
 pub const PASSWORD: &str = "PLANTED-good";
 
-/// A simulator, in a process that ends with its owner.
+/// A running `ipmi_sim` process. It is killed on drop.
 pub struct Simulator {
     pub dir: tempfile::TempDir,
     pub port: u16,
@@ -17,7 +17,7 @@ pub struct Simulator {
     process: Child,
 }
 
-/// Whether a program is there; said loudly when it is not.
+/// Returns whether `program` is installed, and prints a notice if it is not.
 #[expect(clippy::print_stderr, reason = "who runs the tests is to see what was not run")]
 fn is_installed(program: &str) -> bool {
     let looked = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
@@ -29,7 +29,7 @@ fn is_installed(program: &str) -> bool {
 }
 
 impl Simulator {
-    /// `None` = it is not installed (`tests/run` installs it); said loudly.
+    /// Starts the simulator. Prints a notice and returns `None` if it is not installed (`tests/run` installs it).
     pub fn start() -> Option<Self> {
         for program in ["ipmi_sim", "ipmitool"] {
             if !is_installed(program) {
@@ -42,7 +42,7 @@ impl Simulator {
         let power = dir.path().join("power");
         write("power", "0");
         let script = dir.path().join("chassis");
-        // ipmi_sim asks: `get power`, `set power 1`
+        // ipmi_sim calls this script with arguments such as `get power` or `set power 1`.
         let text = format!(
             "#!/bin/sh\nshift\nverb=$1; shift\nwhile [ $# -gt 0 ]; do\n  case \"$verb $1\" in\n    'get power') echo \"power:$(cat {0})\"; shift ;;\n    \
              'set power') echo \"$2\" > {0}; shift 2 ;;\n    'set boot') echo \"$2\" > {0}.boot; shift 2 ;;\n    'set '*) shift 2 ;;\n    *) echo \"$1:0\"; shift ;;\n  esac\ndone\n",
@@ -66,7 +66,7 @@ impl Simulator {
             "sim.emu",
             "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nsel_enable 0x20 1000 0x0a\nmc_enable 0x20\n",
         );
-        // the simulator never tells its cipher suites, for which ipmitool would wait some seconds each time
+        // The simulator never lists its cipher suites. Pin one, or ipmitool waits several seconds on each call.
         let program = dir.path().join("ipmitool");
         std::fs::write(&program, "#!/bin/sh\nexec ipmitool -C 3 \"$@\"\n").expect("write");
         make_executable(&program);
@@ -88,7 +88,7 @@ impl Simulator {
         Some(sim)
     }
 
-    /// What the machine was told to boot from.
+    /// Returns the boot device that was last set.
     pub fn next_boot(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("power.boot")).unwrap_or_default()
     }

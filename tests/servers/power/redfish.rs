@@ -1,4 +1,4 @@
-//! A Redfish service over TLS: one system, basic login and sessions, and the ways of some vendors.
+//! A mock Redfish service over TLS, with one system, basic and session authentication, and some vendor quirks.
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -18,16 +18,18 @@ use tokio_rustls::TlsAcceptor;
 /// The password of the user `ops`.
 pub const PASSWORD: &str = "PLANTED-good";
 
-/// How a controller differs from others.
+/// Vendor-specific behavior of a BMC.
 #[derive(Clone, Copy, Default)]
 pub struct Ways {
-    /// Every path has to end with a slash; others are redirected, to the name that the controller gives itself.
+    /// Whether paths without a trailing slash are redirected, using the BMC's own host name.
     pub wants_slash: bool,
-    /// Where the allowed kinds of reset stand: in the action, in a description of its own, or nowhere.
+    /// Where the BMC advertises its allowed reset types.
     pub tells: Tells,
+    /// The reset types that the BMC accepts.
     pub kinds: &'static [&'static str],
 }
 
+/// The location of the allowed reset types: in the action, in a separate `ActionInfo` resource, or nowhere.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Tells {
     #[default]
@@ -47,7 +49,7 @@ struct World {
 
 type Shared = Arc<Mutex<World>>;
 
-/// A service on loopback; ends with its owner.
+/// A mock Redfish server on loopback. It stops on drop.
 pub struct Server {
     pub dir: tempfile::TempDir,
     pub port: u16,
@@ -201,14 +203,17 @@ impl Server {
         self.world.lock().expect("lock").power = power.to_owned();
     }
 
+    /// Returns the resets and boot overrides received so far.
     pub fn resets(&self) -> Vec<String> {
         self.world.lock().expect("lock").resets.clone()
     }
 
+    /// Returns the number of open sessions.
     pub fn sessions(&self) -> usize {
         self.world.lock().expect("lock").sessions
     }
 
+    /// Returns the number of requests received so far.
     pub fn requests(&self) -> usize {
         self.world.lock().expect("lock").requests
     }

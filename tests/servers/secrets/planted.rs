@@ -1,4 +1,4 @@
-//! A place where everything that gives access is known by heart, so that it can be looked for afterwards.
+//! A test environment in which every credential is a known value, so that output can be searched for it.
 
 use crate::power::{COMMON, redfish};
 use crate::served::{Served, pitstop};
@@ -23,10 +23,11 @@ const REFRESH: &str = "planted-refresh-token";
 const CLIENT: &str = "planted-client-secret";
 const AZURE: &str = "planted-azure-account-key";
 
-/// A simulated cluster with a store, a proxy, a webhook and a management controller around it.
+/// A simulated cluster with an object store, a proxy, a webhook and a BMC.
 pub struct Site {
     pub served: Served,
     pub bmc: redfish::Server,
+    /// The request bodies that the webhook has received.
     pub posted: Arc<Mutex<Vec<String>>>,
     environment: Vec<(String, String)>,
     secrets: Vec<String>,
@@ -93,12 +94,12 @@ impl Site {
         Self { served, bmc, posted, environment, secrets }
     }
 
-    /// What every command gets.
+    /// Returns the environment variables for every command.
     pub fn environment(&self) -> &[(String, String)] {
         &self.environment
     }
 
-    /// The binary, with everything planted around it, as talkative as it can be.
+    /// Returns a pitstop command with all credentials configured and trace logging enabled.
     pub fn command(&self, [kubeconfig, config]: [&str; 2]) -> Command {
         let mut command = pitstop(self.served.home());
         command.arg("--kubeconfig").arg(self.served.sim().join(kubeconfig));
@@ -108,7 +109,7 @@ impl Site {
         command
     }
 
-    /// The first secret that stands in a text.
+    /// Returns the first secret that occurs in `bytes`.
     pub fn leak(&self, bytes: &[u8]) -> Option<&str> {
         self.secrets
             .iter()
@@ -121,7 +122,7 @@ impl Site {
     }
 }
 
-/// What was planted word by word, plain and as headers carry it.
+/// Returns the constant secrets, both as plain text and base64-encoded as in HTTP headers.
 fn words() -> Vec<String> {
     let plain = [
         PASSPHRASE,
@@ -148,14 +149,14 @@ fn words() -> Vec<String> {
     words
 }
 
-/// Every file below a directory.
+/// Lists all files under `dir` recursively.
 pub fn files(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let paths = entries.map(|entry| entry.expect("entry").path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
-/// Every line of key material under a directory, and the values of a kubeconfig that give access.
+/// Collects every line of key material under `sim`, and the credentials in kubeconfig files.
 fn key_lines(sim: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for path in files(sim) {
@@ -177,7 +178,8 @@ fn key_lines(sim: &Path) -> Vec<String> {
     found
 }
 
-/// Makes the kubeconfig ask a program for the credentials that stood in it.
+/// Moves the kubeconfig's credentials into an exec plugin. Also writes a kubeconfig whose plugin prints truncated
+/// output.
 fn exec_plugin(sim: &Path) {
     let path = sim.join("kubeconfig");
     let text = std::fs::read_to_string(&path).expect("read");

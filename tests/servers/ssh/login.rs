@@ -1,4 +1,5 @@
-//! Logging in with what needs more than a plain key: a passphrase, a certificate; and hosts that show certificates.
+//! Tests SSH authentication with encrypted keys and user certificates, and the verification of host keys and host
+//! certificates.
 
 use super::server::{Agent, Server, generate, must, public};
 use super::{node, whoami};
@@ -56,7 +57,7 @@ async fn an_encrypted_key_asks_for_its_passphrase_once_and_never_tells_it() {
     assert!(!log.contains(PLANTED));
 }
 
-/// Signs a key with the authority at `ca`.
+/// Signs `public_key` with the CA key at `ca`.
 fn sign(ca: &Path, public_key: &Path, principal: &str, more: &[&str]) {
     let (ca, file) = (ca.display().to_string(), public_key.display().to_string());
     let base = ["-q", "-s", &ca, "-I", "a certificate", "-n", principal];
@@ -87,13 +88,13 @@ async fn user_certificates_log_in_from_files_and_from_an_agent() {
             ..server.options()
         };
         assert_eq!(whoami(by_agent).await.expect("by the agent"), server.user, "{kind}");
-        // elsewhere than beside the key, it has to be named
+        // A certificate that is not next to its key must be configured explicitly.
         let moved = dir.path().join(format!("{kind}.moved"));
         std::fs::rename(dir.path().join(format!("{kind}-cert.pub")), &moved).expect("move");
         whoami(with(Vec::new())).await.expect_err("nobody names it");
         assert_eq!(whoami(with(vec![moved])).await.expect("named"), server.user);
     }
-    // made out to somebody else
+    // A certificate issued for another principal is rejected.
     let key = generate(dir.path(), "foreign", "ed25519", "");
     sign(&ca, &key.with_extension("pub"), "somebody-else", &[]);
     let options = SshOptions { identity_files: vec![key], ..server.options() };
@@ -101,7 +102,7 @@ async fn user_certificates_log_in_from_files_and_from_an_agent() {
     assert!(error.to_string().contains("with certificate \"a certificate\": refused"), "{error}");
 }
 
-/// Who signs, for which name, with what else, what is recorded, and what comes of it.
+/// The signing CA, the principal, extra `ssh-keygen` arguments, the `known_hosts` contents and the expected result.
 type Case<'a> = (&'a Path, &'a str, &'a [&'a str], String, Result<(), &'a str>);
 
 #[tokio::test]
@@ -113,7 +114,7 @@ async fn host_certificates_are_held_against_the_recorded_authority() {
     let server = Server::start(&format!("HostCertificate {}", certificate.display()));
     let host_key = server.path("host_ed25519.pub");
     let name = format!("[127.0.0.1]:{}", server.port);
-    // sshd reads its certificate when it starts
+    // sshd reads its certificate only at startup.
     let certify = |server: &mut Server, by: &Path, principal: &str, more: &[&str]| {
         sign(by, &host_key, principal, &[&["-h"][..], more].concat());
         std::fs::rename(server.path("host_ed25519-cert.pub"), &certificate).expect("certificate");
@@ -176,7 +177,7 @@ async fn an_unknown_host_is_asked_about_and_recorded_in_our_own_file_only() {
     );
     assert_eq!((text, theirs.len()), (format!("{} {}\n", host.name, host.key), 0));
 
-    // a changed key is refused, and there is nothing to answer
+    // A changed key is rejected without a prompt.
     std::fs::write(&record, format!("{} {}\n", host.name, public(&server.path("good")))).expect("write");
     let hosts = Hosts::new(options, Dialer::tcp());
     let error = hosts.run(&node(), &["true"]).await.expect_err("changed");

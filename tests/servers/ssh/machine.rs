@@ -1,6 +1,8 @@
-//! A simulated machine behind a real SSH server: sshd lives and dies with the machine's power, and what is asked over SSH is
-//! answered by real programs. Only boot id, machine id, sudoers and `systemctl` are the test's own, mounted over the machine's
-//! in a namespace of each command; without the right to mount they are put into the command's words instead.
+//! A simulated machine behind a real SSH server. sshd stops and starts with the machine's power, and real programs
+//! handle the commands.
+//!
+//! Only the boot ID, machine ID, sudoers and `systemctl` are faked, by bind mounts in a per-command namespace. Without
+//! permission to mount, the command line is rewritten to use the fakes instead.
 
 use super::server::Server;
 use super::sudo::can_mount;
@@ -12,16 +14,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// What `systemctl reboot` does before the machine goes.
+/// How `systemctl reboot` behaves before the machine goes down.
 #[derive(Clone, Copy)]
 pub enum Answer {
-    /// It ends with status 0 at once.
+    /// The command exits 0 immediately.
     Accepts,
-    /// It is still there when sshd is stopped: no status comes.
+    /// The command is still running when sshd stops, so there is no exit status.
     IsCut,
 }
 
-/// The machine's host as SSH shows it.
+/// The SSH endpoint of a simulated machine.
 pub struct Host {
     pub hosts: Hosts,
     root: PathBuf,
@@ -46,7 +48,7 @@ impl Host {
         Self { hosts: Hosts::new(options, Dialer::tcp()), root, following }
     }
 
-    /// Everything that asked for a reboot, word for word.
+    /// Returns the exact command line of every reboot request.
     pub fn reboots_asked(&self) -> Vec<String> {
         let asked = std::fs::read_to_string(self.root.join("asked")).unwrap_or_default();
         asked
@@ -57,7 +59,7 @@ impl Host {
     }
 }
 
-/// The files of the machine, and the scripts that answer.
+/// Writes the machine's fake files and the scripts that handle SSH commands.
 fn lay_out(root: &Path, machine: &Machine, answer: Answer) {
     let write = |name: &str, text: &str, mode: u32| {
         let path = root.join(name);
@@ -100,7 +102,7 @@ fn lay_out(root: &Path, machine: &Machine, answer: Answer) {
     );
 }
 
-/// Lets the machine reboot when its `systemctl` was told to, and sshd be there when the machine is on.
+/// Reboots the machine when its fake `systemctl` is called, and keeps sshd running only while the machine is on.
 async fn follow(mut server: Server, machine: Machine, root: PathBuf) {
     let mut power = machine.power();
     let (mut begun, mut was_on) = (0, true);

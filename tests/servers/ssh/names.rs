@@ -1,4 +1,5 @@
-//! A node's host is found as `ssh NODE` finds it, and by each of its addresses; what servers in the field do is borne.
+//! Tests that a node's host is resolved as `ssh NODE` would resolve it, and by each of its addresses. Also covers
+//! quirks of real-world servers.
 
 use super::server::{Server, public, run};
 use pitstop::backend::dial::Dialer;
@@ -8,7 +9,7 @@ use pitstop::domain::host::HostQuestion;
 use pitstop::domain::node::NodeRow;
 use std::time::Duration;
 
-/// Nothing listens there.
+/// A loopback address on which nothing listens.
 const NOWHERE: &str = "127.0.0.9";
 
 fn node(name: &str, addresses: &[&str]) -> NodeRow {
@@ -84,7 +85,7 @@ async fn another_machine_of_the_same_name_is_not_taken_for_the_node() {
     node.machine_id = "fedcba9876543210".to_owned();
     let error = ask(options(&server, "Host *"), &node).await.expect_err("another machine");
     assert!(error.kind.is_passing() && !error.to_string().contains("0123"), "{error}");
-    // by its own address it is as it was
+    // A host reached by the node's own address is accepted regardless of its machine ID.
     node.addresses.push("127.0.0.1".to_owned());
     ask(options(&server, "Host *"), &node).await.expect("by its address");
 }
@@ -137,7 +138,7 @@ async fn one_question_stays_of_several_ways_to_a_host_and_a_changed_key_leaves_n
     let node = node("localhost", &["127.0.0.1"]);
     for (known, asked) in [
         (String::new(), 1),
-        // a host of another cluster has that name
+        // A host in another cluster has the same name.
         (format!("[localhost]:{} {other}\n", server.port), 1),
         (format!("[127.0.0.1]:{} {other}\n", server.port), 0),
     ] {
@@ -154,7 +155,7 @@ async fn one_question_stays_of_several_ways_to_a_host_and_a_changed_key_leaves_n
     }
 }
 
-/// Again and again: whether a session is free yet when the next question comes is a matter of microseconds.
+/// Runs many rounds, because whether a session is free in time for the next command depends on microseconds.
 #[tokio::test]
 async fn a_server_that_gives_few_sessions_answers_all_that_is_asked_at_once() {
     for most in [1, 2] {

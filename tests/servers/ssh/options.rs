@@ -1,5 +1,5 @@
-//! Options of ssh_config that decide whom one trusts and with which key one logs in: each case is held against `ssh` itself, with the
-//! same configuration.
+//! Tests the `ssh_config` options that control host trust and key selection. Each case is compared with `ssh` itself,
+//! using the same configuration.
 
 use super::server::{Agent, Server, generate, must, public, run};
 use super::{node, whoami};
@@ -12,7 +12,7 @@ use pitstop::domain::report::FailureKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// A server and the operator's ssh_config for it.
+/// An SSH server and the user's `ssh_config` for it.
 struct Bench {
     server: Server,
     config: PathBuf,
@@ -25,7 +25,7 @@ impl Bench {
         Self { server, config }
     }
 
-    /// Writes the configuration: these lines, and what every case needs.
+    /// Writes a configuration that consists of `lines` followed by the common settings.
     fn configure(&self, lines: &str) {
         let usual = format!(
             "Host *\n  User {}\n  Port {}\n  IdentitiesOnly yes\n  IdentityAgent none\n  IdentityFile {}\n  \
@@ -42,7 +42,7 @@ impl Bench {
         self.server.path(name).display().to_string()
     }
 
-    /// Whether `ssh` logs in.
+    /// Returns whether `ssh` can log in.
     fn does_ssh(&self) -> bool {
         let config = self.config.display().to_string();
         let options = ["-oBatchMode=yes", "-oStrictHostKeyChecking=yes", "-oUpdateHostKeys=no"];
@@ -57,7 +57,7 @@ impl Bench {
         }
     }
 
-    /// Logs in as `ssh` does with this configuration, or fails as it does.
+    /// Logs in with the given configuration and asserts that `ssh` succeeds or fails likewise.
     async fn agrees(&self, lines: &str) -> Result<String, Error> {
         self.configure(lines);
         let answer = whoami(self.options()).await;
@@ -82,7 +82,7 @@ async fn an_alias_is_looked_for_whatever_the_port() {
     hosts.run(&node(), &["true"]).await.expect_err("changed");
     assert_eq!(*hosts.questions().borrow(), Vec::<HostQuestion>::new(), "there is nothing to answer");
 
-    // a new one is recorded so that ssh finds it too
+    // A new key is recorded in a form that `ssh` finds too.
     bench.server.know("");
     let hosts = Hosts::new(bench.options(), Dialer::tcp());
     hosts.run(&node(), &["true"]).await.expect_err("unknown");
@@ -155,7 +155,7 @@ async fn a_program_may_know_hosts() {
 #[tokio::test]
 async fn a_program_may_be_the_connection() {
     let bench = Bench::new();
-    // ssh ends the program by a hangup: what was said last must still reach the server, or it waits for more
+    // ssh stops the proxy with SIGHUP. Its last bytes must still reach the server, which otherwise keeps waiting.
     let tunnel =
         format!("trap : HUP\nexec 3<>/dev/tcp/127.0.0.1/{}\ncat <&3 &\ncat >&3\nkill $!", bench.server.port);
     let program = bench.server.path("tunnel");
@@ -182,7 +182,7 @@ fn script(path: &Path, text: &str) -> String {
 async fn a_public_key_picks_one_of_an_agents() {
     let bench = Bench::new();
     let agent = Agent::start(bench.server.dir.path());
-    // more than a server lets one try: only the right one may be offered
+    // Load more keys than the server allows attempts, so that only the right one may be offered.
     for number in 0..7 {
         agent.add(&generate(bench.server.dir.path(), &format!("other{number}"), "ed25519", ""));
     }
@@ -197,7 +197,7 @@ async fn a_public_key_picks_one_of_an_agents() {
             bench.path(file)
         )
     };
-    // the first file counts; the usual one would log in too
+    // Only the first identity file is under test. Remove the default key, which would also log in.
     std::fs::remove_file(bench.server.path("good")).expect("remove");
     std::fs::remove_file(bench.server.path("good.pub")).expect("remove");
     bench.agrees(&with("work.pub", "")).await.expect("its public half");

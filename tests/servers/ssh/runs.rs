@@ -1,5 +1,5 @@
-//! Whole runs on the simulated cluster, in real time, with one node's host behind a real SSH server: a reboot that cuts the
-//! connection, a host that keeps its boot, a host that does not come back.
+//! Tests complete reboots on the simulated cluster in real time, with one node behind a real SSH server. Covers a
+//! reboot that drops the connection, a host that keeps its boot ID and a host that never returns.
 
 use super::machine::{Answer, Host};
 use crate::ended::{all, ended, to_its_end};
@@ -23,7 +23,7 @@ const NODE: &str = "worker-1";
 const ASKED_ONCE: [&str; 1] = ["sudo -n /usr/bin/systemctl reboot"];
 const SMALL: &str = "[size]\ncontrol_planes = 3\nworkers = 2\n";
 
-/// A cluster, and the host of its node `worker-1`.
+/// A simulated cluster and the SSH host of its node `worker-1`.
 struct Site {
     stage: Stage,
     machine: Machine,
@@ -33,7 +33,7 @@ struct Site {
 impl Site {
     fn new(outcome: RebootOutcome, answer: Answer) -> Self {
         let mut stage = Stage::paced(SMALL, None, Pace::new(20.0));
-        // given up soon is only what never comes
+        // Use the short timeout only for events that never happen.
         let (soon, late) = (Duration::from_secs(5), Duration::from_mins(2));
         let machine = stage.sim.machine(NODE).expect("a machine").clone();
         machine.set_reboot_outcome(outcome);
@@ -44,7 +44,7 @@ impl Site {
             verify_interval: Duration::from_millis(300),
             etcd_sample_interval: Duration::from_millis(100),
             poll: Duration::from_millis(50),
-            // three times as long where nothing says that it goes down
+            // This timeout is tripled if the host shows no sign of shutting down.
             gone: if outcome == RebootOutcome::Ignored { soon / 3 } else { late },
             back: if outcome == RebootOutcome::Normal { late } else { soon },
             ..Timing::default()
@@ -74,7 +74,7 @@ impl Site {
         grant_for(permit_for, &Policy::default(), &request(), world, given).expect("a permit")
     }
 
-    /// The journal, once the run's task has let go of it.
+    /// Returns the journal once the run's task has released it.
     async fn record(&self) -> Record {
         loop {
             let record = journal::find(&self.stage.backends.settings.state_dir, None).expect("a journal");
@@ -90,7 +90,7 @@ impl Site {
         node["spec"]["unschedulable"] == json!(true)
     }
 
-    /// What the maintenance lock says of whoever left it; empty = nobody holds it.
+    /// Returns the maintenance Lease as JSON, or an empty string if it has no holder.
     fn lock(&self) -> String {
         let lease = self.stage.sim.store().get(&LEASES, "kube-system", "pitstop");
         lease
@@ -137,7 +137,7 @@ async fn a_host_that_keeps_its_boot_is_reported_and_not_asked_again() {
         said(&view, step, words);
         assert_eq!(site.host.reboots_asked(), ASKED_ONCE, "{outcome:?}");
         assert!(site.is_cordoned() && site.lock().contains("failed at"), "{outcome:?}: {}", site.lock());
-        // nor when the run is taken up again
+        // Resuming the run does not request another reboot either.
         let view = site.go_on().await;
         assert_eq!(view.state, RunState::Failed, "{outcome:?}: {}", all(&view));
         said(&view, step, words);

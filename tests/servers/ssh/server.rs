@@ -1,4 +1,4 @@
-//! A real OpenSSH server on loopback with keys of its own, in a process that ends with its owner.
+//! Runs a real OpenSSH server on loopback with generated keys. The process is killed on drop.
 
 use crate::ports::free_port;
 use pitstop::backend::dial::Dialer;
@@ -10,7 +10,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A server, its keys and a client's keys.
+/// A running sshd with its host keys and client keys.
 pub struct Server {
     pub dir: tempfile::TempDir,
     pub port: u16,
@@ -22,9 +22,10 @@ fn missing(program: &str, error: &std::io::Error) -> ! {
     panic!("{program} cannot be started ({error}): tests/run installs what the tests need")
 }
 
-/// How long a program may take, and whatever it started that holds its output.
+/// How long to wait for a program, including any child processes that keep its output open.
 const PATIENCE: Duration = Duration::from_mins(2);
 
+/// Runs a program and returns its output. Panics if it cannot start or times out.
 pub fn run(program: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null());
@@ -35,14 +36,14 @@ pub fn run(program: &str, arguments: &[&str]) -> Output {
     output.unwrap_or_else(|error| missing(program, &error))
 }
 
-/// Runs a program that must succeed and returns what it printed.
+/// Runs a program and returns its stdout. Panics if it fails.
 pub fn must(program: &str, arguments: &[&str]) -> String {
     let output = run(program, arguments);
     assert!(output.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Makes a key pair and returns the private key's path.
+/// Generates a key pair and returns the path of the private key.
 pub fn generate(dir: &Path, name: &str, kind: &str, passphrase: &str) -> PathBuf {
     let path = dir.join(name);
     let bits = if kind == "rsa" { "2048" } else { "256" };
@@ -51,19 +52,19 @@ pub fn generate(dir: &Path, name: &str, kind: &str, passphrase: &str) -> PathBuf
     path
 }
 
-/// Type and key of a public key file, without the comment.
+/// Returns the type and data of the public key that belongs to `private`, without the comment.
 pub fn public(private: &Path) -> String {
     let text = std::fs::read_to_string(private.with_extension("pub")).expect("public key");
     text.split(' ').take(2).collect::<Vec<_>>().join(" ").trim().to_owned()
 }
 
 impl Server {
-    /// Starts a server that accepts the key `good` and shows an ed25519 key of its own.
+    /// Starts a server that has an ed25519 host key and accepts the client key `good`.
     pub fn start(extra: &str) -> Self {
         Self::with_host_keys(&["ed25519"], extra)
     }
 
-    /// Starts a server with host keys of these kinds; `extra` goes into its configuration.
+    /// Starts a server with host keys of the given types. `extra` is appended to its configuration.
     pub fn with_host_keys(kinds: &[&str], extra: &str) -> Self {
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path();
@@ -80,7 +81,7 @@ impl Server {
             let _ = writeln!(config, "HostKey {}", key.display());
         }
         let _ = writeln!(config, "AuthorizedKeysFile {}\nPasswordAuthentication no", file("authorized"));
-        // what the login's own shell would run at its start is no part of any test, and may take longer than all else
+        // Override `HOME` to skip the user's shell startup files, which are irrelevant here and can be slow.
         let _ = writeln!(config, "SetEnv HOME={}", path.display());
         let _ =
             writeln!(config, "KbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n{extra}");
@@ -96,7 +97,7 @@ impl Server {
         server
     }
 
-    /// Stops it and starts it again: it reads its certificate anew.
+    /// Restarts the server, which reloads its certificate.
     pub fn restart(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -104,13 +105,13 @@ impl Server {
         self.wait();
     }
 
-    /// Ends it and all its connections at once, as a machine does that goes down.
+    /// Kills the server and all its connections, like a machine that goes down.
     pub fn stop(&mut self) {
         self.signal_all("-KILL");
         let _ = self.process.wait();
     }
 
-    /// Sends a signal to it and everything that it has started.
+    /// Sends a signal to the server and all its descendants.
     pub fn signal_all(&self, signal: &str) {
         let mut all = vec![self.process.id()];
         let mut at = 0;
@@ -119,12 +120,12 @@ impl Server {
             at += 1;
         }
         for process in all {
-            // some end with the others
+            // Ignore failures: some processes exit along with their parent.
             let _ = run("kill", &[signal, &process.to_string()]);
         }
     }
 
-    /// Starts it again, as a machine does that comes up.
+    /// Starts a stopped server, like a machine that boots.
     pub fn start_again(&mut self) {
         self.process = spawn(&self.path("sshd_config"));
     }
@@ -147,17 +148,19 @@ impl Server {
         self.dir.path().join(name)
     }
 
-    /// Writes the file of known hosts.
+    /// Replaces the contents of the `known_hosts` file.
     pub fn know(&self, text: &str) {
         std::fs::write(self.path("known_hosts"), text).expect("write");
     }
 
+    /// Adds the public key of `private` to the authorized keys.
     pub fn authorize(&self, private: &Path) {
         let file = self.path("authorized");
         let text = std::fs::read_to_string(&file).expect("read") + &public(private) + "\n";
         std::fs::write(file, text).expect("write");
     }
 
+    /// Returns options that log in to this server with the key `good`.
     pub fn options(&self) -> SshOptions {
         SshOptions {
             user: Some(self.user.clone()),
@@ -173,7 +176,7 @@ impl Server {
         Hosts::new(self.options(), Dialer::tcp())
     }
 
-    /// Whether OpenSSH's own client trusts this server with the present file of known hosts.
+    /// Returns whether the OpenSSH client trusts this server with the current `known_hosts` file.
     pub fn does_ssh_trust(&self) -> bool {
         let option = |name: &str, value: &str| format!("-o{name}={value}");
         let output = run(
@@ -203,7 +206,8 @@ impl Drop for Server {
     }
 }
 
-/// The processes that one has started, by proc(5): the parent is the second word after the name.
+/// Returns the child processes of `parent`. According to proc(5), the parent PID is the second field after the command
+/// name.
 fn children(parent: u32) -> Vec<u32> {
     let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
     let ids = entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok());
@@ -231,6 +235,7 @@ fn sshd() -> &'static str {
     places.into_iter().find(|place| Path::new(place).exists()).unwrap_or("sshd")
 }
 
+/// A running `ssh-agent`. It is killed on drop.
 pub struct Agent {
     pub socket: PathBuf,
     process: Child,
@@ -258,7 +263,7 @@ impl Agent {
         panic!("ssh-agent does not listen");
     }
 
-    /// Takes a key without a passphrase.
+    /// Adds an unencrypted key to the agent.
     pub fn add(&self, private: &Path) {
         let added = Command::new("ssh-add")
             .arg("-q")

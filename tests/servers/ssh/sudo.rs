@@ -1,5 +1,5 @@
-//! What sudo allows, told by a real sudo: each case has sudoers of its own, mounted over the machine's in a namespace of its
-//! own, so that nothing of the machine changes. Needs root for that; as another user the cases are passed over, loudly.
+//! Tests the detection of sudo privileges against a real sudo. Each case mounts its own sudoers file in a private
+//! namespace, so the machine is not modified. This requires root; otherwise the cases are skipped with a notice.
 
 use super::node;
 use super::server::{Server, run};
@@ -7,12 +7,12 @@ use pitstop::domain::host::Privilege;
 
 const REBOOT: &str = "/usr/bin/systemctl reboot";
 
-/// Runs what is asked for as `nobody`, under sudoers of its own, on a host that speaks German.
+/// Starts a server that runs commands as an unprivileged user, with the given sudoers rules and a German locale.
 fn server(sudoers: &str) -> Server {
     let dir = tempfile::tempdir().expect("dir").keep();
     let (rules, script) = (dir.join("sudoers"), dir.join("as-nobody"));
     std::fs::write(&rules, format!("{sudoers}\n")).expect("write");
-    // sudo reads rules of root only
+    // sudo only reads rules that are owned by root.
     must_succeed("chown", &["0:0", &rules.display().to_string()]);
     must_succeed("chmod", &["440", &rules.display().to_string()]);
     let text = format!(
@@ -37,7 +37,7 @@ async fn privilege(sudoers: &str) -> Privilege {
     server.hosts().readiness(&node()).await.expect("readiness").privilege
 }
 
-/// Whether files can be mounted over others in a namespace of their own.
+/// Returns whether this process can create bind mounts in a new mount namespace.
 pub fn can_mount() -> bool {
     std::process::Command::new("unshare")
         .args(["-m", "mount", "--bind", "/etc/hostname", "/etc/hosts"])
@@ -53,7 +53,7 @@ async fn each_kind_of_rule_is_told_as_it_is() {
     }
     assert_eq!(privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
     assert_eq!(privilege(&format!("nobody ALL=(root) NOPASSWD: {REBOOT}")).await, Privilege::RebootOnly);
-    // as people write it, and what stands before it
+    // Common spellings of the rule, and rules that may precede it.
     for rule in [
         "nobody ALL=(root) NOPASSWD: /bin/systemctl reboot",
         "nobody ALL=(root) NOPASSWD: ^/usr/bin/systemctl$ ^(reboot|poweroff)$",
@@ -62,7 +62,7 @@ async fn each_kind_of_rule_is_told_as_it_is() {
     ] {
         assert_eq!(privilege(rule).await, Privilege::RebootOnly, "{rule}");
     }
-    // a pseudo-terminal for the command, and none for us, changes nothing
+    // `use_pty` makes no difference, even though pitstop allocates no terminal.
     let with_pty = format!("Defaults use_pty\nnobody ALL=(root) NOPASSWD: {REBOOT}");
     assert_eq!(privilege(&with_pty).await, Privilege::RebootOnly);
     for (rules, words) in [
@@ -71,7 +71,7 @@ async fn each_kind_of_rule_is_told_as_it_is() {
             "nobody ALL=(ALL:ALL) ALL\nnobody ALL=(root) NOPASSWD: /usr/bin/id".to_owned(),
             "no sudo rule without a password",
         ),
-        // the last rule that fits decides, and asks
+        // The last matching rule wins, and it requires a password.
         (
             format!("nobody ALL=(root) NOPASSWD: {REBOOT}\nnobody ALL=(ALL:ALL) ALL"),
             "no sudo rule without a password",

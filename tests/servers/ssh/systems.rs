@@ -1,5 +1,5 @@
-//! What stands in the way of a reboot, as the hosts of different distributions tell it: their own answers, by a real SSH server. Locks
-//! are held for real, on files that `stat` gives out for the package managers'.
+//! Tests the detection of reboot blockers from the command output of various distributions, through a real SSH server.
+//! Locks are real, held on files that a stub `stat` presents as the package managers' lock files.
 
 use super::node;
 use super::server::Server;
@@ -8,16 +8,17 @@ use pitstop::domain::node::NodeRow;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-/// A host on which some programs answer as these scripts do; nothing else of its packages is asked.
+/// A host on which selected programs are replaced by stub scripts.
 pub(super) struct Host {
     pub(super) server: Server,
     programs: PathBuf,
 }
 
 impl Host {
+    /// Starts a host with the given stubs, as pairs of program name and script.
     pub(super) fn new(programs: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().expect("dir").keep();
-        // the programs of this machine at work are not the host's
+        // Hide the test machine's own processes and locks.
         let usual = [
             ("pgrep", "exit 1"),
             ("systemd-inhibit", "echo 'No inhibitors.'"),
@@ -37,7 +38,7 @@ impl Host {
         Self { server, programs: dir }
     }
 
-    /// What was found by one check; whether it blocks, and its words.
+    /// Returns whether each finding of `check` blocks a reboot, and its message.
     async fn found(&self, check: &str) -> Vec<(bool, String)> {
         let found = self.server.hosts().readiness(&node()).await.expect("readiness").findings;
         let of = |finding: HostFinding| (finding.check == check).then_some((finding.blocks, finding.text));
@@ -140,7 +141,7 @@ async fn a_boot_partition_that_is_always_full_keeps_no_host_up() {
     assert_eq!(Host::new(&[full, ("cat", flatcar)]).found("boot-room").await, []);
 }
 
-/// A certificate that has ended, as `cat` shows it.
+/// Returns an expired certificate in PEM format.
 fn ended() -> String {
     let key = rcgen::KeyPair::generate().expect("key");
     let mut params = rcgen::CertificateParams::new(vec!["x".to_owned()]).expect("params");

@@ -1,4 +1,5 @@
-//! What an upgrade asks of hosts of different distributions, by a real SSH server: their packages, and work that goes on by itself.
+//! Tests the host commands that an upgrade uses, through a real SSH server: package queries on various distributions
+//! and detached systemd units.
 
 use super::node;
 use super::systems::Host;
@@ -6,7 +7,7 @@ use crate::rows::permit;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::upgrade::{Manager, Software};
 
-/// What such a host says of its packages.
+/// Returns the software inventory of a host with the given package manager, query stub and repository source.
 async fn software(program: &str, query: (&str, &str), source: &str) -> Software {
     let ls = format!("echo {program}; echo 'ls: no such file' >&2; exit 2");
     let grep = format!("case \"$1\" in -rsE) echo '{source}' ;; *) exit 1 ;; esac");
@@ -17,7 +18,7 @@ async fn software(program: &str, query: (&str, &str), source: &str) -> Software 
 
 #[tokio::test]
 async fn packages_are_read_as_each_manager_tells_them() {
-    // the pattern must arrive whole, whatever a shell on the way makes of `$`
+    // The format string must arrive intact, even though intermediate shells could expand `$`.
     let dpkg = r#"[ "$3" = '${Package} ${Version} ${db:Status-Abbrev}\n' ] && printf 'kubeadm 1.35.5-1.1 hi \nkubelet 1.35.5-1.1 ii \n'; exit 1"#;
     let deb = "/etc/apt/sources.list.d/k.list:deb https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /";
     let debian = software("/usr/bin/apt-get", ("dpkg-query", dpkg), deb).await;
@@ -47,7 +48,7 @@ async fn a_flag_that_is_gone_is_found_in_a_drop_in_of_the_kubelet() {
     let line = "Environment=KUBELET_EXTRA_ARGS=--pod-infra-container-image=pause:3.9\n";
     std::fs::write(drop_ins.join("20-pause.conf"), line).expect("written");
     std::fs::write(drop_ins.join("30-before.conf"), format!("# {line}")).expect("written");
-    // the real grep, with that directory for the host's root
+    // Use the real grep, with the temporary directory as the host's root.
     let grep = format!(
         "cd {}; for word; do shift; case $word in /[euv]??/*) word=.$word ;; esac; set -- \"$@\" \"$word\"; done\n\
          command -p grep \"$@\" | cut -c2-",

@@ -1,4 +1,4 @@
-//! The way to a host: the operator's own SSH configuration, jump hosts, and names that are none.
+//! Tests how a host is reached: the user's SSH configuration, jump hosts and malicious host names.
 
 use super::server::{Server, generate, must, public};
 use super::{node, whoami};
@@ -37,7 +37,7 @@ async fn the_operators_ssh_config_counts_and_ours_wins_over_it() {
     std::fs::write(&config, "Hots *\n").expect("write");
     let error = whoami(options.clone()).await.expect_err("broken");
     assert!(error.to_string().contains("ad configuration option"), "{error}");
-    // without the program our own settings decide
+    // Without the `ssh` binary, only pitstop's own settings apply.
     let gone = OpenSsh { program: server.path("no-ssh"), config: None };
     assert_eq!(
         whoami(SshOptions { openssh: Some(gone), ..server.options() }).await.expect("ours"),
@@ -94,7 +94,7 @@ async fn a_jump_host_carries_the_connection_and_its_key_is_checked_too() {
     let log = std::fs::read_to_string(jump.path("sshd.log")).expect("log");
     assert!(log.contains("Accepted publickey"), "{log}");
 
-    // both keys have to be known, and each is asked about by its own name
+    // Both host keys must be known, and each prompt names its own host.
     known(false, true);
     let hosts = Hosts::new(options.clone(), Dialer::tcp());
     let error = hosts.run(&node(), &["true"]).await.expect_err("the jump host is unknown");
@@ -107,7 +107,7 @@ async fn a_jump_host_carries_the_connection_and_its_key_is_checked_too() {
     let error = hosts.run(&node(), &["true"]).await.expect_err("the node is unknown");
     assert!(error.to_string().contains("cp-1 (127.0.0.1"), "{error}");
 
-    // the same by ProxyJump
+    // `ProxyJump` works the same way.
     known(true, true);
     let config = jump.path("ssh_config");
     let text = format!(
@@ -149,7 +149,7 @@ async fn hostile_names_from_the_cluster_reach_no_shell_and_no_option() {
     let marks: Vec<_> =
         left.filter(|entry| entry.file_name().to_string_lossy().starts_with("mark")).collect();
     assert!(marks.is_empty(), "{marks:?}");
-    // a hostile name of a node is only ever shown
+    // A malicious node name is only ever displayed.
     let mut odd = node();
     odd.name = "$(touch x); -oProxyCommand=y".into();
     let output =

@@ -1,4 +1,5 @@
-//! As much of Azure Blob Storage and of Google Cloud Storage as copies need: blocks and lists of blocks, parts of uploads, blobs.
+//! A minimal mock of Azure Blob Storage and Google Cloud Storage, with blocks, block lists, multipart uploads and
+//! blobs.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
-/// The account; keys are not reckoned with, only their absence.
+/// The storage account name. Signatures are not verified, only their presence.
 pub const ACCOUNT: &str = "planted";
 
 #[derive(Default)]
@@ -22,11 +23,12 @@ struct World {
     is_strange: bool,
 }
 
+/// An in-memory blob store. Clones share the same contents.
 #[derive(Clone, Default)]
 pub struct Blobs(Arc<Mutex<World>>);
 
 impl Blobs {
-    /// Serves; returns `http://127.0.0.1:PORT`.
+    /// Starts serving and returns the URL, `http://127.0.0.1:PORT`.
     pub async fn serve(&self) -> String {
         let router =
             Router::new().fallback(answer).layer(DefaultBodyLimit::disable()).with_state(self.clone());
@@ -44,11 +46,12 @@ impl Blobs {
         format!("http://{address}")
     }
 
-    /// From now on no key is the right one.
+    /// Rejects all further requests as unauthenticated.
     pub fn refuse(&self) {
         self.0.lock().expect("lock").is_strange = true;
     }
 
+    /// Returns the stored blobs by path.
     pub fn blobs(&self) -> BTreeMap<String, Bytes> {
         self.0.lock().expect("lock").blobs.clone()
     }
@@ -64,7 +67,7 @@ fn stored() -> Response {
     (StatusCode::CREATED, about).into_response()
 }
 
-/// A blob of the blocks in a list, in its order.
+/// Concatenates the listed blocks into a blob.
 fn assemble(world: &mut World, path: String, list: &[u8]) -> Response {
     let list = String::from_utf8_lossy(list).into_owned();
     let mut blob = Vec::new();
@@ -96,7 +99,7 @@ async fn answer(
 ) -> Response {
     let mut world = blobs.0.lock().expect("lock");
     let signed = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    // Google's client is told that nobody asks
+    // The GCS client is configured without authentication.
     let is_known = !uri.path().starts_with(&format!("/{ACCOUNT}/"))
         || signed.starts_with(&format!("SharedKey {ACCOUNT}:"));
     if world.is_strange || !is_known {

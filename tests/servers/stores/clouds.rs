@@ -1,4 +1,5 @@
-//! The binary itself with stores that are configured by the environment: Google's, Azure's, and any behind a proxy.
+//! Tests the real binary with object stores that are configured through the environment: S3, GCS, Azure and stores
+//! behind a proxy.
 
 use super::blobs::{ACCOUNT, Blobs};
 use super::proxy::{Proxy, with_tls};
@@ -10,7 +11,7 @@ use std::process::Output;
 
 const AZURE_KEY: &str = "cGxhbnRlZC1henVyZS1rZXk=";
 
-/// `pitstop snapshot` with a copy, and this environment besides.
+/// Runs `pitstop snapshot --to` with extra environment variables. Also returns stdout and stderr as one string.
 fn snapshot(served: &Served, to: &str, environment: &[(&str, &str)]) -> (Output, String) {
     let mut command = served.command();
     command.args(["snapshot", "--to", to]).envs(environment.iter().copied());
@@ -19,7 +20,7 @@ fn snapshot(served: &Served, to: &str, environment: &[(&str, &str)]) -> (Output,
     (output, words)
 }
 
-/// The names of what lies in a bucket of the file system.
+/// Lists the objects in a bucket of the file-backed S3 server.
 fn objects(root: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(root.join(BUCKET).join("etcd")).expect("the prefix");
     let names = entries.map(|entry| entry.expect("entry").file_name().to_string_lossy().into_owned());
@@ -28,7 +29,7 @@ fn objects(root: &Path) -> Vec<String> {
     names
 }
 
-/// A snapshot of two parts at least, and its sidecar.
+/// Returns whether the store holds a snapshot of at least two parts and its sidecar.
 fn is_whole(blobs: &Blobs) -> bool {
     let sizes: Vec<usize> = blobs.blobs().values().map(|blob| blob.len()).collect();
     sizes.len() == 2 && sizes[0] > 8 * 1024 * 1024
@@ -57,7 +58,8 @@ async fn google_takes_a_copy_in_parts_and_broken_credentials_are_one_sentence() 
     assert!(words.contains("GOOGLE_APPLICATION_CREDENTIALS") && !words.contains("planted-key"), "{words}");
 }
 
-/// A directory of programs with one that prints `text` when it gets these words, and fails otherwise.
+/// Installs a stub program that prints `text` if called with `args` and fails otherwise. Returns a `PATH` that contains
+/// it.
 fn tool(served: &Served, name: &str, words: &str, text: &str) -> String {
     let dir = served.home().join("bin");
     std::fs::create_dir_all(&dir).expect("dir");
@@ -93,7 +95,7 @@ async fn logins_and_roles_of_amazon_are_left_to_its_own_program() {
         snapshot(&served, &to, &[("AWS_PROFILE", "sso"), ("AWS_ENDPOINT_URL", &store), ("PATH", "/none")]);
     assert_eq!(output.status.code(), Some(1), "{words}");
     assert!(words.contains("aws cannot be run"), "{words}");
-    // nobody is asked for the role of a machine that has none
+    // With instance metadata disabled, no instance role is looked up.
     let none = [("AWS_ENDPOINT_URL", store.as_str()), ("AWS_EC2_METADATA_DISABLED", "true")];
     let (_, words) = snapshot(&served, &to, &none);
     assert!(words.contains("there are none, and this machine has no role at Amazon"), "{words}");
@@ -180,7 +182,7 @@ async fn copies_go_through_the_proxies_of_the_environment() {
         snapshot(&served, &to, &more)
     };
 
-    // nobody but the proxy knows where store.test is
+    // Only the proxy can resolve `store.test`.
     let proxy = Proxy::start(&store, Some("ann:planted word")).await;
     let address = format!("http://ann:planted%20word@{}", proxy.address);
     let (output, words) = with(&[("HTTP_PROXY", &address), ("AWS_ENDPOINT_URL", "http://store.test:9000")]);

@@ -1,4 +1,4 @@
-//! A proxy that leads every request to one server, whatever name it is for, and a server with TLS in front of another.
+//! An HTTP proxy that forwards every request to one server regardless of its host name, and a TLS terminator.
 
 use base64::Engine as _;
 use pitstop::sim::tls::{Authority, Subject};
@@ -9,14 +9,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
+/// A forward proxy on loopback that records request lines.
 pub struct Proxy {
-    /// `127.0.0.1:PORT`.
+    /// The listen address, `127.0.0.1:PORT`.
     pub address: String,
     heard: Arc<Mutex<Vec<String>>>,
 }
 
 impl Proxy {
-    /// Leads to `http://HOST:PORT`; with `auth` (`USER:PASSWORD`) only who says so.
+    /// Starts a proxy that forwards to `http://HOST:PORT`. If `auth` (`USER:PASSWORD`) is set, clients must present it.
     pub async fn start(to: &str, auth: Option<&str>) -> Self {
         let to = to.trim_start_matches("http://").to_owned();
         let auth = auth.map(|auth| base64::engine::general_purpose::STANDARD.encode(auth));
@@ -32,7 +33,7 @@ impl Proxy {
         Self { address, heard }
     }
 
-    /// The first line of each connection.
+    /// Returns the first request line of each connection.
     pub fn heard(&self) -> Vec<String> {
         self.heard.lock().expect("lock").clone()
     }
@@ -70,7 +71,7 @@ async fn lead(mut near: TcpStream, to: String, auth: Option<String>, heard: Arc<
     }
 }
 
-/// Puts TLS for `name` before a server; the address, and the authority as PEM.
+/// Serves TLS for `name` in front of a server. Returns the listen address and the CA certificate in PEM format.
 pub async fn with_tls(to: &str, name: &str) -> (String, String) {
     let to = to.trim_start_matches("http://").to_owned();
     let authority = Authority::generate("store-ca").expect("authority");

@@ -1,4 +1,4 @@
-//! What is sealed here is opened by Debian's `age` and by nobody without a key.
+//! Tests that encrypted backups can be decrypted by Debian's `age`, and only with a recipient's key.
 
 use super::permit;
 use pitstop::backend::store::Recipient;
@@ -13,7 +13,7 @@ fn tool(name: &str, arguments: &[&Path]) -> Output {
     })
 }
 
-/// A new key: its file, and whom it makes a reader.
+/// Generates an age identity and returns its file and its recipient.
 fn key(dir: &Path, name: &str) -> (PathBuf, Recipient) {
     let file = dir.join(name);
     assert!(tool("age-keygen", &[Path::new("-o"), &file]).status.success());
@@ -26,7 +26,7 @@ fn open(key: &Path, sealed: &Path) -> Output {
     tool("age", &[Path::new("--decrypt"), Path::new("-i"), key, sealed])
 }
 
-/// A stored file with the sidecar that says what it is.
+/// Writes a backup file of `length` bytes and its sidecar. Returns the path and contents.
 fn stored(dir: &Path, length: usize) -> (PathBuf, Vec<u8>) {
     let bytes: Vec<u8> = (0..length).map(|at| u8::try_from(at * 31 % 251).expect("a byte")).collect();
     let file = dir.join(format!("cp-1-etc-kubernetes-{length}.tar"));
@@ -44,7 +44,7 @@ async fn age_opens_what_was_sealed_with_each_readers_key_and_no_other() {
     let (ann, for_ann) = key(dir, "ann.key");
     let (bob, for_bob) = key(dir, "bob.key");
     let (eve, _) = key(dir, "eve.key");
-    // around the ends of a chunk of 64 KiB, where the format has its corners
+    // Cover the edge cases around age's 64 KiB chunk boundaries.
     for length in [0, 1, 65_535, 65_536, 65_537, 131_072, 1_000_000] {
         let (file, bytes) = stored(dir, length);
         let sealed = seal(&file, &[for_ann.clone(), for_bob.clone()], &permit()).await.expect("sealed");

@@ -1,4 +1,5 @@
-//! An S3 server over a directory, strict as a bucket with Object Lock is, and a line to it that can break or alter what passes.
+//! A directory-backed S3 server that requires checksums like a bucket with Object Lock, and a TCP proxy that injects
+//! faults.
 
 use axum::http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -19,7 +20,7 @@ pub const KEY_ID: &str = "AKIAPLANTEDKEYID";
 pub const SECRET: &str = "planted-secret-access-key";
 pub const BUCKET: &str = "backups";
 
-/// Serves the directory's subdirectories as buckets; returns `http://127.0.0.1:PORT`.
+/// Serves the subdirectories of `root` as buckets and returns the URL, `http://127.0.0.1:PORT`.
 pub async fn serve(root: &Path) -> String {
     std::fs::create_dir_all(root.join(BUCKET)).expect("a bucket");
     let mut builder = S3ServiceBuilder::new(FileSystem::new(root).expect("a directory"));
@@ -49,7 +50,7 @@ pub async fn serve(root: &Path) -> String {
     format!("http://{address}")
 }
 
-/// Whether a request that stores something says what it has to be.
+/// Returns whether a PUT request carries a checksum. Other methods always pass.
 fn has_checksum(request: &Request<Incoming>) -> bool {
     let names = ["content-md5", "x-amz-checksum-sha256", "x-amz-checksum-crc32", "x-amz-checksum-crc64nvme"];
     request.method() != Method::PUT || names.iter().any(|name| request.headers().contains_key(*name))
@@ -63,15 +64,16 @@ fn without_checksum() -> Response<Body> {
     response
 }
 
+/// A fault that the TCP proxy injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Line {
-    /// The first so many connections break when 100 kB have gone up.
+    /// Drops each of the first N connections after 100 kB of upload.
     Breaks(usize),
-    /// One byte of what comes down is changed, once 1 MB has come down on a connection.
+    /// Corrupts one byte of a connection's download after 1 MB.
     Alters,
 }
 
-/// A line to a server; returns its address, and counts the connections.
+/// Starts a faulty proxy in front of a server. Returns its URL and its connection count.
 pub async fn line(to: &str, line: Line) -> (String, Arc<AtomicUsize>) {
     let to = to.trim_start_matches("http://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

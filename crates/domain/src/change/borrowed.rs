@@ -1,8 +1,9 @@
-//! What a run changed on the way and has to put back: a relaxed budget, an owner scaled up, an autoscaler's raised minimum.
+//! Temporary changes that a run must revert, such as a relaxed PDB, a scaled-up workload or a raised autoscaler
+//! minimum.
 //!
-//! A change is written to the journal before the change is sent, and struck out once its restore is confirmed. So a
-//! program that was killed in between leaves a list of what to put back, with the value that was there before and the
-//! one that was set: only the latter is ever changed back.
+//! A change is journaled before it is sent and removed once its revert is confirmed. A process that is killed in
+//! between leaves a list of changes to revert, each with the original value and the value that was set. Only the value
+//! that was set is ever reverted.
 
 use crate::budget::{Amount, Demand, UnhealthyPolicy};
 use crate::ids::{BudgetKey, NodeName};
@@ -11,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::fmt;
 
-/// A namespaced object by identity: the same name with another uid is another object.
+/// The identity of a namespaced object. Objects with the same name but different UIDs are distinct.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectKey {
-    /// `apiVersion`, as `apps/v1`.
+    /// The `apiVersion`, such as `apps/v1`.
     pub api_version: String,
-    /// Kind, as `Deployment`.
+    /// The kind, such as `Deployment`.
     pub kind: String,
     pub namespace: String,
     pub name: String,
@@ -30,18 +31,19 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// The fields of a budget that a run may change.
+/// The fields of a PDB that a run may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetSpec {
-    /// `minAvailable` or `maxUnavailable`; the server takes at most one of them.
+    /// `minAvailable` or `maxUnavailable`. The API server accepts at most one of them.
     pub demand: Demand,
-    /// `unhealthyPodEvictionPolicy`; `None` = not set, which the server reads as `IfHealthyBudget`.
+    /// `unhealthyPodEvictionPolicy`, or `None` if unset, which the API server treats as `IfHealthyBudget`.
     pub unhealthy: Option<UnhealthyPolicy>,
 }
 
 impl BudgetSpec {
-    /// What a merge patch of the spec has to say so that it becomes this one, coming from `other`: only what differs,
-    /// and `null` for a field that is to go.
+    /// Builds the merge patch that turns the spec `other` into this one.
+    ///
+    /// The patch contains only the fields that differ, with `null` for those to remove.
     pub fn patch_from(&self, other: &Self) -> Value {
         let mut fields = Map::new();
         if self.demand != other.demand {
@@ -50,7 +52,7 @@ impl BudgetSpec {
                 Demand::MaxUnavailable(amount) => (Value::Null, value(amount)),
                 Demand::Nothing => (Value::Null, Value::Null),
             };
-            // a null for a field that is not there says nothing
+            // Omit the null for a field that is already absent.
             if !min.is_null() || matches!(other.demand, Demand::MinAvailable(_)) {
                 fields.insert("minAvailable".to_owned(), min);
             }
@@ -84,7 +86,7 @@ fn value(amount: Amount) -> Value {
     }
 }
 
-/// One thing that is changed for a while.
+/// A change that a run makes and later reverts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "debt", rename_all = "snake_case")]
 pub enum TemporaryChange {
@@ -92,31 +94,32 @@ pub enum TemporaryChange {
         budget: BudgetKey,
         uid: String,
         before: BudgetSpec,
+        /// The spec that the run set.
         ours: BudgetSpec,
         why: String,
     },
     OwnerScaled {
         owner: ObjectKey,
-        /// `spec.replicas` as it was.
+        /// The original `spec.replicas`.
         before: i32,
+        /// The replica count that the run set.
         ours: i32,
     },
     HpaRaised {
         autoscaler: ObjectKey,
-        /// `spec.minReplicas` as it was; `None` = not set, which the server reads as 1.
+        /// The original `spec.minReplicas`, or `None` if unset, which the API server treats as 1.
         before: Option<i32>,
+        /// The minimum that the run set.
         ours: i32,
     },
-    /// Nodes of a roll are marked, so that the scheduler prefers the others.
-    NodesMarked {
-        nodes: Vec<NodeName>,
-    },
+    /// The nodes of a rolling update are tainted so that the scheduler prefers other nodes.
+    NodesMarked { nodes: Vec<NodeName> },
 }
 
-/// Key of the mark: a taint that keeps nothing off a node, and has others preferred to it.
+/// The key of the `PreferNoSchedule` taint that steers pods toward other nodes without excluding any.
 pub const MARK: &str = "pitstop.dev/scheduled";
 
-/// `3 nodes are`, or the one is.
+/// Formats `nodes` as the subject of a sentence: `worker-1 is` or `3 nodes are`.
 fn are(nodes: &[NodeName]) -> String {
     match nodes {
         [one] => format!("{one} is"),
@@ -125,6 +128,7 @@ fn are(nodes: &[NodeName]) -> String {
 }
 
 impl TemporaryChange {
+    /// Returns `true` if both changes apply to the same object.
     pub fn has_the_same_object(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::BudgetChanged { budget: one, .. }, Self::BudgetChanged { budget: two, .. }) => one == two,
@@ -137,6 +141,7 @@ impl TemporaryChange {
         }
     }
 
+    /// Describes the changed state, with the current and original values.
     pub fn what(&self) -> String {
         match self {
             Self::BudgetChanged { budget, before, ours, .. } => {
@@ -153,6 +158,7 @@ impl TemporaryChange {
         }
     }
 
+    /// Describes the changed state without values.
     pub fn brief(&self) -> String {
         match self {
             Self::BudgetChanged { budget, .. } => format!("budget {budget} is relaxed"),
@@ -162,6 +168,7 @@ impl TemporaryChange {
         }
     }
 
+    /// Describes the action that makes the change.
     pub(super) fn asks(&self) -> String {
         match self {
             Self::BudgetChanged { budget, ours, .. } => format!("change budget {budget} to {ours}"),
@@ -173,6 +180,7 @@ impl TemporaryChange {
         }
     }
 
+    /// Describes the action that reverts the change.
     pub(super) fn asks_back(&self) -> String {
         match self {
             Self::BudgetChanged { budget, before, .. } => format!("put budget {budget} back to {before}"),
@@ -185,6 +193,7 @@ impl TemporaryChange {
         }
     }
 
+    /// Returns the `kubectl` command that reverts the change.
     pub fn command(&self) -> String {
         match self {
             Self::BudgetChanged { budget, before, ours, .. } => crate::cmd!(
@@ -214,6 +223,7 @@ impl TemporaryChange {
         }
     }
 
+    /// Describes the changed state, followed by the command that reverts it.
     pub fn words(&self) -> String {
         format!("{}: {}", self.what(), self.command())
     }

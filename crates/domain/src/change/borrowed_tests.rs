@@ -1,4 +1,4 @@
-//! What is to be put back, in words and in the journal.
+//! Tests for the descriptions, revert commands and serialization of temporary changes.
 
 use super::*;
 

@@ -1,7 +1,7 @@
-//! The one picture of a cluster: tables of small rows, kept up to date change by change, and their indexes.
+//! The in-memory model of a cluster: indexed tables of compact rows, updated incrementally.
 //!
-//! The console, the engine, forecasts, rolling updates and the remedies of a budget all read it, and each rule about a cluster is
-//! one function of it. A copy costs next to nothing and stays as it is, so whoever needs time works on a copy.
+//! The console, the engine, forecasts, rolling updates and PDB remedies all read this model, so each rule about a
+//! cluster is implemented once. Clones are cheap and unaffected by later updates, so long computations work on a clone.
 
 mod order;
 mod pods;
@@ -29,7 +29,7 @@ use super::table::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A cluster as it is now, as far as it is known.
+/// The last observed state of a cluster.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "stored::Stored", into = "stored::Stored")]
 pub struct ClusterState {
@@ -40,20 +40,22 @@ pub struct ClusterState {
     pub slots: Table<SlotRow>,
     pub jobs: Table<JobRow>,
     pub etcd: Option<EtcdView>,
-    /// Nodes on which an etcd member is looked for, whether it answers or not.
+    /// Nodes that are expected to host an etcd member, whether or not it responds.
     pub etcd_hosts: BTreeSet<NodeName>,
-    /// Addresses of the API servers, as the Service `kubernetes` has them.
+    /// The API server addresses behind the `kubernetes` Service.
     api_servers: Vec<String>,
     pub lock: Option<LeaseRow>,
     pub actors: Vec<Actor>,
+    /// Tables that have been listed at least once.
     listed: BTreeSet<KeptTable>,
-    /// Tables that cannot be read now, and why.
+    /// Tables that currently cannot be read, with the cause.
     trouble: BTreeMap<KeptTable, Report>,
     is_away: bool,
     order: order::Order,
 }
 
 impl ClusterState {
+    /// Builds a state from complete lists of nodes, pods and PDBs.
     pub fn of(
         nodes: impl IntoIterator<Item = impl Into<Shared<NodeRow>>>,
         pods: impl IntoIterator<Item = impl Into<Shared<PodRow>>>,
@@ -65,7 +67,7 @@ impl ClusterState {
         state
     }
 
-    /// Takes a whole list of pods in.
+    /// Replaces all pods and indexes them by PDB.
     pub fn put_pods(&mut self, mut pods: Pods) {
         for budget in self.budgets.values() {
             pods.cover(budget);
@@ -75,7 +77,7 @@ impl ClusterState {
         self.is_listed(KeptTable::Pods);
     }
 
-    /// Takes in what was read of a table, or why it could not be.
+    /// Stores the result of listing a table: passes the rows to `store` on success, or records the failure.
     pub fn read<T>(
         &mut self,
         kept: KeptTable,
@@ -91,7 +93,7 @@ impl ClusterState {
         }
     }
 
-    /// Itself where this table can be relied on; else why not.
+    /// Returns `self` if `table` has been listed and is readable, or the failure otherwise.
     pub fn knowing(&self, kept: KeptTable) -> Result<&Self, Report> {
         match self.trouble(kept) {
             Some(report) => Err(report.clone()),
@@ -100,7 +102,7 @@ impl ClusterState {
         }
     }
 
-    /// From the nodes alone; of pods and budgets nothing is known then.
+    /// Builds a state from nodes only. Pods and PDBs remain unknown.
     pub fn of_nodes(nodes: impl IntoIterator<Item = impl Into<Shared<NodeRow>>>) -> Self {
         Self {
             nodes: nodes.into_iter().collect(),
@@ -109,7 +111,7 @@ impl ClusterState {
         }
     }
 
-    /// Takes what a watch saw; whether anything here has changed.
+    /// Applies an observation from a watch and returns whether the state changed.
     pub fn see(&mut self, seen: Observation) -> bool {
         match seen {
             Observation::Nodes(delta) => {
@@ -159,7 +161,7 @@ impl ClusterState {
         true
     }
 
-    /// A table was listed: nothing keeps it from being read.
+    /// Marks a table as listed and clears its failure.
     pub fn is_listed(&mut self, kept: KeptTable) {
         self.listed.insert(kept);
         self.trouble.remove(&kept);
@@ -175,6 +177,7 @@ impl ClusterState {
         }
     }
 
+    /// Applies pod changes in order and marks the pods as listed.
     pub fn change_pods(&mut self, deltas: Vec<Delta<Shared<PodRow>>>) {
         let mut tells_roles = false;
         for delta in deltas {
@@ -191,6 +194,7 @@ impl ClusterState {
         self.is_listed(KeptTable::Pods);
     }
 
+    /// Applies a PDB change, updates the pod index and marks the PDBs as listed.
     pub fn change_budgets(&mut self, delta: Delta<BudgetRow>) {
         match delta {
             Delta::Reset(rows) => {
@@ -213,6 +217,7 @@ impl ClusterState {
         self.is_listed(KeptTable::Budgets);
     }
 
+    /// Replaces all PDBs.
     pub fn put_budgets(&mut self, rows: Vec<BudgetRow>) {
         self.change_budgets(Delta::Reset(rows));
     }
@@ -232,43 +237,47 @@ impl ClusterState {
         &self.budgets
     }
 
-    /// The budgets that cover a pod; more than one = its eviction is always refused.
+    /// Returns the PDBs that cover `pod`. The API server refuses to evict a pod that has more than one.
     pub fn budgets_of<'s>(&'s self, pod: &PodRow) -> impl Iterator<Item = &'s BudgetRow> {
         pods::budgets_in(&self.budgets, &pod.key.namespace).filter(|budget| budget.covers(pod))
     }
 
+    /// Returns the PDBs in `namespace`.
     pub fn budgets_in(&self, namespace: &Text) -> impl Iterator<Item = &BudgetRow> {
         pods::budgets_in(&self.budgets, namespace)
     }
 
+    /// Returns the unfinished pods that `budget` covers.
     pub fn covered(&self, budget: &BudgetRow) -> impl Iterator<Item = &PodRow> {
         self.pods.covered(&budget.key).iter().map(|pod| &**pod).filter(|pod| !pod.is_finished())
     }
 
-    /// Whether a table was listed once: what is missing in it is not there.
+    /// Returns `true` if the table has been listed, so that a missing row means the object does not exist.
     pub fn has(&self, kept: KeptTable) -> bool {
         self.listed.contains(&kept)
     }
 
+    /// Returns `true` if the table has been listed and is currently readable.
     pub fn knows(&self, kept: KeptTable) -> bool {
         self.has(kept) && !self.trouble.contains_key(&kept)
     }
 
-    /// Whether pods and budgets are known: without either nothing can be said of what has to move.
+    /// Returns `true` if both pods and PDBs are available, which predicting evictions requires.
     pub fn knows_pods(&self) -> bool {
         self.knows(KeptTable::Pods) && self.knows(KeptTable::Budgets)
     }
 
-    /// Why a table cannot be read now.
+    /// Returns the reason why a table currently cannot be read.
     pub fn trouble(&self, kept: KeptTable) -> Option<&Report> {
         self.trouble.get(&kept)
     }
 
-    /// A new connection: what was in the way of the old one says nothing.
+    /// Clears all table failures, which no longer apply after a reconnect.
     pub fn forget_trouble(&mut self) {
         self.trouble.clear();
     }
 
+    /// Returns `true` unless the API server is unreachable or nodes cannot be read.
     pub fn is_live(&self) -> bool {
         !self.is_away && !self.trouble.contains_key(&KeptTable::Nodes)
     }

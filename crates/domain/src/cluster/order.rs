@@ -1,4 +1,4 @@
-//! The nodes in the order in which people read their names, worked out once for each set of names.
+//! Natural sort order of node names, cached until the set of names changes.
 
 use super::ClusterState;
 use crate::node::NodeRow;
@@ -6,7 +6,7 @@ use crate::table::KeySet;
 use crate::text::natural;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The places of the rows in the table, in that order.
+/// The row indexes of the node table in natural order, with the key set they were computed for.
 #[derive(Debug, Default)]
 pub(super) struct Order(Mutex<(KeySet, Arc<[usize]>)>);
 
@@ -17,7 +17,7 @@ impl Clone for Order {
 }
 
 impl ClusterState {
-    /// The nodes by name as people count: `worker-2` before `worker-10`.
+    /// Returns the nodes in natural name order, with `worker-2` before `worker-10`.
     pub fn nodes_in_order(&self) -> Vec<&NodeRow> {
         let rows: Vec<&NodeRow> = self.nodes.values().collect();
         let mut known = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);

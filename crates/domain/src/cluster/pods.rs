@@ -1,4 +1,4 @@
-//! The pods of a cluster, with the indexes that keep every question from walking all of them.
+//! The pod table and the indexes that let queries avoid scanning every pod.
 
 use crate::budget::BudgetRow;
 use crate::feed::{Delta, Row};
@@ -8,10 +8,10 @@ use crate::pod::PodRow;
 use crate::shared::Shared;
 use crate::table::Table;
 
-/// A pod, as the indexes hold it.
+/// A shared pod row, as stored in the indexes.
 type IndexedPod = Shared<PodRow>;
 
-/// The pods that have something in common, in the order of their keys.
+/// The pods under one index key, sorted by pod key.
 #[derive(Debug, Clone)]
 struct PodGroup<K> {
     key: K,
@@ -25,7 +25,7 @@ impl<K: Ord + Clone> Row for PodGroup<K> {
     }
 }
 
-/// What the pods of a node take of it.
+/// The total resources that the pods of a node use.
 #[derive(Debug, Clone)]
 struct NodeLoad {
     node: NodeName,
@@ -39,35 +39,39 @@ impl Row for NodeLoad {
     }
 }
 
-/// The pods, by key, node and budget.
+/// All pods of a cluster, indexed by key, node and PDB.
 #[derive(Debug, Clone, Default)]
 pub struct Pods {
     rows: Table<PodRow>,
-    /// By node; under `None` those that are bound to none.
+    /// Pods by node. Unscheduled pods are under `None`.
     by_node: Table<PodGroup<Option<NodeName>>>,
     by_budget: Table<PodGroup<BudgetKey>>,
     loads: Table<NodeLoad>,
+    /// Pods with anti-affinity terms that apply to other namespaces.
     far_repellers: Table<PodRow>,
-    /// Meant to run, and not Ready.
+    /// Pods that are not Ready and are neither finished nor terminating.
     unready: Table<PodRow>,
-    /// What has come of a list that is not complete yet.
+    /// The pages received so far of a list that is still in progress.
     arriving: Option<Box<Pods>>,
 }
 
 impl Pods {
-    /// All of them, in the order of namespaces and names.
+    /// Returns the table of all pods, sorted by namespace and name.
     pub fn rows(&self) -> &Table<PodRow> {
         &self.rows
     }
 
+    /// Iterates over all pods, sorted by namespace and name.
     pub fn all(&self) -> impl Iterator<Item = &PodRow> + Clone {
         self.rows.values()
     }
 
+    /// Returns the pods bound to `node`.
     pub fn on(&self, node: &NodeName) -> &[IndexedPod] {
         self.group(Some(node))
     }
 
+    /// Returns the pods that are not bound to a node.
     pub fn unbound(&self) -> &[IndexedPod] {
         self.group(None)
     }
@@ -76,40 +80,47 @@ impl Pods {
         self.by_node.get(&node.cloned()).map(|group| &group.pods[..]).unwrap_or_default()
     }
 
+    /// Returns the pods that `budget` covers, including finished ones.
     pub fn covered(&self, budget: &BudgetKey) -> &[IndexedPod] {
         self.by_budget.get(budget).map(|group| &group.pods[..]).unwrap_or_default()
     }
 
+    /// Returns the total resources that the pods on `node` use.
     pub fn load(&self, node: &NodeName) -> Load {
         self.loads.get(node).map(|known| known.load.clone()).unwrap_or_default()
     }
 
+    /// Returns the pods with anti-affinity terms that apply to other namespaces.
     pub fn far_repellers(&self) -> impl Iterator<Item = &PodRow> {
         self.far_repellers.values()
     }
 
+    /// Returns the pods that are not Ready and are neither finished nor terminating.
     pub fn unready(&self) -> impl Iterator<Item = &PodRow> {
         self.unready.values()
     }
 
+    /// Returns the pods in `namespace`, sorted by name.
     pub fn within<'p>(&'p self, namespace: &Text) -> impl Iterator<Item = &'p IndexedPod> + use<'p> {
         let namespace = namespace.clone();
         let first = PodKey { namespace: namespace.clone(), name: Text::new(), uid: Text::new() };
         self.rows.starting_at(&first).take_while(move |pod| pod.key.namespace == namespace)
     }
 
+    /// Returns the sorted names of all namespaces that contain pods.
     pub fn namespaces(&self) -> Vec<Text> {
         let mut found: Vec<Text> = Vec::new();
         let behind = Text::from("\u{10ffff}");
         let mut from = PodKey { namespace: Text::new(), name: Text::new(), uid: Text::new() };
         while let Some(pod) = self.rows.starting_at(&from).next() {
             found.push(pod.key.namespace.clone());
-            // no name is behind this one
+            // Skip to the next namespace, since no pod name sorts after this one.
             from = PodKey { namespace: pod.key.namespace.clone(), name: behind.clone(), uid: Text::new() };
         }
         found
     }
 
+    /// Applies one change to the table and its indexes. A reset completes the list in progress.
     pub(super) fn change(&mut self, delta: Delta<IndexedPod>, budgets: &Table<BudgetRow>) {
         match delta {
             Delta::Reset(rows) => {
@@ -121,7 +132,8 @@ impl Pods {
         }
     }
 
-    /// A part of a new list. What is there stays until it is complete, and rows that have not changed are stored once.
+    /// Buffers one page of a new list. Existing rows stay visible until the list is complete, and unchanged rows are
+    /// shared.
     pub(super) fn arrive(&mut self, rows: Vec<IndexedPod>, budgets: &Table<BudgetRow>) {
         let mut arriving = self.arriving.take().unwrap_or_default();
         for row in rows {
@@ -154,6 +166,7 @@ impl Pods {
         self.rows.insert(row);
     }
 
+    /// Updates node loads and the anti-affinity and unready tables when `old` is replaced by `new`.
     fn weigh(&mut self, old: Option<&PodRow>, new: Option<&IndexedPod>) {
         if let Some((old, node)) = old.and_then(|old| Some((old, old.node.as_ref()?)))
             && let Some(known) = self.loads.get_mut(node)
@@ -191,8 +204,9 @@ impl Pods {
         }
     }
 
+    /// Rebuilds the index of the pods that `budget` covers.
     pub(super) fn cover(&mut self, budget: &BudgetRow) {
-        // neighbours are mostly of one owner and have the same labels
+        // Adjacent pods usually have the same owner and labels, so reuse the previous result.
         let mut last: Option<(&IndexedPod, bool)> = None;
         let mut pods = Vec::new();
         for pod in self.within(&budget.key.namespace) {
@@ -211,6 +225,7 @@ impl Pods {
         }
     }
 
+    /// Removes a PDB from the index.
     pub(super) fn uncover(&mut self, budget: &BudgetKey) {
         self.by_budget.remove(budget);
         if let Some(arriving) = &mut self.arriving {
@@ -236,6 +251,7 @@ impl<P: Into<IndexedPod>> FromIterator<P> for Pods {
     }
 }
 
+/// Returns the PDBs in `namespace`.
 pub(super) fn budgets_in<'b>(
     budgets: &'b Table<BudgetRow>,
     namespace: &Text,

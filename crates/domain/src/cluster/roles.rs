@@ -1,4 +1,4 @@
-//! Which nodes the cluster itself depends on, whatever labels a distribution gives them.
+//! Identifies control-plane and etcd nodes, regardless of how a distribution labels them.
 
 use super::ClusterState;
 use crate::etcd::EtcdView;
@@ -13,8 +13,9 @@ const CONTROL_PLANE_PODS: [&str; 4] =
 
 const ROLE: &str = "control-plane";
 
-/// Gives the role to the nodes of a list that run a control plane, where none is labelled: API servers answer there, or its static
-/// pods are bound there (which also tells one that is away).
+/// Adds the control-plane role to nodes in an unlabeled list that serve the API or run control-plane static pods.
+///
+/// Static pods also identify a node that is down.
 pub fn name_control_planes<'p>(
     rows: &mut [NodeRow],
     addresses: &[String],
@@ -35,14 +36,16 @@ fn serves_api(row: &NodeRow, addresses: &[String]) -> bool {
 }
 
 impl ClusterState {
-    /// Whether a node runs a part of the control plane: by its labels, by its static pods, or because an API server answers at its
-    /// address. `None` = it cannot be told.
+    /// Returns whether a node runs a control-plane component, based on its labels, its static pods and the API server
+    /// addresses.
+    ///
+    /// Returns `None` if that cannot be determined.
     pub fn runs_control_plane(&self, node: &NodeName) -> Option<bool> {
         let row = self.nodes.get(node)?;
         if row.is_control_plane() || self.seems_control_plane(row) {
             return Some(true);
         }
-        // where the others are labelled, or the static pods are known, nothing speaks for this one
+        // A negative result is reliable only if pods, API server addresses or the labels of other nodes are known.
         let is_told = self.has(KeptTable::Pods)
             || !self.api_servers.is_empty()
             || self.nodes.values().any(NodeRow::is_control_plane);
@@ -54,8 +57,8 @@ impl ClusterState {
             || self.pods.on(&row.name).iter().any(|pod| is_control_plane_pod(pod))
     }
 
-    /// Takes a node in. One that runs a part of the control plane without bearing the label is given the role here, so that a row
-    /// alone tells what it is.
+    /// Inserts or updates a node. An unlabeled node that runs a control-plane component is given the role, so that its
+    /// row alone identifies it.
     pub fn put_node(&mut self, mut row: NodeRow) {
         if !row.is_control_plane() && self.seems_control_plane(&row) {
             row.roles.push(ROLE.to_owned());
@@ -63,6 +66,7 @@ impl ClusterState {
         self.nodes.insert(row);
     }
 
+    /// Adds the control-plane role to unlabeled nodes that serve the API or run control-plane static pods.
     pub(super) fn name_control_planes(&mut self) {
         let unnamed = |row: &&NodeRow| !row.is_control_plane() && self.seems_control_plane(row);
         let rows: Vec<NodeRow> = self.nodes.values().filter(unnamed).cloned().collect();
@@ -71,6 +75,7 @@ impl ClusterState {
         }
     }
 
+    /// Stores the API server addresses and infers node roles again if they changed.
     pub fn served_at(&mut self, addresses: Vec<String>) {
         if self.api_servers != addresses {
             self.api_servers = addresses;
@@ -78,32 +83,36 @@ impl ClusterState {
         }
     }
 
+    /// Returns `true` if the node hosts an etcd member, is expected to, or is labeled as an etcd node.
     pub fn hosts_etcd(&self, node: &NodeName) -> bool {
         self.etcd_hosts.contains(node)
             || self.etcd.as_ref().is_some_and(|etcd: &EtcdView| etcd.is_host(node))
             || self.nodes.get(node).is_some_and(NodeRow::is_labelled_etcd)
     }
 
-    /// Whether the cluster depends on a node: it runs a part of the control plane, hosts etcd, or neither can be ruled out.
+    /// Returns `true` if the node runs a control-plane component or hosts etcd, or if that cannot be ruled out.
     pub fn hosts_control_plane_or_etcd(&self, node: &NodeName) -> bool {
         self.hosts_etcd(node) || self.runs_control_plane(node) != Some(false)
     }
 
+    /// Returns the nodes that are known to run a control-plane component.
     pub fn control_planes(&self) -> impl Iterator<Item = &NodeRow> {
         self.nodes.values().filter(|row| self.runs_control_plane(&row.name) == Some(true))
     }
 
-    /// A control-plane node that is not Ready, other than this one: no other may be taken away then.
+    /// Returns a control-plane node other than `except` that is not Ready. While one exists, no other may be taken
+    /// down.
     pub fn control_plane_away(&self, but: &NodeName) -> Option<&NodeRow> {
         self.control_planes().find(|row| row.name != *but && !row.is_ready())
     }
 }
 
+/// Returns `true` for the mirror pod of an API server, controller manager or scheduler.
 pub(super) fn is_control_plane_pod(pod: &PodRow) -> bool {
     pod.mirror && CONTROL_PLANE_PODS.iter().any(|name| pod.key.name.starts_with(name))
 }
 
-/// The host of `host:port`.
+/// Returns the host part of `host:port`.
 fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

@@ -1,4 +1,4 @@
-//! How a cluster is written into a recording, since its first version: the tables as lists, and what was listed as flags.
+//! The format of a cluster state in recordings, stable since the first version.
 
 use super::ClusterState;
 use crate::actor::Actor;
@@ -16,6 +16,7 @@ use crate::table::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The serialized form of `ClusterState`, with tables as lists and flags for those that were listed.
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
 #[derive(Default)]

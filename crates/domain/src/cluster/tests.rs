@@ -1,4 +1,4 @@
-//! The cluster's indexes follow every change, and its rules hold whatever a distribution calls its nodes.
+//! Tests for the pod indexes and for control-plane detection across distributions.
 
 use super::*;
 use crate::budget::{Amount, Demand};
@@ -24,7 +24,7 @@ fn web(name: &str, on: Option<&str>, app: &str) -> Shared<PodRow> {
     PodRow { node: on.map(Into::into), ..crate::pod::sample_of("shop", app, name) }.into()
 }
 
-/// One change of a small cluster.
+/// One update to a small test cluster.
 #[derive(Debug, Clone)]
 enum ClusterStep {
     Put(u8, Option<u8>, u8),
@@ -109,23 +109,23 @@ fn a_list_that_is_not_complete_changes_nothing_yet() {
 fn control_planes_are_known_whatever_their_labels() {
     let is = |state: &ClusterState, name: &str| state.runs_control_plane(&name.into());
     let plain = [named("m", &[]), named("worker", &[])];
-    // by a role, in every spelling
+    // By any spelling of the role label.
     for role in ["control-plane", "master", "controlplane"] {
         let state = ClusterState::of_nodes([named("m", &[role]), named("worker", &[])]);
         assert_eq!((is(&state, "m"), is(&state, "worker")), (Some(true), Some(false)), "{role}");
     }
-    // nothing tells
+    // Without evidence, the result is unknown.
     let mut state = ClusterState::of_nodes(plain.clone());
     assert_eq!((is(&state, "m"), is(&state, "gone")), (None, None));
     assert!(state.hosts_control_plane_or_etcd(&"m".into()), "what is unknown counts as one");
-    // by where the API servers answer: all of them in one process, without a pod or a role
+    // By API server address, as when the control plane is one process with no pod or role label.
     state.served_at(vec!["127.0.0.1:16443".into()]);
     assert_eq!((is(&state, "m"), is(&state, "worker")), (Some(true), Some(false)));
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane(), "the row alone tells it too");
-    // also after the node changed
+    // The inferred role survives a node update.
     state.see(Observation::Nodes(Delta::Upsert(named("m", &[]))));
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane());
-    // by static pods
+    // By static pods.
     let server = PodRow { mirror: true, node: Some("m".into()), ..pod("kube-system", "kube-apiserver-m") };
     let proxy =
         PodRow { mirror: true, node: Some("worker".into()), ..pod("kube-system", "kube-proxy-worker") };

@@ -1,27 +1,28 @@
-//! Alarms as `Status.errors` lists them. (`AlarmList` itself is a proposal to the cluster, even when it only reads:
-//! it needs a quorum and leaves an entry in the log.)
+//! Parses etcd alarms from `Status.errors`.
+//!
+//! `AlarmList` is not used because even a read goes through Raft, so it needs quorum and appends a log entry.
 
 use std::fmt;
 
-/// What kind of alarm. The graver one stands first.
+/// The type of an alarm, ordered from most to least severe.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
     Corrupt,
     NoSpace,
-    /// A kind that this version does not know, by its name.
+    /// An unrecognized alarm type, by name.
     Other(String),
 }
 
-/// An alarm that is up; it stays up until it is disarmed.
+/// An active alarm. It stays active until it is disarmed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
     pub trouble: Trouble,
-    /// The member that it names; `None` = it names none, so it concerns all.
+    /// The ID of the affected member, or `None` if the alarm applies to all members.
     pub member: Option<u64>,
 }
 
 impl Alarm {
-    /// From a line of `Status.errors`: `memberID:123 alarm:NOSPACE`. protobuf leaves the member out when it is 0.
+    /// Parses a line of `Status.errors`, such as `memberID:123 alarm:NOSPACE`. Protobuf omits the member ID if it is 0.
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.split_whitespace();
         let first = words.next()?;
@@ -37,11 +38,12 @@ impl Alarm {
         Some(Self { trouble, member })
     }
 
+    /// Returns `true` if the alarm is for `member` or for all members.
     pub fn names(&self, member: u64) -> bool {
         self.member.is_none_or(|id| id == member)
     }
 
-    /// What it means and what ends it; `on` is the member's name.
+    /// Explains the alarm on the named member and how to resolve it.
     pub fn words(&self, on: &str) -> String {
         let kind = &self.trouble;
         match kind {
@@ -60,6 +62,7 @@ const NO_SPACE: crate::command::LazyText =
     crate::command::LazyText(|| format!("make room and end the alarm: {}", crate::cmd!("pitstop defrag")));
 
 impl Trouble {
+    /// Returns the fix for this type of alarm, if there is a standard one.
     pub fn cure(&self) -> Option<String> {
         (*self == Self::NoSpace).then(|| NO_SPACE.into())
     }

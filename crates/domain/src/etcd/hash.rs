@@ -1,18 +1,18 @@
-//! Whether members hold the same keys.
+//! Compares keyspace hashes to verify that etcd members hold the same data.
 
 use serde::{Deserialize, Serialize};
 
-/// What a member says of its keyspace up to a revision.
+/// One member's hash of its keyspace up to a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashReading {
     pub member: String,
-    /// CRC-32C of the keys up to the revision (`HashKV`).
+    /// The CRC-32C of the keys up to the revision (`HashKV`).
     pub hash: u32,
-    /// From which revision on the member still has history: hashes compare only when this is equal.
+    /// The member's compaction revision. Hashes are comparable only if these are equal.
     pub compacted: i64,
 }
 
-/// The keyspaces of several members, hashed at one revision.
+/// The keyspace hashes of several members at the same revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyspaceHash {
     pub revision: i64,
@@ -20,8 +20,10 @@ pub struct KeyspaceHash {
 }
 
 impl KeyspaceHash {
-    /// `Some(true)` when every member says the same, `Some(false)` when two that can be compared differ, `None` when
-    /// the members cannot be compared now (fewer than two, or compacted at different revisions): ask again.
+    /// Returns `Some(true)` if all hashes match, and `Some(false)` if two comparable hashes differ.
+    ///
+    /// Returns `None` if there are fewer than two hashes or the compaction revisions differ. The caller should retry in
+    /// that case.
     pub fn agrees(&self) -> Option<bool> {
         let comparable = |a: &HashReading, b: &HashReading| a.compacted == b.compacted;
         let pairs = || {

@@ -1,4 +1,4 @@
-//! Where etcd lives and what a client needs there, by what the API tells of nodes and of the control plane's pods. Pure.
+//! Discovers where etcd runs and how to connect to it, from nodes and control-plane pods. Performs no I/O.
 
 mod files;
 
@@ -10,7 +10,7 @@ use crate::node::NodeRow;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A pod of the control plane, as far as the discovery reads it.
+/// The fields of a control-plane pod that discovery needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ControlPod {
     pub namespace: String,
@@ -19,13 +19,15 @@ pub struct ControlPod {
     pub uid: String,
     pub node: Option<NodeName>,
     pub labels: BTreeMap<String, String>,
+    /// The commands and arguments of its containers.
     pub words: Vec<String>,
-    /// Their environment; a value that stands elsewhere (in a ConfigMap) is empty.
+    /// The environment of its containers. A value from another source, such as a ConfigMap, is empty.
     pub env: BTreeMap<String, String>,
 }
 
 impl ControlPod {
-    /// The quota of the etcd in it; `None` = it cannot be told from here. A flag may stand inside a line for a shell.
+    /// Returns the backend quota of the pod's etcd, or `None` if it cannot be determined. Also finds the flag inside a
+    /// shell command line.
     fn quota(&self) -> Option<u64> {
         let words: Vec<String> =
             self.words.iter().flat_map(|word| word.split_whitespace()).map(str::to_owned).collect();
@@ -35,18 +37,19 @@ impl ControlPod {
         if let Some(set) = self.env.get("ETCD_QUOTA_BACKEND_BYTES") {
             return set.parse().ok();
         }
-        // with a file for its settings, or with nothing to read, the default is a guess
+        // With a config file or no arguments, the default would only be a guess.
         let is_told = !words.is_empty() && flag(&words, "--config-file").is_none();
         is_told.then_some(DEFAULT_QUOTA)
     }
 }
 
+/// The Kubernetes distribution or installation method that determines how etcd is deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Distribution {
     Kubeadm,
     External,
-    /// kubespray and its like: etcd as a service of the hosts.
+    /// etcd runs as a host service, as with kubespray.
     Service,
     /// RKE2.
     Rke2,
@@ -59,39 +62,45 @@ pub enum Distribution {
     K0s,
 }
 
+/// The hosts, ports and file paths of an etcd cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdLocation {
     pub distribution: Distribution,
-    /// Its name where there is more than one (`main`, `events`); empty when it is the only one.
+    /// The name of the cluster, such as `main` or `events`. Empty if it is the only one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     pub port: u16,
     pub nodes: Vec<NodeName>,
-    /// `host:port` of members that no node answers to. That they are on other hosts is not proven by it: a node need not
-    /// know each of its addresses (one that is translated on the way).
+    /// The `host:port` of members that match no node's address.
+    ///
+    /// They may still run on nodes, because a node does not always list all of its addresses, for example behind NAT.
     pub external: Vec<String>,
-    /// Authority, client certificate and key on a control-plane host; `{node}` stands for its name.
+    /// The paths of the CA certificate, client certificate and key on a control-plane host. `{node}` is a placeholder
+    /// for the node name.
     pub certs: [String; 3],
     pub data_dir: String,
-    /// The quota of its members; `None` = it is not known.
+    /// The backend quota of the members in bytes, if known.
     pub quota: Option<u64>,
-    /// The pods that run members, by node; a port of theirs is a port of the host's loopback.
+    /// The member pods by node. Their ports are reachable on the host's loopback interface.
     #[serde(skip)]
     pub pods: BTreeMap<NodeName, PodKey>,
+    /// The port of the plain HTTP health endpoint, if there is one.
     #[serde(skip)]
     pub health_port: Option<u16>,
-    /// Further clusters that hold a part of the API's data: quorum has to hold in all of them.
+    /// Additional clusters that store part of the API's data. All of them must keep quorum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<EtcdLocation>,
 }
 
 const CLIENT: &str = "etcdctl ";
 
+/// Replaces each `etcdctl` command in `text` with the full invocation `client`, if given.
 pub fn with_client(text: &str, client: Option<&str>) -> String {
     client.map_or_else(|| text.to_owned(), |client| text.replace(CLIENT, &format!("{client} ")))
 }
 
 impl EtcdLocation {
+    /// Returns the `etcdctl` invocation, with endpoint and TLS flags, to run on `host`.
     pub fn client(&self, host: &str) -> String {
         let mut words = format!("env ETCDCTL_API=3 etcdctl --endpoints=https://127.0.0.1:{}", self.port);
         for (flag, path) in
@@ -102,8 +111,10 @@ impl EtcdLocation {
         words
     }
 
-    /// The same, typed anywhere while the API answers, for the first member's host that is up. kubeadm puts no client on hosts: its
-    /// pods have one, and see its files.
+    /// Returns a command that runs `etcdctl` from any machine on the first member host that is up.
+    ///
+    /// kubeadm installs no client on hosts, so there the command executes in the etcd pod, which has the client and
+    /// certificates but requires a working API server. Otherwise it uses SSH.
     pub fn remote_client(&self, is_up: impl Fn(&NodeName) -> bool) -> Option<String> {
         let host = self.nodes.iter().find(|node| is_up(node))?;
         let client = self.client(host.as_str());
@@ -116,32 +127,33 @@ impl EtcdLocation {
         })
     }
 
-    /// The name in the members' certificates, when it is not the address: etcd-manager gives them names of its own, and
-    /// localhost.
+    /// Returns the TLS server name to verify if it differs from the address. etcd-manager issues certificates for its
+    /// own names and `localhost`.
     pub fn server_name(&self) -> Option<&'static str> {
         (self.distribution == Distribution::Kops).then_some("localhost")
     }
 
-    /// `etcd`, `etcd events`.
+    /// Returns the display name, such as `etcd` or `etcd events`.
     pub fn label(&self) -> String {
         format!("etcd {}", self.name).trim_end().to_owned()
     }
 }
 
+/// The result of etcd discovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Discovery {
     Found(EtcdLocation),
-    /// There is none that could be reached; why, and what to do instead.
+    /// The cluster has no etcd that could be reached.
     NotAvailable {
         why: String,
         hint: String,
-        /// Nothing of it is hidden: the cluster keeps its state in another store.
+        /// Whether the cluster uses another datastore, rather than an inaccessible etcd.
         is_other_store: bool,
     },
     Unknown,
 }
 
-/// Finds out where etcd lives. Pods decide before labels, labels before names of versions.
+/// Determines where etcd runs. Pods take precedence over node labels, and labels over version strings.
 pub fn discover(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     let etcd = |key: &str, value: &str| -> Vec<&ControlPod> {
         pods.iter().filter(|pod| pod.labels.get(key).is_some_and(|label| label == value)).collect()
@@ -170,7 +182,7 @@ fn absent(why: &str, hint: &str, is_other_store: bool) -> Discovery {
     Discovery::NotAvailable { why: why.into(), hint: hint.into(), is_other_store }
 }
 
-/// Distributions that run etcd, or what they have instead, outside of pods.
+/// Recognizes distributions that run etcd, or another datastore, outside of pods.
 fn by_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     let any = |holds: &dyn Fn(&NodeRow) -> bool| nodes.iter().any(holds);
     let version = |word: &str| any(&|row| row.version.contains(word));
@@ -226,7 +238,7 @@ fn by_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     })
 }
 
-/// By the arguments of API servers that run as pods: an etcd of the hosts, or on others.
+/// Locates a host-level or external etcd from the flags of API server pods.
 fn by_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     let is_server = |pod: &&ControlPod| {
         pod.labels.values().any(|label| label == "kube-apiserver")
@@ -237,7 +249,7 @@ fn by_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     let cert = |name: &str| flag(&server.words, name).unwrap_or_default().to_owned();
     let certs = [cert("--etcd-cafile"), cert("--etcd-certfile"), cert("--etcd-keyfile")];
     let mut place = served(nodes, urls.split(','), &certs);
-    // /events#https://10.0.0.1:2383;https://10.0.0.2:2383
+    // Example: `/events#https://10.0.0.1:2383;https://10.0.0.2:2383`
     let overrides = flag(&server.words, "--etcd-servers-overrides").unwrap_or_default();
     for (what, urls) in overrides.split(',').filter_map(|one| one.split_once('#')) {
         let name = what.rsplit('/').next().unwrap_or_default().to_owned();
@@ -247,7 +259,7 @@ fn by_servers(nodes: &[NodeRow], pods: &[ControlPod]) -> Discovery {
     Discovery::Found(place)
 }
 
-/// A cluster by the URLs that an API server uses: on nodes, on the API servers' own hosts, or elsewhere.
+/// Locates a cluster from an API server's etcd URLs, which may point to nodes, to loopback or to external hosts.
 fn served<'a>(nodes: &[NodeRow], urls: impl Iterator<Item = &'a str>, certs: &[String; 3]) -> EtcdLocation {
     let authority =
         |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/').to_owned();
@@ -290,7 +302,7 @@ fn place(distribution: Distribution, pods: &[&ControlPod]) -> EtcdLocation {
     place
 }
 
-/// The clusters of kops: one for everything, and one for events.
+/// Locates the main and events clusters of kops.
 fn kops(main: &[&ControlPod], events: &[&ControlPod]) -> EtcdLocation {
     let mut place = managed("main", 4001, main);
     if !events.is_empty() {
@@ -299,8 +311,10 @@ fn kops(main: &[&ControlPod], events: &[&ControlPod]) -> EtcdLocation {
     place
 }
 
-/// A cluster of etcd-manager, whose arguments are no etcd's, and stand in one word for a shell: its data is on a volume of its
-/// own, and its members' certificates are for names of its own and for localhost.
+/// Locates a cluster run by etcd-manager.
+///
+/// Its flags differ from etcd's and are part of one shell command line. Its data is on a dedicated volume, and its
+/// certificates are issued for its own names and `localhost`.
 fn managed(name: &str, port: u16, pods: &[&ControlPod]) -> EtcdLocation {
     let mut place = hosted(usual(Distribution::Kops), pods);
     let words = pods.iter().flat_map(|pod| &pod.words).flat_map(|word| word.split_whitespace());
@@ -321,7 +335,7 @@ fn hosted(mut place: EtcdLocation, pods: &[&ControlPod]) -> EtcdLocation {
         place.pods.insert(node, key);
     }
     place.nodes = place.pods.keys().cloned().collect();
-    // the smallest, should they differ
+    // Use the smallest quota if they differ.
     place.quota = pods.iter().map(|pod| pod.quota()).min().flatten();
     place
 }
@@ -330,6 +344,7 @@ fn port_of(url: &str) -> Option<u16> {
     url.trim().trim_end_matches('/').rsplit_once(':')?.1.parse().ok()
 }
 
+/// Returns the default port and paths of a distribution, with no members.
 fn usual(distribution: Distribution) -> EtcdLocation {
     use Distribution as D;
     let (port, dir, certs) = match distribution {
@@ -384,7 +399,7 @@ fn rancher(name: &str) -> [String; 3] {
         .map(|file| format!("/var/lib/rancher/{name}/server/tls/etcd/{file}"))
 }
 
-/// The value of `--flag=value` or `--flag value`.
+/// Returns the value of `--flag=value` or `--flag value`.
 fn flag<'a>(words: &'a [String], name: &str) -> Option<&'a str> {
     let mut words = words.iter();
     while let Some(word) = words.next() {

@@ -1,9 +1,9 @@
-//! The arithmetic of quorum.
+//! Quorum arithmetic for etcd.
 
 use super::MemberRow;
 use serde::{Deserialize, Serialize};
 
-/// Voting members and how many of them are healthy. Unstarted members count as voters, learners do not.
+/// The number of voters and healthy voters. Unstarted members count as voters, and learners do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quorum {
     pub voters: usize,
@@ -11,43 +11,46 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// ⌊N/2⌋ + 1.
+    /// Returns the number of voters that form a majority, ⌊N/2⌋ + 1.
     pub fn needed(self) -> usize {
         self.voters / 2 + 1
     }
 
-    /// How many healthy voters may still be lost; `None` = quorum is already lost.
+    /// Returns how many more healthy voters can be lost, or `None` if quorum is already lost.
     pub fn margin(self) -> Option<usize> {
         self.healthy.checked_sub(self.needed())
     }
 
+    /// Describes how many voters are serving and how many are needed.
     pub(super) fn serving_words(self) -> String {
         format!("{} of {} voters serve, {} are needed", self.healthy, self.voters, self.needed())
     }
 
+    /// Returns the number of healthy voters other than `member`.
     pub fn left_without(self, member: &MemberRow) -> usize {
         self.healthy.saturating_sub(usize::from(!member.learner && member.health.is_healthy()))
     }
 
-    /// Whether a member may go away: healthy voters without it must still make a quorum. The member stays a voter
-    /// (a reboot is not a removal), so N does not shrink.
+    /// Returns `true` if quorum holds while `member` is down. The member remains a voter, so the cluster size does not
+    /// change.
     pub fn may_lose(self, member: &MemberRow) -> bool {
         self.left_without(member) >= self.needed()
     }
 
-    /// What is left when a member is removed for good: N shrinks, unlike for a reboot.
+    /// Returns the quorum after `member` is removed. Unlike a reboot, this shrinks the cluster.
     fn after_removal(self, member: &MemberRow) -> Self {
         let voters = self.voters.saturating_sub(usize::from(!member.learner));
         Self { voters, healthy: self.left_without(member) }
     }
 
-    /// Whether a member may be removed: the voters that there are now have to agree on it, and those that are left must have
-    /// a quorum of their own.
+    /// Returns `true` if the current voters have quorum to commit the removal of `member`, and the remaining voters
+    /// keep quorum.
     pub fn may_remove(self, member: &MemberRow) -> bool {
         let after = self.after_removal(member);
         self.margin().is_some() && after.margin().is_some()
     }
 
+    /// Describes the quorum before and after the removal of `member`.
     pub fn words_without(self, member: &MemberRow) -> String {
         let after = self.after_removal(member);
         format!(
@@ -61,7 +64,7 @@ impl Quorum {
         )
     }
 
-    /// `etcd 3/3, can lose 1`, `etcd 2/3, can lose 0`, `etcd 1/3, QUORUM LOST`.
+    /// Formats the quorum, such as `etcd 3/3, can lose 1` or `etcd 1/3, QUORUM LOST`.
     pub fn words(self) -> String {
         format!("etcd {}", self.summary())
     }

@@ -1,9 +1,9 @@
-//! Backups of etcd that the cluster makes by itself, by Jobs and CronJobs, and how old the last good one is.
+//! Detects etcd backups made by Jobs and CronJobs, and the age of the last successful one.
 
 use crate::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 
-/// What of a Job's or CronJob's template tells what it does.
+/// The parts of a Job or CronJob template that indicate its purpose.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobLook {
     pub name: String,
@@ -13,8 +13,10 @@ pub struct JobLook {
 }
 
 impl JobLook {
-    /// Whether it makes a backup of etcd: it runs `etcdctl snapshot save`, or its name, a label or an image names both etcd
-    /// and a backup. A backup of objects (Velero) is none.
+    /// Returns `true` if the job runs `etcdctl snapshot save`, or if its name, a label or an image mentions both etcd
+    /// and a backup.
+    ///
+    /// Backups of API objects, such as Velero's, do not count.
     pub fn backs_up_etcd(&self) -> bool {
         let others = ["velero", "kasten"];
         let is_other = |text: &String| others.iter().any(|other| text.to_lowercase().contains(other));
@@ -30,28 +32,30 @@ impl JobLook {
     }
 }
 
-/// `etcd-backup`, `backup-of-etcd`, `etcd-snapshot`, but not `etcd-defrag`.
+/// Matches names such as `etcd-backup`, `backup-of-etcd` and `etcd-snapshot`, but not `etcd-defrag`.
 fn names_both(text: &str) -> bool {
     let text = text.to_lowercase();
     text.contains("etcd") && ["backup", "snapshot", "dump"].iter().any(|what| text.contains(what))
 }
 
-/// A CronJob that backs etcd up, with its Jobs; or Jobs that nothing owns.
+/// A CronJob that backs up etcd, together with its Jobs, or standalone Jobs that do.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledBackup {
     /// `CronJob` or `Job`.
     pub kind: String,
     pub namespace: String,
     pub name: String,
-    /// When it runs, in cron's words; empty for a Job.
+    /// The cron schedule. Empty for a Job.
     pub schedule: String,
     pub is_suspended: bool,
+    /// The time of the last successful run.
     pub succeeded: Option<Stamp>,
+    /// The time of the last failed run.
     pub failed: Option<Stamp>,
 }
 
 impl ScheduledBackup {
-    /// `kube-system/etcd-backup succeeded 3h ago`.
+    /// Describes the latest results, such as `kube-system/etcd-backup succeeded 3h ago`.
     pub fn words(&self, now: Stamp) -> String {
         format!("{}/{} {}", self.namespace, self.name, self.status(now))
     }
@@ -72,6 +76,7 @@ impl ScheduledBackup {
     }
 }
 
+/// Returns the backup that succeeded most recently.
 pub fn newest(backups: &[ScheduledBackup]) -> Option<&ScheduledBackup> {
     backups.iter().max_by_key(|backup| backup.succeeded)
 }

@@ -1,21 +1,24 @@
-//! The members that a member's own database names. Up to 3.5 etcd lists its members from an older store, and 3.6 from this one:
-//! where the two disagree, members that were removed come back with 3.6 and cost the quorum
-//! (<https://etcd.io/blog/2025/zombie_members_upgrade/>).
+//! Compares the membership in a member's backend database with the live member list.
+//!
+//! etcd up to 3.5 lists members from an older store, while 3.6 uses the database. If the two disagree, removed members
+//! reappear after the upgrade and can break quorum. See <https://etcd.io/blog/2025/zombie_members_upgrade/>.
 
 use super::MemberRow;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The first etcd version that repairs inconsistent stored membership.
 pub const REPAIRS: (u32, u32, u32) = (3, 5, 26);
 
+/// The membership recorded in a member's backend database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredMembers {
-    /// By id: the name, and whether it is a learner.
+    /// The name and learner flag of each member, by ID.
     pub members: BTreeMap<u64, (String, bool)>,
     pub removed: BTreeSet<u64>,
 }
 
 impl StoredMembers {
-    /// What 3.6 would take for true and is not so by the list of members of now: each in words.
+    /// Describes each way in which the stored membership, which 3.6 would use, contradicts the live member list.
     pub fn differences(&self, listed: &[MemberRow]) -> Vec<String> {
         let is_listed = |id: &u64| listed.iter().any(|row| row.id == *id);
         let gone = self.members.iter().filter(|(id, _)| !is_listed(id) && !self.removed.contains(id));

@@ -1,4 +1,4 @@
-//! Tests of the members' rows and of the arithmetic of quorum.
+//! Tests for etcd member state and quorum arithmetic.
 
 use super::*;
 
@@ -38,7 +38,7 @@ fn view(members: Vec<MemberRow>) -> EtcdView {
 fn a_leader_needs_a_majority_in_the_newest_term() {
     let leads = |members| view(members).leader().map(|leader| leader.id);
     assert_eq!(leads(vec![member(1, 1, 4), member(2, 1, 4), member(3, 1, 4)]), Some(1));
-    // cut off with an older term, it still names itself
+    // A partitioned leader still reports itself, but in an older term.
     assert_eq!(leads(vec![member(1, 1, 4), member(2, 2, 5), member(3, 2, 5)]), Some(2));
     assert_eq!(leads(vec![member(1, 1, 4), member(2, 2, 5), member(3, 0, 5)]), None);
     let mut silent = member(1, 1, 4);
@@ -148,6 +148,6 @@ fn versions_are_judged_for_the_next_upgrade() {
         row.advice().join("")
     };
     assert!(advice("3.5.2").contains("may corrupt"));
-    // what the next minor asks for is a matter of the upgrade, which looks at it
+    // The upgrade itself checks the requirements of the next minor version.
     assert_eq!(advice("3.4.23") + &advice("3.5.21") + &advice("3.6.7"), "");
 }

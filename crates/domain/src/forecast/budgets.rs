@@ -1,4 +1,5 @@
-//! The budgets that a drain meets: what the API server would answer to an eviction, and how room is spent and regained.
+//! Models PDBs during a simulated drain: how the API server responds to evictions, and how allowed disruptions are used
+//! and regained.
 
 use super::play::Assumption;
 use crate::budget::BudgetRow;
@@ -9,19 +10,21 @@ use crate::operators::Operator;
 use crate::pod::PodRow;
 use std::collections::BTreeMap;
 
-/// Why an eviction is not allowed now.
+/// The reason why an eviction is currently refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Hold {
     Several(Vec<BudgetKey>),
+    /// The PDB never allows an eviction, for this reason.
     Never(BudgetKey, String),
     Stale(BudgetKey),
-    /// No room: needed and healthy.
+    /// The PDB allows no more disruptions. Holds its desired and current healthy counts.
     Full(BudgetKey, i32, i32),
-    /// An operator answers beside the budget, by what is not read.
+    /// An operator decides on the eviction in addition to the PDB, based on state that is not observed.
     Operator(Option<BudgetKey>, String),
 }
 
 impl Hold {
+    /// Returns the PDB responsible, or the first one if there are several.
     pub(super) fn budget(&self) -> Option<&BudgetKey> {
         match self {
             Self::Several(keys) => keys.first(),
@@ -31,23 +34,25 @@ impl Hold {
     }
 }
 
-/// A budget as the play goes on.
+/// The simulated status of one PDB.
 #[derive(Debug)]
 struct BudgetState<'a> {
     row: &'a BudgetRow,
     room: BudgetRoom,
 }
 
-/// The budgets that cover a pod which is to move.
+/// The simulated status of the PDBs that cover the pods to be evicted.
 #[derive(Debug)]
 pub(super) struct BudgetModel<'a> {
     accounts: BTreeMap<&'a BudgetKey, BudgetState<'a>>,
     cluster: &'a ClusterState,
     assumes: Assumption,
+    /// Whether any result depended on the recovery assumption.
     pub is_unsure: bool,
 }
 
 impl<'a> BudgetModel<'a> {
+    /// Builds the model from the current status of the PDBs that cover `pods`.
     pub(super) fn over(
         cluster: &'a ClusterState,
         pods: impl IntoIterator<Item = &'a PodRow>,
@@ -58,6 +63,7 @@ impl<'a> BudgetModel<'a> {
         Self { accounts: accounts.collect(), cluster, assumes, is_unsure: false }
     }
 
+    /// Iterates over the modeled PDBs as they were observed.
     pub(super) fn rows(&self) -> impl Iterator<Item = &'a BudgetRow> {
         self.accounts.values().map(|account| account.row)
     }
@@ -69,13 +75,14 @@ impl<'a> BudgetModel<'a> {
             .filter(|account| account.row.covers(pod))
     }
 
+    /// Returns `true` if any modeled PDB covers `pod`.
     pub(super) fn covers(&mut self, pod: &PodRow) -> bool {
         self.covering(pod).next().is_some()
     }
 
-    /// The server's answer to one eviction; a granted one is paid for.
+    /// Simulates an eviction request, and updates the PDB's counts if it is allowed.
     pub(super) fn ask(&mut self, pod: &PodRow, is_ready: bool) -> Result<(), Hold> {
-        // one that has started in the meantime is not Pending any more
+        // A pod that became Ready during the simulation is no longer Pending.
         let has_started = is_ready && !pod.ready && !pod.is_finished() && pod.deleting.is_none();
         if !asks_budgets(pod) && !has_started {
             return Ok(());
@@ -104,11 +111,12 @@ impl<'a> BudgetModel<'a> {
         answer
     }
 
+    /// Records that a healthy pod was removed without an eviction.
     pub(super) fn lost(&mut self, pod: &PodRow) {
         self.covering(pod).for_each(BudgetState::lose);
     }
 
-    /// Figures that disagree are computed anew by their controller; whether any were.
+    /// Simulates the controller recomputing inconsistent statuses. Returns whether any changed.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
         for account in self.accounts.values_mut().filter(|account| account.has() > account.room.allowed) {
@@ -121,18 +129,21 @@ impl<'a> BudgetModel<'a> {
         has_changed
     }
 
+    /// Adds `count` healthy pods to a PDB.
     pub(super) fn awaited(&mut self, key: &BudgetKey, count: i32) {
         if let Some(account) = self.accounts.get_mut(key) {
             (0..count).for_each(|_| account.regain());
         }
     }
 
+    /// Counts `pod` as healthy again in the PDBs that cover it.
     pub(super) fn regained(&mut self, pod: &PodRow) {
         self.covering(pod).for_each(BudgetState::regain);
     }
 }
 
 impl BudgetState<'_> {
+    /// Simulates an eviction against this PDB. Also returns whether its status was stale.
     fn ask(&mut self, is_ready: bool, assumes: Assumption) -> (Result<(), Hold>, bool) {
         let (row, room) = (self.row, self.room);
         if let Some(why) =
@@ -142,7 +153,7 @@ impl BudgetState<'_> {
         }
         let answer = eviction::ask_one(row, room, is_ready);
         let is_stale = answer == Err(Refusal::Stale);
-        // the controller catches up, and the figures were right
+        // Assume that the controller catches up and confirms the counts.
         let caught_up = if room.allowed > 0 { Ok(true) } else { Err(Refusal::Full) };
         let answer = if is_stale && assumes.recovers { caught_up } else { answer };
         let answer = match answer {
@@ -167,6 +178,7 @@ impl BudgetState<'_> {
         self.room.allowed = self.has();
     }
 
+    /// Returns the allowed disruptions that the controller would compute from the current counts.
     fn has(&self) -> i32 {
         let is_counted = self.row.expected > 0 && self.row.sync_failed.is_none();
         if is_counted { (self.room.healthy - self.row.desired).max(0) } else { 0 }

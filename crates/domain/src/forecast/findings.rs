@@ -1,4 +1,4 @@
-//! What a forecast finds, by the names of the one table of findings: every kind of run judges its drains by it.
+//! Converts drain forecasts into named findings, which every kind of run uses to evaluate its drains.
 
 use super::{DrainVerdict, NodeForecast, Replacement};
 use crate::drain::PodClass;
@@ -16,6 +16,7 @@ fn named(pods: &[&PodKey], what: &str) -> String {
     format!("{} {what}: {}{more}", count(pods.len(), "pod"), first.join(", "))
 }
 
+/// Returns the name and message of each finding in the forecasts.
 pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
     let of = |test: fn(&Replacement) -> bool| -> Vec<&PodKey> {
@@ -55,7 +56,7 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     found
 }
 
-/// What of it stops `--yes`, in words.
+/// Returns the messages of the findings that stop `--yes`.
 pub fn stops(nodes: &[NodeForecast]) -> impl Iterator<Item = String> {
     findings(nodes).into_iter().filter(|(name, _)| name.weight() > Weight::Word).map(|(_, words)| words)
 }

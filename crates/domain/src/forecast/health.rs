@@ -1,11 +1,11 @@
-//! Whether a pod that is not Ready is on its way to be.
+//! Predicts whether an unready pod will become Ready.
 
 use crate::node::NodeRow;
 use crate::pod::PodRow;
 use crate::time::{Stamp, brief};
 use std::time::Duration;
 
-/// Reasons of a waiting container that do not pass by themselves.
+/// Container waiting reasons that do not resolve without intervention.
 const STUCK: [&str; 9] = [
     "CrashLoopBackOff",
     "ImagePullBackOff",
@@ -17,21 +17,23 @@ const STUCK: [&str; 9] = [
     "RunContainerError",
     "SchedulingGated",
 ];
-/// A pod that was restarted so often does not just start.
+/// The restart count at which an unready pod is considered stuck.
 const MANY_RESTARTS: u32 = 3;
-/// A pod that is not Ready after so long does not just start.
+/// The age after which an unready pod is no longer assumed to be starting.
 const LONG: Duration = Duration::from_mins(10);
 
-/// What is expected of a pod that runs somewhere.
+/// The expected readiness of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
+    /// The pod is Ready or is starting normally.
     Ready,
-    /// Will not be Ready while everything stays as it is, and why.
+    /// The pod will not become Ready unless something changes, for this reason.
     Stuck(String),
-    /// It cannot be told, and why.
+    /// The pod may or may not become Ready, for this reason.
     Unsure(String),
 }
 
+/// Predicts whether `pod` will become Ready, from its node, waiting reason, restarts and age.
 pub fn health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Health {
     if pod.ready {
         return Health::Ready;

@@ -1,8 +1,8 @@
-//! What a drain would meet: which pods move, wait or are blocked, what becomes of their replacements, and the verdict.
+//! Predicts the outcome of a drain: which pods are evicted, delayed or blocked, and what happens to their replacements.
 //!
-//! The whole drain is played through in a model (`play`): evictions spend a budget's room, a replacement that finds a
-//! place and becomes Ready gives it back. What cannot be known (where the scheduler places, whether a pod recovers) is
-//! played both ways; where the ways end differently, the answer is that it cannot be told.
+//! The whole drain is simulated. An eviction uses one of a PDB's allowed disruptions, and a replacement that is
+//! scheduled and becomes Ready restores it. Unknowns, such as where the scheduler places a pod or whether a pod
+//! recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
 
 mod budgets;
 mod findings;
@@ -26,17 +26,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 pub use verdict::{DrainBlock, DrainVerdict};
 
+/// The cluster state that a forecast is based on.
 #[derive(Debug, Clone)]
 pub struct ForecastInput<'a> {
     pub cluster: &'a ClusterState,
-    /// DaemonSets that pods name and that do not exist, by namespace and name.
+    /// The namespace and name of DaemonSets that own pods but no longer exist.
     pub lost_daemonsets: BTreeSet<(String, String)>,
     pub admission: Admission,
     pub now: Stamp,
 }
 
 impl ForecastInput<'_> {
-    /// What is not known of where a pod may run, or whether it is created again.
+    /// Describes missing information about where `pod` can run or whether it will be recreated, if any.
     fn blank(&self, pod: &PodRow, asks_slots: bool) -> Option<&'static str> {
         let has = |kept| self.cluster.has(kept);
         let is_of_job = pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job");
@@ -54,83 +55,79 @@ impl ForecastInput<'_> {
     }
 }
 
-/// What is expected of one pod.
+/// The predicted result of evicting one pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "is")]
 pub enum Expectation {
-    /// A budget has room (or none is asked).
+    /// The pod can be evicted immediately, because its PDB allows it or none applies.
     Moves,
-    Waits {
-        budget: BudgetKey,
-        why: String,
-    },
-    /// Will not go while everything stays as it is.
+    /// The pod can be evicted once its PDB allows another disruption.
+    Waits { budget: BudgetKey, why: String },
+    /// The pod cannot be evicted unless something changes.
     Blocked {
-        /// The budget that does not allow it; `None` = something else.
+        /// The blocking PDB, or `None` if the cause is something else.
         budget: Option<BudgetKey>,
         why: String,
-        /// What would have to happen for waiting to help; `None` = waiting never helps.
+        /// The condition under which waiting would help, or `None` if it never does.
         helps: Option<String>,
     },
-    /// It cannot be told whether it goes.
-    Unclear {
-        budget: Option<BudgetKey>,
-        why: String,
-    },
+    /// The result cannot be predicted.
+    Unclear { budget: Option<BudgetKey>, why: String },
+    /// The drain skips the pod.
     Stays,
 }
 
-/// What becomes of a pod that was moved.
+/// The predicted fate of an evicted pod's replacement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "is")]
 pub enum Replacement {
-    /// It does not leave, or it is gone already.
+    /// The pod is not evicted or is already gone.
     None,
+    /// The replacement is scheduled on another node.
     Elsewhere,
+    /// The replacement is unschedulable.
     Nowhere {
         why: String,
-        /// The node that it is tied to: there it starts again when the node is back.
+        /// The node that the pod is pinned to. The pod starts there again when the node returns.
         tied_to: Option<NodeName>,
+        /// Whether the pod can run again once its node returns.
         #[serde(default)]
         returns: bool,
     },
-    /// It cannot be told whether a node takes one.
-    Unclear {
-        why: String,
-    },
+    /// The replacement may or may not be schedulable.
+    Unclear { why: String },
+    /// No controller recreates the pod.
     Lost,
-    /// Its Job fails for good because the pod is stopped.
-    FailsJob {
-        why: String,
-    },
-    /// An earlier pod of its StatefulSet is not Ready and does not become so by itself: it may have to be first.
-    Behind {
-        why: String,
-    },
-    Returns {
-        why: String,
-    },
+    /// Stopping the pod makes its Job fail permanently.
+    FailsJob { why: String },
+    /// An earlier pod of the StatefulSet is stuck, which may keep the replacement from starting.
+    Behind { why: String },
+    /// The replacement may be scheduled on the drained node again.
+    Returns { why: String },
 }
 
+/// The forecast for one pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
     pub pod: PodKey,
     pub class: PodClass,
     pub expectation: Expectation,
     pub replacement: Replacement,
-    /// What is lost or odd: local data, no owner, single replica.
+    /// Side effects and risks, such as lost local data, a missing controller or a single replica.
     pub warnings: Vec<String>,
 }
 
+/// The forecast for draining one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeForecast {
     pub node: NodeName,
     pub verdict: DrainVerdict,
-    /// Its pods, in the order in which they are asked to go.
+    /// The node's pods, in eviction order.
     pub pods: Vec<Forecast>,
 }
 
 impl Replacement {
+    /// Returns a warning if the replacement may not run normally on another node.
     pub fn warning(&self) -> Option<String> {
         Some(match self {
             Self::Nowhere { tied_to: Some(node), returns: true, .. } => {
@@ -147,13 +144,15 @@ impl Replacement {
     }
 }
 
-/// Predicts the drain of nodes, one after the other, all of them cordoned first.
+/// Predicts the result of cordoning all `nodes` and then draining them one at a time.
 pub fn forecast(scene: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
     forecast_in_waves(scene, &[nodes.to_vec()], options)
 }
 
-/// The same for nodes that are drained in waves: those of a wave are cordoned together, and are back before the next wave, which
-/// begins with the pods where the earlier ones have put them and with what is left of the budgets.
+/// Predicts the result of draining nodes in waves.
+///
+/// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting pod
+/// placement and PDB status.
 pub fn forecast_in_waves(
     scene: &ForecastInput<'_>,
     waves: &[Vec<NodeName>],
@@ -161,7 +160,8 @@ pub fn forecast_in_waves(
 ) -> Vec<NodeForecast> {
     let nodes = waves.concat();
     let mut plays: Vec<Vec<play::SimulatedDrain>> = Vec::new();
-    // the gloomiest way of a usual scheduler comes first; where nothing is unsure, the other way is the same
+    // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
+    // uncertain.
     for spreads in [true, false] {
         let (played, is_unsure) =
             play::play(scene, waves, options, play::Assumption { recovers: false, spreads });
@@ -196,7 +196,7 @@ pub fn forecast_in_waves(
         .collect()
 }
 
-/// Whether `kubectl drain`'s question about a DaemonSet pod would be answered with "it exists".
+/// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also checks.
 pub(super) fn has_daemonset(scene: &ForecastInput<'_>, pod: &PodRow) -> bool {
     let key = pod.owner.as_ref().map(|owner| (String::from(&pod.key.namespace), String::from(&owner.name)));
     !pod.is_daemon() || key.is_none_or(|key| !scene.lost_daemonsets.contains(&key))

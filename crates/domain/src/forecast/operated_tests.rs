@@ -1,8 +1,8 @@
-//! Pods whose operators answer evictions, or move their budgets, by what is not read.
+//! Tests for pods whose operators intercept evictions or adjust PDBs based on unobserved state.
 
 use super::*;
 
-/// What an operator decides by is not in the lists: neither that its pods go nor that they stay is claimed.
+/// The operator's inputs are not observed, so the forecast claims neither that its pods are evicted nor that they stay.
 #[test]
 fn what_an_operator_decides_by_and_is_not_read_cannot_be_told() {
     let of = |name: &str, node: &str, labels: &[(&str, &str)]| {

@@ -1,4 +1,4 @@
-//! What Jobs and StatefulSets do when a pod of theirs is stopped.
+//! Tests for how Jobs and StatefulSets react when one of their pods is stopped.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Where the replacements of a play start, and why some have no place.
+//! Schedules replacement pods in a simulated drain and explains why some are unschedulable.
 
 use super::Replacement;
 use super::health::{Health, health};
@@ -9,31 +9,34 @@ use crate::pod::PodRow;
 use crate::text::count;
 use std::collections::{BTreeMap, HashMap};
 
-/// A replacement that has no place yet.
+/// A replacement pod that has not been scheduled yet.
 pub(super) struct Pending<'a> {
+    /// The ID of the pod that it replaces.
     pub of: usize,
     pub row: &'a PodRow,
     pub was_ready: bool,
-    /// Why it has none; `None` = by the filters of the scheduler.
+    /// The reason why it is pending, or `None` if the scheduler's filters rejected every node.
     pub why: Option<String>,
 }
 
-/// Why a replacement has no place.
+/// The reason why a replacement could not be scheduled.
 pub(super) enum NoPlace {
-    /// It is tried again whenever anything has changed; the reason, where it is not the filters of the scheduler.
+    /// Scheduling is retried after any change. Holds the reason, unless it is the scheduler's filters.
     Waits(Option<String>),
+    /// No node fits until capacity is freed.
     Full,
-    /// What is not known of it stays unknown.
+    /// Required information is missing, so retrying does not help.
     Untold(&'static str),
 }
 
-/// Replacements that need not be tried again as things are.
+/// Replacements that need not be retried in the current state.
 #[derive(Default)]
 pub(super) struct WaitingPods<'a> {
-    /// What is not known of each, by the number of the pod that went; `None` = no node takes it.
+    /// Each pod and its missing information, by the ID of the pod it replaces. `None` means that no node fits.
     pods: HashMap<usize, (&'a PodRow, Option<&'static str>)>,
     by_namespace: HashMap<&'a Text, Vec<usize>>,
     full: Vec<Pending<'a>>,
+    /// The capacity generation at which the last pod was parked.
     rooms: u64,
 }
 
@@ -43,16 +46,19 @@ impl<'a> WaitingPods<'a> {
         self.by_namespace.entry(&pending.row.key.namespace).or_default().push(pending.of);
     }
 
+    /// Parks a replacement permanently because information is missing.
     pub(super) fn add_untold(&mut self, pending: &Pending<'a>, why: &'static str) {
         self.note(pending, Some(why));
     }
 
+    /// Parks a replacement until the capacity generation changes.
     pub(super) fn add_full(&mut self, pending: Pending<'a>, rooms: u64) {
         self.note(&pending, None);
         self.full.push(pending);
         self.rooms = rooms;
     }
 
+    /// Removes and returns the replacements that wait for capacity, if any was freed since they were parked.
     pub(super) fn release(&mut self, rooms: u64) -> Vec<Pending<'a>> {
         if self.full.is_empty() || self.rooms == rooms {
             return Vec::new();
@@ -63,28 +69,32 @@ impl<'a> WaitingPods<'a> {
         std::mem::take(&mut self.full)
     }
 
+    /// Returns `true` if the replacement of the pod `origin` is parked.
     pub(super) fn has(&self, of: usize) -> bool {
         self.pods.contains_key(&of)
     }
 
+    /// Returns the parked replacements in `namespace`, with the IDs of the pods they replace.
     pub(super) fn within(&self, namespace: &Text) -> impl Iterator<Item = (usize, &'a PodRow)> {
         let all = self.by_namespace.get(namespace).into_iter().flatten();
         all.filter_map(|of| Some((*of, self.pods.get(of)?.0)))
     }
 }
 
-/// Why no node takes pods, by their owner: to say it for one is to say it for all of them.
+/// Caches scheduling failures by owner UID, since the pods of one owner fail for the same reason.
 #[derive(Default)]
 pub(super) struct Explained<'a> {
     words: HashMap<&'a str, String>,
+    /// The capacity generation at which no node fit the owner's pods.
     full: HashMap<&'a str, u64>,
 }
 
 impl<'a> DrainSimulation<'a, '_> {
-    /// Finds a place for a replacement, or says why there is none.
+    /// Schedules a replacement, or returns the reason why it cannot be scheduled.
     pub(super) fn place(&mut self, pending: &Pending<'a>) -> Result<(), NoPlace> {
         let row = pending.row;
-        // pods of one owner ask the same; those with rules about other pods may find a place when others have moved
+        // Pods of one owner have the same requirements, but those with inter-pod rules may fit once other pods have
+        // moved.
         let owner = row.owner.as_ref().map(|owner| owner.uid.as_str());
         let is_plain = row.rules.is_none() && row.claims.is_empty() && !row.tolerates_cordon;
         if let Some(owner) = owner.filter(|_| is_plain)
@@ -139,7 +149,8 @@ impl<'a> DrainSimulation<'a, '_> {
         Ok(())
     }
 
-    /// Whether another pod of the same owner is Ready: then what ails this one need not ail the next.
+    /// Returns `true` if another pod of the same owner is Ready, which suggests that a replacement may not share this
+    /// pod's problem.
     fn has_ready_sibling(&self, row: &PodRow) -> bool {
         let Some(owner) = &row.owner else { return false };
         let is_sibling = |other: &PodRow| {
@@ -149,8 +160,8 @@ impl<'a> DrainSimulation<'a, '_> {
         here.any(|(id, other)| self.is_ready(id) && is_sibling(other.row))
     }
 
-    /// The earlier pod of its StatefulSet that is not Ready for a reason that does not pass: one that creates its pods in order,
-    /// as most do, waits for it.
+    /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order and would
+    /// wait for it.
     fn stands_behind(&self, row: &PodRow) -> Option<String> {
         let (owner, number) = numbered(row)?;
         let mut here = self.space.residents_in(&row.key.namespace);
@@ -166,7 +177,8 @@ impl<'a> DrainSimulation<'a, '_> {
         })
     }
 
-    /// Whether a StatefulSet that creates its pods in order has to wait with this one.
+    /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays ordered
+    /// creation.
     fn waits_for_lower(&self, row: &PodRow) -> bool {
         let Some((owner, number)) = numbered(row) else { return false };
         let is_lower = |other: &PodRow| numbered(other).is_some_and(|(of, at)| of == owner && at < number);
@@ -176,6 +188,7 @@ impl<'a> DrainSimulation<'a, '_> {
             || here.any(|(id, other)| is_lower(other.row) && !self.is_ready(id))
     }
 
+    /// Explains why the replacement of the pod `origin` has not been scheduled.
     pub(super) fn why_homeless(&mut self, of: usize) -> String {
         let row = if let Some((row, untold)) = self.parked.pods.get(&of) {
             if let Some(why) = untold {
@@ -203,13 +216,14 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 }
 
+/// Returns the owner UID and ordinal of a StatefulSet pod.
 fn numbered(pod: &PodRow) -> Option<(&str, u32)> {
     let owner = pod.owner.as_ref().filter(|owner| owner.kind == "StatefulSet")?;
     let number = pod.key.name.rsplit_once('-')?.1.parse().ok()?;
     Some((&owner.uid, number))
 }
 
-/// `none of 6 nodes takes it: 3 cordoned, 2 short of CPU, 1 tainted dedicated`.
+/// Formats scheduling obstacles, such as `none of 6 nodes takes it: 3 cordoned, 2 short of CPU, 1 tainted dedicated`.
 fn explain(obstacles: &BTreeMap<Obstacle, usize>) -> String {
     let total: usize = obstacles.values().sum();
     let parts: Vec<String> =

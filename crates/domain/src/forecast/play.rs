@@ -1,4 +1,4 @@
-//! A drain played through in a model, round by round, until nothing changes any more.
+//! Simulates a drain in rounds until nothing changes.
 
 use super::budgets::{BudgetModel, Hold};
 use super::health::{Health, health};
@@ -14,39 +14,44 @@ use crate::pod::PodRow;
 use crate::wave::Wave;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How what cannot be known turns out.
+/// The assumed outcomes of things that cannot be predicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Assumption {
+    /// Whether uncertain conditions resolve favorably.
     pub recovers: bool,
-    /// The scheduler spreads the replacements (else it fills one node after the other).
+    /// Whether the scheduler spreads replacements across nodes instead of filling one node at a time.
     pub spreads: bool,
 }
 
+/// The simulated result of evicting one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PodOutcome {
-    /// Asked to go in this round, and why not earlier.
+    /// The pod was evicted. Holds the reason for the delay if an earlier attempt was refused.
     Went(Option<Hold>),
+    /// The eviction was refused. Also lists the pods that the PDB is waiting for.
     Held(Hold, Vec<String>),
-    /// Stays by its class, or may not be moved.
+    /// The drain skips or refuses the pod.
     Stays,
 }
 
-/// A pod that had to be thought about.
+/// The simulation result for one pod on a drained node.
 #[derive(Debug, Clone)]
 pub(super) struct Ended<'a> {
     pub row: &'a PodRow,
     pub class: PodClass,
     pub outcome: PodOutcome,
     pub replacement: Replacement,
+    /// Whether the pod is itself a replacement that was scheduled during the simulation.
     pub is_replacement: bool,
 }
 
-/// The end of one node's drain.
+/// The simulation result for one node.
 #[derive(Debug, Clone)]
 pub(super) struct SimulatedDrain<'a> {
     pub pods: Vec<Ended<'a>>,
 }
 
+/// The state of a drain simulation. Pods and nodes are identified by their index in `space`.
 pub(super) struct DrainSimulation<'a, 's> {
     pub(super) scene: &'s ForecastInput<'a>,
     options: &'s DrainOptions,
@@ -54,26 +59,31 @@ pub(super) struct DrainSimulation<'a, 's> {
     pub(super) space: Space<'a>,
     budgets: BudgetModel<'a>,
     ready: Vec<bool>,
-    /// Why a pod that runs will not be Ready.
+    /// The reason why each stuck pod will not become Ready, by pod ID.
     stuck: BTreeMap<usize, String>,
     pub(super) pending: Vec<Pending<'a>>,
     pub(super) parked: WaitingPods<'a>,
     pub(super) after: BTreeMap<usize, Replacement>,
+    /// The nodes of the current wave.
     pub(super) targets: BTreeSet<usize>,
+    /// Evicted pods that will not run again.
     pub(super) lost: Vec<&'a PodRow>,
+    /// The IDs of the pods created by the simulation.
     pub(super) replacements: BTreeSet<usize>,
+    /// The number of pods stopped so far, by Job UID.
     stopped: BTreeMap<&'a Text, u32>,
-    /// Pods that the size of its owners asks for and that do not exist, by budget.
+    /// The number of pods that each PDB expects but that do not exist.
     missing: BTreeMap<&'a BudgetKey, i32>,
     has_settled: bool,
-    /// Something rested on what is assumed to recover, or not to.
+    /// Whether any result depended on the recovery assumption.
     pub(super) is_unsure: bool,
     pub(super) explained: Explained<'a>,
 }
 
-/// Plays the drain of nodes, wave by wave: those of a wave are cordoned first, drained one after the other, and take pods again
-/// before the next wave, which finds the pods where this one has put them. The second answer is whether it would have gone
-/// another way if what may recover did the other thing.
+/// Simulates draining nodes wave by wave.
+///
+/// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave, which starts
+/// from the resulting placement. Also returns whether the result depended on the recovery assumption.
 pub(super) fn play<'a>(
     scene: &ForecastInput<'a>,
     waves: &[Vec<NodeName>],
@@ -122,7 +132,7 @@ pub(super) fn play<'a>(
     (played, is_unsure)
 }
 
-/// A pod of the node that is drained.
+/// A pod on the node being drained.
 struct DrainedPod<'a> {
     id: usize,
     row: &'a PodRow,
@@ -139,6 +149,7 @@ impl<'a> DrainSimulation<'a, '_> {
         self.ready[id] = is_ready;
     }
 
+    /// Returns `true` if the pod is Ready in the simulation.
     pub(super) fn is_ready(&self, id: usize) -> bool {
         self.ready.get(id).copied().unwrap_or(false)
     }
@@ -166,7 +177,7 @@ impl<'a> DrainSimulation<'a, '_> {
         SimulatedDrain { pods: targets.into_iter().map(|target| self.end(target, &homeless)).collect() }
     }
 
-    /// The nodes of a wave are back: what found no place may find one there.
+    /// Uncordons the nodes of the finished wave and retries unscheduled replacements.
     fn give_back(&mut self) {
         for place in std::mem::take(&mut self.targets) {
             self.space.open(place);
@@ -207,7 +218,7 @@ impl<'a> DrainSimulation<'a, '_> {
         }
     }
 
-    /// A pod goes; whatever creates it again does so.
+    /// Removes a pod and queues its replacement if a controller would create one.
     fn leave(&mut self, id: usize, row: &'a PodRow) {
         let was_ready = self.is_ready(id);
         self.set_ready(id, false);
@@ -220,7 +231,7 @@ impl<'a> DrainSimulation<'a, '_> {
         }
         let has_another = row.deleting.is_some() && kind != Some("StatefulSet");
         let replacement = match kind {
-            // its controller has replaced it when it was deleted
+            // Its controller already replaced it when it was deleted.
             _ if has_another => Replacement::None,
             None => Replacement::Lost,
             Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
@@ -229,7 +240,7 @@ impl<'a> DrainSimulation<'a, '_> {
             },
             Some(_) => {
                 let Some(why) = self.ends_job(row) else {
-                    // a deleted pod is not Ready any more, whatever it was
+                    // A terminating pod is no longer Ready, even if it was before.
                     let was_ready = was_ready || (row.deleting.is_some() && row.waiting.is_none());
                     self.pending.push(Pending { of: id, row, was_ready, why: None });
                     return;
@@ -243,7 +254,7 @@ impl<'a> DrainSimulation<'a, '_> {
         self.after.insert(id, replacement);
     }
 
-    /// Why the Job of a pod fails for good when it is stopped too.
+    /// Counts a stopped pod against its Job, and returns the reason if that makes the Job fail permanently.
     fn ends_job(&mut self, row: &'a PodRow) -> Option<String> {
         let owner = row.owner.as_ref().filter(|owner| owner.kind == "Job")?;
         let job = self.scene.cluster.jobs.get(&owner.uid)?;
@@ -253,7 +264,7 @@ impl<'a> DrainSimulation<'a, '_> {
         Some(format!("Job {} fails for good: {why}", owner.name))
     }
 
-    /// Lets happen what happens by itself; whether anything did.
+    /// Simulates one round of controller and scheduler activity. Returns whether anything changed.
     fn settle(&mut self) -> bool {
         let mut has_changed = false;
         if !self.has_settled {
@@ -272,7 +283,7 @@ impl<'a> DrainSimulation<'a, '_> {
         has_changed
     }
 
-    /// Pods that are starting become Ready; deleted ones of a StatefulSet are created again.
+    /// Lets starting pods become Ready and recreates terminating StatefulSet pods. Returns whether anything changed.
     fn recover(&mut self) -> bool {
         let mut has_changed = self.await_missing();
         has_changed |= self.budgets.refresh();
@@ -292,7 +303,7 @@ impl<'a> DrainSimulation<'a, '_> {
             }
         }
         let cluster = self.scene.cluster;
-        // accepted by the server and not deleted yet: gone or counted again soon
+        // Pods whose eviction was accepted but that are not deleted yet will soon be gone or counted again.
         for budget in self.budgets.rows().filter(|budget| !budget.disrupted.is_empty()).collect::<Vec<_>>() {
             let is_accepted = |pod: &&PodRow| {
                 pod.deleting.is_none() && budget.disrupted.iter().any(|name| pod.key.name == *name)
@@ -311,7 +322,7 @@ impl<'a> DrainSimulation<'a, '_> {
         has_changed
     }
 
-    /// Pods that do not exist yet may be created.
+    /// Counts pods that do not exist yet as healthy if recovery is assumed. Returns whether there were any.
     fn await_missing(&mut self) -> bool {
         self.is_unsure |= !self.missing.is_empty();
         if !self.assumes.recovers {
@@ -323,6 +334,7 @@ impl<'a> DrainSimulation<'a, '_> {
         !self.missing.is_empty()
     }
 
+    /// Marks a pod as Ready or stuck according to `health`. Returns whether it became Ready.
     pub(super) fn judge(&mut self, id: usize, row: &PodRow, health: Health) -> bool {
         self.is_unsure |= matches!(health, Health::Unsure(_));
         let why = match health {
@@ -339,6 +351,7 @@ impl<'a> DrainSimulation<'a, '_> {
         true
     }
 
+    /// Places a replacement on a node and returns its ID.
     pub(super) fn started(&mut self, row: &'a PodRow, home: usize) -> usize {
         let id = self.space.add(row, home);
         self.replacements.insert(id);
@@ -365,7 +378,7 @@ impl<'a> DrainSimulation<'a, '_> {
         Ended { row: target.row, class: target.class, outcome, replacement, is_replacement }
     }
 
-    /// What would have to happen for a budget to have room again: each pod that is missing to it, and why.
+    /// Describes each pod that must become Ready before the blocking PDB allows another disruption.
     fn needs(&mut self, hold: &Hold, held: &PodRow) -> Vec<String> {
         let Hold::Full(key, ..) = hold else { return Vec::new() };
         let Some(budget) = self.scene.cluster.budgets().get(key) else { return Vec::new() };
@@ -399,8 +412,10 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 }
 
-/// How many pods each budget expects beyond those that there are. A plain number of `minAvailable` expects the pods that
-/// there are, whatever their phase; everything else expects as many as the size of their owners asks for.
+/// Counts how many more pods each PDB expects than exist.
+///
+/// An integer `minAvailable` expects the existing pods, regardless of phase. Any other constraint expects the replica
+/// count of their owners.
 fn missing<'a>(cluster: &'a ClusterState, budgets: &BudgetModel<'a>) -> BTreeMap<&'a BudgetKey, i32> {
     let mut missing = BTreeMap::new();
     for budget in budgets.rows() {

@@ -1,4 +1,5 @@
-//! Tests of the prediction: the server's answers by cases and against an independent count, what comes back, what cannot.
+//! Tests for drain forecasts: eviction rules by example and against a reference model, and the scheduling of
+//! replacements.
 
 use super::*;
 use crate::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
@@ -36,7 +37,7 @@ fn node(name: &str) -> NodeRow {
     NodeRow { name: name.into(), labels, pod_capacity: Some(10), ..crate::node::sample() }
 }
 
-/// A cluster of which everything is known; no volume is tied to a node.
+/// Builds a cluster with all tables listed and no volume pinned to a node.
 fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> ClusterState {
     let mut cluster = ClusterState::of(nodes.to_vec(), pods.to_vec(), budgets.to_vec());
     cluster.see(Observation::Volumes(Delta::Reset(Vec::new())));
@@ -49,7 +50,7 @@ fn scene(cluster: &ClusterState) -> ForecastInput<'_> {
     ForecastInput { cluster, lost_daemonsets: BTreeSet::new(), admission: Admission::default(), now: NOW }
 }
 
-/// The drain of worker-1 beside an empty worker-2.
+/// Forecasts the drain of `worker-1` in a cluster with an empty `worker-2`.
 fn forecast_for(pods: &[PodRow], budgets: &[BudgetRow], options: &DrainOptions) -> Vec<Forecast> {
     let nodes = [node("worker-1"), node("worker-2")];
     one(forecast(&scene(&cluster(&nodes, pods, budgets)), &["worker-1".into()], options)).pods
@@ -128,7 +129,7 @@ fn a_deletion_names_the_budgets_that_it_bypasses() {
     assert!(!told[1].warnings.iter().any(|words| words.contains("budget")), "{told:?}");
 }
 
-/// The same rules, written as a simulation of the server's ledger: an independent table for the property below.
+/// An independent model of the API server's PDB accounting, used as the oracle for the property test.
 fn server(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
     let mut allowed: Vec<i32> = budgets.iter().map(|budget| budget.allowed).collect();
     let mut order: Vec<&PodRow> = pods.iter().collect();
@@ -201,7 +202,7 @@ proptest! {
     }
 }
 
-/// So many Ready pods of one owner on a node, all under the label `app`.
+/// Builds Ready pods with one owner and the label `app` on the given node.
 fn fleet(app: &str, on: &str, names: &[&str]) -> Vec<PodRow> {
     let one = |name: &&str| PodRow {
         node: Some(on.into()),
@@ -261,7 +262,7 @@ fn a_replacement_without_a_place_gives_no_room_back() {
 
 #[test]
 fn where_the_order_of_placement_decides_it_cannot_be_told() {
-    // whether both find a place depends on which of the nodes the small one takes
+    // Whether both pods fit depends on which node the small one is scheduled on.
     let mut pods = asking(fleet("a", "worker-1", &["a"]), 300);
     pods.extend(asking(fleet("b", "worker-1", &["b"]), 800));
     pods.extend(asking(fleet("b", "worker-4", &["b2"]), 100));
@@ -286,7 +287,7 @@ fn pods_that_never_get_ready_give_no_room_back() {
     let line = &DrainBlock::lines(by)[0];
     assert!(line.contains("needs 1 healthy, has 1") && line.contains("CrashLoopBackOff"), "{line}");
     assert!(line.contains("waiting helps only if it becomes Ready"), "{line}");
-    // one that just starts is another matter
+    // A pod that is only starting does not block the drain.
     pods[1] = PodRow { ready: false, ..pods[1].clone() };
     pods[1].waiting = Some("ContainerCreating".into());
     pods[1].restarts = 0;
@@ -415,11 +416,11 @@ fn several_nodes_share_budgets_and_room() {
     let told = |pods: &[PodRow], budget: BudgetRow| {
         forecast(&scene(&cluster(&nodes, pods, &[budget])), &both, &DrainOptions::default())
     };
-    // one of the two finds room on worker-3, whichever it is
+    // Only one of the two pods fits on `worker-3`.
     let two = told(&[on("worker-1", "a"), on("worker-2", "b")], budget("web", 1, 2, 1, 2));
     assert!(two.iter().all(|node| node.verdict == DrainVerdict::Finishes), "{two:?}");
     assert_eq!((homeless(&two[0]), homeless(&two[1])), (0, 1), "{two:?}");
-    // worker-3 is full: the first comes to worker-2, and there one of the two has nowhere to go
+    // `worker-3` is full, so the first pod moves to `worker-2`, where one of the two then becomes unschedulable.
     let three = [on("worker-1", "a"), on("worker-2", "b"), on("worker-3", "c")];
     let three = told(&three, budget("web", 1, 3, 2, 3));
     assert_eq!(three[0].verdict, DrainVerdict::Finishes, "{three:?}");
@@ -431,15 +432,15 @@ fn a_later_wave_finds_what_the_earlier_ones_have_left() {
     let on = |place: &str, name: &str| asking(fleet("web", place, &[name]), 100).remove(0);
     let waves: [Vec<NodeName>; 2] = [vec!["worker-1".into()], vec!["worker-2".into()]];
     let told = |pods: &[PodRow], options: &DrainOptions| {
-        // each node has room for its own pod only
+        // Each node has capacity only for its own pod.
         let nodes = [tight("worker-1", 100), tight("worker-2", 100)];
         forecast_in_waves(&scene(&cluster(&nodes, pods, &[budget("web", 1, 2, 1, 2)])), &waves, options)
     };
-    // the first node is back and takes its pod again before the second one goes
+    // The first node returns and runs its pod again before the second is drained.
     let both = [on("worker-1", "a"), on("worker-2", "b")];
     let back = told(&both, &DrainOptions::default());
     assert!(back.iter().all(|node| node.verdict == DrainVerdict::Finishes), "{back:?}");
-    // a pod that nothing creates again has spent the room for good
+    // Evicting a bare pod uses up the allowed disruption permanently.
     let bare = [PodRow { owner: None, ..on("worker-1", "a") }, on("worker-2", "b")];
     let gone = told(&bare, &DrainOptions { force: true, ..DrainOptions::default() });
     assert_eq!(gone[0].verdict, DrainVerdict::Finishes, "{gone:?}");

@@ -1,4 +1,4 @@
-//! The answer: whether a drain will finish, and what each obstacle is in one line.
+//! Merges simulation results into a verdict on whether a drain will finish, and describes each obstacle.
 
 use super::budgets::Hold;
 use super::play::{Ended, PodOutcome, SimulatedDrain};
@@ -16,24 +16,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A pod whose grace ended longer ago does not end by itself.
+/// How long past its grace period a terminating pod must be to count as stuck.
 const OVERDUE: Duration = Duration::from_mins(1);
 
-/// Something that keeps a drain from finishing.
+/// A pod that prevents a drain from finishing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainBlock {
     pub pod: PodKey,
-    /// The budget that does not allow its eviction; `None` = something else.
+    /// The PDB that blocks the eviction, or `None` if the cause is something else.
     pub budget: Option<BudgetKey>,
-    /// It may not be moved with these options: the drain does not even begin.
+    /// Whether the drain options refuse the pod, in which case the drain does not start.
     pub refused: bool,
     pub why: String,
-    /// What would have to happen for waiting to help; `None` = waiting does not help.
+    /// The condition under which waiting would help, or `None` if it never does.
     pub helps: Option<String>,
 }
 
 impl DrainBlock {
-    /// Budget, numbers, why, and whether waiting helps.
+    /// Describes the blocking PDB, the reason and whether waiting helps.
     fn words(&self) -> String {
         let by = self.budget.as_ref().map(|budget| format!("blocked by budget {budget}: "));
         let by = by.unwrap_or_default();
@@ -45,7 +45,7 @@ impl DrainBlock {
         format!("{by}{}{wait}", self.why)
     }
 
-    /// One line for all pods that are held alike.
+    /// Formats one line for each group of pods that are blocked for the same reason.
     pub fn lines(blocks: &[Self]) -> Vec<String> {
         let mut alike: Vec<(String, Vec<String>)> = Vec::new();
         for block in blocks {
@@ -59,26 +59,23 @@ impl DrainBlock {
     }
 }
 
+/// The predicted result of a drain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "is")]
 pub enum DrainVerdict {
-    /// It will: every pod can go at once.
+    /// Every pod can be evicted immediately.
     #[default]
     Finishes,
-    /// It will, but some pods wait until a budget has room again.
-    Waits {
-        on: Vec<BudgetKey>,
-    },
-    /// It will not, while everything stays as it is.
-    Blocked {
-        by: Vec<DrainBlock>,
-    },
-    Unclear {
-        why: Vec<String>,
-    },
+    /// The drain finishes, but some evictions wait for these PDBs.
+    Waits { on: Vec<BudgetKey> },
+    /// The drain cannot finish unless something changes.
+    Blocked { by: Vec<DrainBlock> },
+    /// The result cannot be predicted.
+    Unclear { why: Vec<String> },
 }
 
 impl DrainVerdict {
+    /// Describes the verdict in one line.
     pub fn words(&self) -> String {
         match self {
             Self::Finishes => "will finish".to_owned(),
@@ -95,7 +92,7 @@ impl DrainVerdict {
         matches!(self, Self::Blocked { .. })
     }
 
-    /// The answer for several drains together: the gravest, with what all of those say.
+    /// Combines the verdicts of several drains into the most severe one, merging the details of that severity.
     pub fn of_all<'v>(verdicts: impl IntoIterator<Item = &'v DrainVerdict>) -> DrainVerdict {
         let (mut on, mut by, mut why) = (BTreeSet::new(), Vec::new(), Vec::new());
         for verdict in verdicts {
@@ -118,7 +115,7 @@ impl DrainVerdict {
     }
 }
 
-/// `2 pods refused, 3 pods blocked by billing/ledger`.
+/// Summarizes blocked pods, such as `2 pods refused, 3 pods blocked by billing/ledger`.
 fn blocked_words(by: &[DrainBlock]) -> String {
     let refused = by.iter().filter(|block| block.refused).count();
     let mut budgets: BTreeMap<String, usize> = BTreeMap::new();
@@ -134,7 +131,7 @@ fn blocked_words(by: &[DrainBlock]) -> String {
     refused.into_iter().chain(blocked).collect::<Vec<_>>().join(", ")
 }
 
-/// One pod, over all the ways in which it was played.
+/// The result for one pod, merged across all simulated scenarios.
 pub(super) struct Merged<'a> {
     pub row: &'a PodRow,
     pub class: PodClass,
@@ -142,8 +139,10 @@ pub(super) struct Merged<'a> {
     pub replacement: Replacement,
 }
 
-/// Replacements that had to go once more, because they came to a node that is drained as well, and found no place the
-/// second time: why, by the pod that went first. Where they end so in some ways only, it cannot be told.
+/// Finds replacements that landed on another drained node and were unschedulable after the second eviction, keyed by
+/// the original pod.
+///
+/// The result is unclear if this happens only in some scenarios.
 pub(super) fn later_ends<'a>(plays: &[Vec<SimulatedDrain<'a>>]) -> BTreeMap<&'a PodKey, Replacement> {
     let mut found: BTreeMap<&PodKey, (usize, String)> = BTreeMap::new();
     for play in plays {
@@ -166,7 +165,7 @@ pub(super) fn later_ends<'a>(plays: &[Vec<SimulatedDrain<'a>>]) -> BTreeMap<&'a 
     found.into_iter().map(|(key, ways)| (key, end(ways))).collect()
 }
 
-/// Brings the ways together: what they agree on is expected, what they do not is not to be told.
+/// Merges the scenarios pod by pod. A result on which they disagree becomes unclear.
 pub(super) fn merge<'a>(
     scene: &ForecastInput<'a>,
     ways: &[&SimulatedDrain<'a>],
@@ -188,7 +187,7 @@ pub(super) fn merge<'a>(
         };
         let expectation = lingers(scene, pod.row, &pod.class).unwrap_or_else(|| expectation(scene, &all));
         let replacement = match (replacement, &expectation) {
-            // whether it goes at all is not known
+            // It is unknown whether the pod is evicted at all.
             (Replacement::Nowhere { why, .. }, Expectation::Unclear { .. }) => Replacement::Unclear { why },
             (other, _) => other,
         };
@@ -252,7 +251,8 @@ fn expectation(scene: &ForecastInput<'_>, ways: &[Ended<'_>]) -> Expectation {
     }
 }
 
-/// A budget that follows the data: that another pod is Ready again, or is not, does not say whether its operator lets one go.
+/// Returns an unclear result if an operator adjusts the PDB according to data safety, because pod readiness then does
+/// not predict evictions.
 fn data_first(ways: &[Ended<'_>], will_go: bool) -> Option<Expectation> {
     let operator = Operator::of(&ways.first()?.row.labels)?;
     let is_unread = operator.release == Release::WhenDataIsSafe && (will_go || operator.frees_node());
@@ -290,7 +290,7 @@ fn helps(needs: &[String]) -> String {
     if needs.len() == 1 { "it becomes Ready".to_owned() } else { "they become Ready".to_owned() }
 }
 
-/// The first two of a list, and how many more.
+/// Joins the first two items and appends the number of remaining ones.
 fn few(list: &[String]) -> String {
     let mut words = list.iter().take(2).cloned().collect::<Vec<_>>().join(", ");
     if let Some(more) = list.len().checked_sub(2).filter(|more| *more > 0) {
@@ -319,7 +319,7 @@ fn replacement(ways: &[Ended<'_>]) -> Replacement {
     Replacement::Unclear { why: doubt.unwrap_or_default() }
 }
 
-/// Pods that do not go away although they are told to.
+/// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going away.
 fn lingers(scene: &ForecastInput<'_>, pod: &PodRow, class: &PodClass) -> Option<Expectation> {
     if matches!(class, PodClass::Skip(_) | PodClass::Refuse(_)) {
         return None;
@@ -362,6 +362,7 @@ fn lingers(scene: &ForecastInput<'_>, pod: &PodRow, class: &PodClass) -> Option<
     }
 }
 
+/// Derives the verdict for one node from the forecasts of its pods.
 pub(super) fn of_node(
     cluster: &ClusterState,
     node: &NodeName,

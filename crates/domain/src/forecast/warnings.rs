@@ -1,4 +1,4 @@
-//! What is lost or odd when a pod goes, in words.
+//! Builds warnings about the side effects of evicting a pod.
 
 use super::verdict::Merged;
 use super::{ForecastInput, has_daemonset};
@@ -11,6 +11,7 @@ use crate::time::brief;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// Counts active pods by owner UID in the namespaces that have pods on `nodes`.
 pub(super) fn siblings<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> BTreeMap<&'a str, usize> {
     let leaving = nodes.iter().flat_map(|node| cluster.pods().on(node));
     let namespaces: BTreeSet<&Text> = leaving.map(|pod| &pod.key.namespace).collect();
@@ -23,6 +24,7 @@ pub(super) fn siblings<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> BTr
     siblings
 }
 
+/// Returns the warnings for one pod, such as lost local data, finalizers or bypassed PDBs.
 pub(super) fn of(
     scene: &ForecastInput<'_>,
     options: &DrainOptions,

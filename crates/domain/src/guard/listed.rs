@@ -1,4 +1,4 @@
-//! Ways out that one question lists: each budget in the way of one node, with its remedy.
+//! Confirms several remedies with one prompt, one for each PDB that blocks a node.
 
 use super::{ConfirmLevel, Confirmation, GuardInput, Permit, Request, demand};
 use crate::config::Policy;
@@ -6,8 +6,12 @@ use crate::ids::NodeName;
 use crate::remedy::Remedy;
 use crate::report::{FailureKind, Report};
 
-/// What the question asks for. On a plain worker it is how many budgets are listed: who typed that has read the list, and the node
-/// was confirmed with the drain that waits. Elsewhere it is the name of the node, or of a protected context.
+/// Returns the confirmation needed for a batch of remedies on `node`.
+///
+/// On a worker, the user types the number of PDBs, which shows that they read the list. The node itself was confirmed
+/// with the waiting drain. Otherwise they type the name of the node or protected context.
+///
+/// Fails if a remedy bypasses its PDB or applies to another node.
 pub fn demand_listed(
     policy: &Policy,
     node: &NodeName,
@@ -31,6 +35,7 @@ pub fn demand_listed(
     Ok(level)
 }
 
+/// Grants one permit per request if `typed` matches the text that the batch requires.
 pub fn grant_listed(
     policy: &Policy,
     node: &NodeName,

@@ -1,22 +1,27 @@
-//! A planned outage: a node is taken away without which etcd has no quorum, although every member of it is well. One control-plane
-//! node, or two etcd members, have none to spare. To lose a quorum by accident is another matter, and stays denied.
+//! Planned outages, in which a reboot costs a fully healthy etcd cluster its quorum.
+//!
+//! This is unavoidable with one control-plane node or two etcd members. Losing quorum because a member is unhealthy is
+//! always denied.
 
 use super::{GuardInput, Request};
 use crate::cluster::ClusterState;
 use crate::etcd::{EtcdView, Quorum};
 use crate::ids::NodeName;
 
+/// The command-line flag that accepts a planned outage.
 pub const ACCEPT: &str = "--accept-outage";
 
+/// The user-facing description of what an outage means.
 pub const AWAY: &str =
     "the API server is down, so that nothing is scheduled, healed or changed; running pods continue";
 
-/// Whether a cluster can spare none of its members, and all of them are well.
+/// Returns `true` if all voters are healthy but there are too few to lose one.
 pub fn is_planned(quorum: Quorum) -> bool {
     quorum.voters > 0 && quorum.voters < 3 && quorum.healthy == quorum.voters
 }
 
-/// Whether the reboot of a node would be one. Where no etcd is known (SQLite), the only control-plane node is all there is.
+/// Returns `true` if rebooting `node` is a planned outage. Without a known etcd, as with SQLite, that applies to the
+/// only control-plane node.
 pub fn is_outage(node: &NodeName, cluster: &ClusterState) -> bool {
     let Some(etcd) = &cluster.etcd else {
         let mut masters = cluster.control_planes();
@@ -27,6 +32,7 @@ pub fn is_outage(node: &NodeName, cluster: &ClusterState) -> bool {
 }
 
 impl Request {
+    /// Returns `true` if the request accepts an outage and would cause one.
     pub(super) fn accepts_outage(&self, world: GuardInput<'_>) -> bool {
         let is_one = |node: &NodeName| world.cluster.is_some_and(|cluster| is_outage(node, cluster));
         self.outage && self.kind.rules().reboots && self.nodes.iter().any(is_one)
@@ -41,7 +47,7 @@ mod tests {
     use crate::guard::{ConfirmLevel, Confirmation, demand, grant};
     use crate::kinds::Kind;
 
-    /// As many members as there are words, each well or not.
+    /// Builds a cluster with one etcd member per element, healthy if the element is `true`.
     fn cluster(members: &[bool]) -> ClusterState {
         let member = |(at, is_well): (usize, &bool)| MemberRow {
             id: at as u64 + 1,

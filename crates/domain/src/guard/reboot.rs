@@ -1,4 +1,4 @@
-//! What speaks against taking a node away for a while: a quorum that would be lost, an alarm, another node that is away.
+//! Denies a reboot that would break quorum, or while an etcd alarm is active or another control-plane node is down.
 
 use super::{ACCEPT, AWAY, GuardInput, is_planned};
 use crate::etcd::{EtcdView, MemberRow, RESTORE};
@@ -7,10 +7,11 @@ use crate::node::NodeRow;
 use crate::report::{FailureKind, Report};
 use crate::text::count;
 
-/// A reboot is denied when it would break quorum, or while another control-plane node is away. With `outage` the engineer accepts that
-/// the control plane is away meanwhile; a quorum that is short by accident is none of it.
+/// Denies a reboot of a Windows node, one that would break quorum, or one during an alarm or while another
+/// control-plane node is down.
 ///
-/// Only what is known speaks here. What is not known is the gates' matter, and they take it as not passed.
+/// With `outage`, the user accepts a planned control-plane outage, but not a quorum loss due to unhealthy members. Only
+/// known state is considered. Unknown state is left to the run's checks, which treat it as not passed.
 pub(crate) fn deny_unsafe_reboot(node: &NodeName, world: GuardInput<'_>, outage: bool) -> Result<(), Report> {
     if world.node(node).is_some_and(NodeRow::is_windows) {
         let words = format!("{node} runs Windows: its reboot is unsupported here");
@@ -27,6 +28,7 @@ pub(crate) fn deny_unsafe_reboot(node: &NodeName, world: GuardInput<'_>, outage:
     deny_while_another_is_away("rebooting", node, world)
 }
 
+/// Denies `action` on a possible control-plane node while another control-plane node is not Ready.
 pub(crate) fn deny_while_another_is_away(
     doing: &str,
     node: &NodeName,
@@ -49,6 +51,7 @@ pub(crate) fn deny_while_another_is_away(
     }
 }
 
+/// Returns a hint on how to recover or replace a node that is down.
 pub(super) fn bring_back(node: &NodeName) -> String {
     format!(
         "bring {node} back first: switch it on, then on it sudo systemctl restart kubelet; if it is lost for good: {}",
@@ -56,7 +59,8 @@ pub(super) fn bring_back(node: &NodeName) -> String {
     )
 }
 
-/// An alarm concerns the whole cluster, whichever member it names: no control plane is touched under one.
+/// Denies rebooting any control-plane or etcd node during an alarm, since an alarm on one member affects the whole
+/// cluster.
 fn deny_under_alarm(node: &NodeName, world: GuardInput<'_>) -> Result<(), Report> {
     let (Some(etcd), Some(cluster)) = (world.etcd(), world.cluster) else { return Ok(()) };
     let alarmed = |members| Some((members, EtcdView::alarms(members).into_iter().next()?));
@@ -69,7 +73,7 @@ fn deny_under_alarm(node: &NodeName, world: GuardInput<'_>) -> Result<(), Report
     Err(Report::new(FailureKind::Denied, format!("rebooting {node} is denied: {label} has an {words}")))
 }
 
-/// Safe iff the healthy voters without this one still make ⌊N/2⌋+1 of the N voters (a reboot is no removal).
+/// Denies the reboot unless the other healthy voters make up ⌊N/2⌋+1 of all N voters. A reboot does not reduce N.
 fn deny_loss_in(node: &NodeName, etcd: &EtcdView) -> Result<(), Report> {
     let (Some(member), Some(quorum)) = (etcd.on_node(node), etcd.quorum()) else { return Ok(()) };
     if quorum.may_lose(member) {

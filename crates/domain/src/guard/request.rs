@@ -1,4 +1,4 @@
-//! What is asked for, before anybody has agreed to it.
+//! The description of a requested run, before it is confirmed.
 
 use crate::config::DrainOptions;
 use crate::ids::NodeName;
@@ -11,19 +11,21 @@ use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// A request to start a run, with all of its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub kind: Kind,
-    /// On which nodes; empty for a snapshot.
+    /// The target nodes. Empty for a snapshot.
     pub nodes: Vec<NodeName>,
     pub drain: DrainOptions,
-    /// Something is known to block (a budget, a refused pod): raises the ladder for a drain.
+    /// Whether a PDB or a refused pod is known to block the drain, which raises the confirmation level.
     pub blocked: bool,
     #[serde(default)]
     pub lock: LockChoice,
-    /// The control plane may be away while its node reboots: the engineer said so.
+    /// Whether the user accepts a control-plane outage while the node reboots.
     #[serde(default)]
     pub outage: bool,
+    /// The checks that the user accepted, by name, each with a reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accept: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,16 +34,16 @@ pub struct Request {
     pub roll: Option<Box<RollOptions>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// For a cut of the power: what the machine boots from next.
+    /// The next boot device, for a power cycle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_boot: Option<NextBoot>,
-    /// For a move: so long the old cluster stays.
+    /// The time until which the old cluster is kept, for a migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_until: Option<Stamp>,
 }
 
 impl Request {
-    /// The plain request: the usual options, under the maintenance lock.
+    /// Creates a request with default options that takes the maintenance lock.
     pub fn new(kind: Kind, nodes: Vec<NodeName>) -> Self {
         Self {
             kind,
@@ -59,6 +61,7 @@ impl Request {
         }
     }
 
+    /// Creates a request to apply a remedy on the nodes of its target pods.
     pub fn resolving(chosen: Resolution) -> Self {
         let mut nodes: Vec<NodeName> = chosen.targets.iter().map(|target| target.node.clone()).collect();
         nodes.sort();
@@ -68,7 +71,8 @@ impl Request {
         Self { drain, resolve: Some(chosen), ..Self::new(Kind::Resolve, nodes) }
     }
 
-    /// With the options of a drain that is under way, or as typed; whether budgets are passed by stays as it was.
+    /// Adopts the drain options of a running drain or the command line, but keeps `disable_eviction` and drains one
+    /// node at a time.
     #[must_use]
     pub fn with_drain(self, drain: &DrainOptions) -> Self {
         let disable_eviction = self.drain.disable_eviction;

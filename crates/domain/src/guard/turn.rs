@@ -1,4 +1,5 @@
-//! The turns of a roll: each gets a permit for its own node, and begins only while no control-plane node is away.
+//! Guards the node runs of a rolling update. Each gets a permit for its own node and starts only while no control-plane
+//! node is down.
 
 use super::reboot::bring_back;
 use super::{GuardInput, Permit, deny_unsafe_reboot};
@@ -7,6 +8,8 @@ use crate::plan::Kind;
 use crate::report::{FailureKind, Report};
 
 impl Permit {
+    /// Derives the permit for one node run from a rolling update's permit. Fails if the node is not part of it or
+    /// `kind` does not drain.
     pub fn for_turn(&self, kind: Kind, node: &NodeName) -> Result<Self, Report> {
         let is_turn = kind.rules().drains && kind != Kind::Roll;
         if self.kind != Kind::Roll || !is_turn || !self.nodes.contains(node) {
@@ -23,7 +26,7 @@ impl Permit {
     }
 }
 
-/// Why the turn of a node may not begin now. With `outage` the roll may take away what the control plane cannot do without.
+/// Fails if the run for `node` must not start now. With `outage`, a planned control-plane outage is allowed.
 pub fn may_turn(node: &NodeName, world: GuardInput<'_>, outage: bool) -> Result<(), Report> {
     deny_unsafe_reboot(node, world, outage)?;
     let Some(cluster) = world.listed() else {

@@ -1,8 +1,8 @@
-//! The level of a run that goes on without the maintenance lock.
+//! The confirmation level for a run without the maintenance lock.
 
 use super::ConfirmLevel;
 
-/// Whoever goes on without the lock types that too: another console may start maintenance too.
+/// Requires the user to also type `unlocked`, because another console could start maintenance concurrently.
 pub(super) fn without_lock(level: ConfirmLevel) -> ConfirmLevel {
     match level {
         ConfirmLevel::TypeName(name) => ConfirmLevel::TypeName(format!("{name} unlocked")),

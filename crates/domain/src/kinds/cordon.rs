@@ -1,9 +1,10 @@
-//! Takes nodes out of scheduling.
+//! The `cordon` run, which marks nodes unschedulable.
 
 use super::{KindRules, OnNodes, PLAIN};
 use crate::access;
 use crate::change::Change;
 
+/// The rules for `cordon`.
 pub(super) static RULES: KindRules = KindRules {
     name: "cordon",
     about: "Make nodes unschedulable",

@@ -1,10 +1,11 @@
-//! Gives the room back that etcd's databases do not need any more: one member after the other.
+//! The `defrag` run, which reclaims unused space in etcd's databases, one member at a time.
 
 use super::{KindRules, LockUse, PLAIN};
 use crate::change::Change;
 use crate::etcd::EtcdView;
 use crate::report::{FailureKind, Report};
 
+/// The rules for `defrag`.
 pub(super) static RULES: KindRules = KindRules {
     name: "defrag",
     about: "Defragment etcd's databases: one member at a time",

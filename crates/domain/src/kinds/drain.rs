@@ -1,10 +1,11 @@
-//! Cordons nodes and moves their pods away.
+//! The `drain` run, which cordons nodes and evicts their pods.
 
 use super::{KindRules, LockUse, OnNodes, PLAIN};
 use crate::access;
 use crate::change::Change;
 use crate::guard::{PermitFor, deny_while_another_is_away};
 
+/// The rules for `drain`.
 pub(super) static RULES: KindRules = KindRules {
     name: "drain",
     about: "Cordon nodes and move their pods away, one node after the other",

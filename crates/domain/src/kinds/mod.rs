@@ -1,6 +1,6 @@
-//! The kinds of runs: a file each, with all that makes one differ from another.
+//! The kinds of runs and the rules that distinguish them, with one module per kind.
 //!
-//! What a kind does step by step stands in `engine/kinds/`. Nothing else may `match` over a [`Kind`]: ask its [`KindRules`].
+//! The steps of each kind are in `engine/kinds/`. No other code may match on `Kind`. Use `KindRules` instead.
 
 mod cordon;
 mod defrag;
@@ -57,61 +57,69 @@ kinds! {
     Move: move_cluster::RULES,
 }
 
-/// What makes a kind differ from the others. [`PLAIN`] is a single action that touches no node.
+/// The properties of one kind of run. The defaults describe a single action that touches no node.
 pub struct KindRules {
     pub name: &'static str,
-    /// For `pitstop run --help`; empty = it has a command of its own only.
+    /// The description in `pitstop run --help`. Empty if the kind is available only as its own command.
     pub about: &'static str,
-    /// The question, without its object: `Reboot`.
+    /// The confirmation prompt without its object, such as `Reboot`.
     pub asks: &'static str,
+    /// The short label for the action, such as `drain`.
     pub does: &'static str,
-    /// What was done, for a sentence that goes on with "but".
+    /// The completed action, phrased so that a clause with "but" can follow.
     pub done: &'static str,
+    /// The impact on the cluster, for the confirmation dialog.
     pub consequence: &'static str,
+    /// The equivalent command line.
     pub command: &'static str,
+    /// Builds the message for a successful run.
     pub result: fn(&Serviced) -> String,
     pub nodes: OnNodes,
+    /// The RBAC rules that the run requires, apart from those for the lock.
     pub rights: &'static [&'static [AccessRule]],
+    /// Returns whether a permit of this kind covers a change.
     pub permits: fn(&Change) -> bool,
+    /// Denies a request that is unsafe in the given cluster state.
     pub denies: fn(&Request, GuardInput<'_>, PermitFor) -> Result<(), Report>,
     pub lock: LockUse,
-    /// The node's name is typed for a worker too, not only for a control plane.
+    /// Whether the user must type the node name for workers too, not only for control-plane nodes.
     pub asks_name: bool,
-    /// Each of its steps waits for a confirmation, unless it goes on by itself.
+    /// Whether each step waits for confirmation, unless the run is in automatic mode.
     pub goes_in_steps: bool,
-    /// Does not begin by itself outside of a maintenance window, and its end is worth a notice.
+    /// Whether the run starts automatically only within a maintenance window and sends a notification when it ends.
     pub heeds_windows: bool,
     pub drains: bool,
     pub reboots: bool,
     pub cuts_power: bool,
     pub leaves_cordoned: bool,
-    /// Takes a cordon away whoever made it; the others only their own.
+    /// Whether the run removes a cordon regardless of who set it. Other kinds remove only their own.
     pub lifts_any_cordon: bool,
-    /// A node may be another machine of the same name when it is resumed.
+    /// Whether a node may have been replaced by another machine of the same name when the run resumes.
     pub may_replace_nodes: bool,
-    /// Whether it may change anything but files of this machine. One that may not is allowed on a read-only context.
+    /// Whether the run may change anything other than local files. If not, it is allowed in a read-only context.
     pub changes_cluster: bool,
     pub needs_api: bool,
     pub can_be_rehearsed: bool,
     pub uses_hosts: bool,
 }
 
-/// On how many nodes a run may be.
+/// The number of nodes that a run operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnNodes {
-    /// On none; one that it names may be gone.
+    /// No nodes. A node that the request mentions need not exist.
     None,
-    /// On one; what to do with several, in words.
+    /// Exactly one node. Holds the hint shown if several are given.
     One(&'static str),
     Several,
+    /// The nodes of the target pods, if any.
     OfPods,
 }
 
-/// What a run has to do with the maintenance lock.
+/// How a run uses the maintenance lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockUse {
     None,
-    /// Does not begin while another holds it; takes it where a control plane is concerned.
+    /// The run does not start while another holds the lock, and takes it if a control-plane node is involved.
     Heeds,
     Takes,
 }
@@ -145,14 +153,14 @@ const PLAIN: KindRules = KindRules {
     uses_hosts: false,
 };
 
-/// The nodes that a run has serviced, and how they are now.
+/// The nodes of a finished run and their final state, for building the result message.
 pub struct Serviced {
-    /// `w1`, or `2 nodes`.
+    /// The subject of the message, such as `w1` or `2 nodes`.
     pub nodes: String,
     pub is_one: bool,
-    /// Whether each is cordoned; `None` = nobody has looked.
+    /// Whether each node is cordoned, or `None` if it was not checked.
     pub cordoned: Vec<Option<bool>>,
-    /// What they have got, in words: ` with v1.36.3`.
+    /// A phrase for what the nodes received, such as ` with v1.36.3`.
     pub with: String,
 }
 

@@ -1,7 +1,8 @@
-//! To another cluster in the place of this one: a checklist, done by hand.
+//! The `move` run, a manual checklist for migrating to another cluster.
 
 use super::{KindRules, PLAIN};
 
+/// The rules for `move`.
 pub(super) static RULES: KindRules = KindRules {
     name: "move",
     about: "To another cluster in the place of this one, by its context: what can be looked at is, the rest you do and confirm; the journal keeps it",

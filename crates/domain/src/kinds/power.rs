@@ -1,4 +1,4 @@
-//! Takes the power of a machine away, out of band, and gives it back where that is asked for.
+//! The `power-off` and `power-cycle` runs, which control a machine's power out of band.
 
 use super::{KindRules, LockUse, OnNodes, PLAIN};
 use crate::access;
@@ -8,6 +8,7 @@ use crate::guard::{GuardInput, deny_unsafe_reboot};
 use crate::ids::NodeName;
 use crate::report::Report;
 
+/// The rules for `power-cycle`.
 pub(super) static CYCLE: KindRules = KindRules {
     name: "power-cycle",
     about: "Switch a machine off and on, through its management controller (BMC)",
@@ -21,6 +22,7 @@ pub(super) static CYCLE: KindRules = KindRules {
     ..OFF
 };
 
+/// The rules for `power-off`.
 pub(super) const OFF: KindRules = KindRules {
     name: "power-off",
     about: "Switch a machine off, so that a lost node cannot come back",
@@ -40,8 +42,8 @@ pub(super) const OFF: KindRules = KindRules {
     ..PLAIN
 };
 
-/// The power of a node that works is denied under the same rules as its reboot. One that is known to be away loses nothing by
-/// it: that is what a power cycle is for.
+/// Applies the reboot rules to a working node. A node that is known to be down has nothing to lose, and is the intended
+/// target of a power cycle.
 fn deny(node: &NodeName, world: GuardInput<'_>) -> Result<(), Report> {
     let is_away = world.node(node).is_some_and(|row| !row.is_ready());
     let clusters = || world.etcd().into_iter().flat_map(EtcdView::clusters);

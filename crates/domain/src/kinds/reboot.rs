@@ -1,4 +1,4 @@
-//! The whole way of a reboot.
+//! The `reboot` run, which drains, reboots, verifies and uncordons a node.
 
 use super::{KindRules, LockUse, OnNodes, PLAIN, Serviced};
 use crate::access;
@@ -8,6 +8,7 @@ use crate::ids::NodeName;
 use crate::report::Report;
 use crate::roll::{left_alone, up_to_date};
 
+/// The rules for `reboot`.
 pub(super) static RULES: KindRules = KindRules {
     name: "reboot",
     about: "The whole way: gates, lock, backup, drain, reboot, verification, uncordon",
@@ -46,7 +47,9 @@ pub(super) static RULES: KindRules = KindRules {
     ..PLAIN
 };
 
-/// A reboot that was asked for is let finish: to leave it half-way is no safer. What a roll leaves alone does not hinder the others.
+/// Denies the request if any of its nodes cannot be rebooted safely, ignoring those that a rolling update skips.
+///
+/// A reboot that was already requested may finish, because stopping halfway is no safer.
 pub(super) fn unsafe_now(
     request: &Request,
     world: GuardInput<'_>,

@@ -1,4 +1,4 @@
-//! Replaces a lost node by a new machine.
+//! The `replace` run, which replaces a lost node with a new machine.
 
 use super::{KindRules, LockUse, OnNodes, PLAIN, Serviced};
 use crate::change::Change;
@@ -8,6 +8,7 @@ use crate::ids::NodeName;
 use crate::node::NodeRow;
 use crate::report::{FailureKind, Report};
 
+/// The rules for `replace`.
 pub(super) static RULES: KindRules = KindRules {
     name: "replace",
     about: "Replace a lost node with a new machine: its etcd member and its Node object are removed",
@@ -41,14 +42,15 @@ pub(super) static RULES: KindRules = KindRules {
     ..PLAIN
 };
 
-/// Only what is known speaks here: a node that works, a member that is healthy, and a quorum that would not be left.
+/// Denies the replacement if the node is Ready, its etcd member is healthy, quorum is or would be lost, or another
+/// control-plane node is down. Only known state is considered.
 fn deny(node: &NodeName, world: GuardInput<'_>) -> Result<(), Report> {
     let denied = |why: &str| {
         Report::new(FailureKind::Denied, format!("replacing {node} is denied: {why}")).hint(format!(
             "if it has just died, the cluster sees that within a minute: retry then. If it answers, reboot {node}, or drain it"
         ))
     };
-    // without a quorum no member can be removed, and the table of the nodes is an old one
+    // Without quorum, no member can be removed and the node table is stale.
     if let Some(lost) =
         world.etcd().into_iter().flat_map(EtcdView::clusters).find(|one| one.has_lost_quorum())
     {

@@ -1,4 +1,4 @@
-//! A way out of a blocked eviction: what it may change depends on the remedy.
+//! The `resolve` run, which applies a remedy to a blocked eviction. The remedy determines which changes are permitted.
 
 use super::{KindRules, OnNodes, PLAIN};
 use crate::access;
@@ -7,6 +7,7 @@ use crate::guard::{PermitFor, Request};
 use crate::remedy::{Remedy, Resolution};
 use crate::report::{FailureKind, Report};
 
+/// The rules for `resolve`.
 pub(super) static RULES: KindRules = KindRules {
     name: "resolve",
     about: "A way out of a disruption budget that blocks a drain",
@@ -19,6 +20,7 @@ pub(super) static RULES: KindRules = KindRules {
 };
 
 impl Resolution {
+    /// Returns `true` if the chosen remedy may make `change`.
     pub(crate) fn permits(&self, change: &Change) -> bool {
         match change {
             Change::Uncordon(_) => self.remedy == Remedy::SkipNode,
@@ -37,7 +39,7 @@ impl Resolution {
     }
 }
 
-/// A resolution that names no remedy, or one that is only explained.
+/// Denies a request that has no remedy, or one that pitstop only explains and does not run.
 fn deny(request: &Request) -> Result<(), Report> {
     let denied = |words: String| Err(Report::new(FailureKind::Denied, words));
     match &request.resolve {

@@ -1,9 +1,10 @@
-//! Nodes one after the other, each in a run of its own.
+//! The `roll` run, a rolling update in which each node gets its own child run.
 
 use super::{KindRules, LockUse, OnNodes, PLAIN, Serviced, reboot};
 use crate::access;
 use crate::change::Change;
 
+/// The rules for `roll`.
 pub(super) static RULES: KindRules = KindRules {
     name: "roll",
     about: "Nodes one after the other, each in a run of its own: the control plane first, then workers, several at a time",

@@ -1,8 +1,10 @@
-//! Takes, verifies and stores an etcd snapshot. It changes nothing in the cluster, and needs no API server.
+//! The `snapshot` run, which takes, verifies and stores an etcd snapshot. It does not change the cluster or need the
+//! API server.
 
 use super::{KindRules, PLAIN};
 use crate::change::Change;
 
+/// The rules for `snapshot`.
 pub(super) static RULES: KindRules = KindRules {
     name: "snapshot",
     asks: "Take an etcd snapshot",

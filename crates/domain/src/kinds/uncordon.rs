@@ -1,9 +1,10 @@
-//! Puts nodes back into scheduling.
+//! The `uncordon` run, which marks nodes schedulable.
 
 use super::{KindRules, OnNodes, PLAIN};
 use crate::access;
 use crate::change::Change;
 
+/// The rules for `uncordon`.
 pub(super) static RULES: KindRules = KindRules {
     name: "uncordon",
     about: "Make nodes schedulable",

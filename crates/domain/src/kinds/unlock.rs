@@ -1,7 +1,8 @@
-//! Clears a maintenance lock that a run left behind; nothing else is touched.
+//! The `unlock` run, which clears a leftover maintenance lock and changes nothing else.
 
 use super::{KindRules, PLAIN};
 
+/// The rules for `unlock`.
 pub(super) static RULES: KindRules = KindRules {
     name: "unlock",
     asks: "Clear the maintenance lock",

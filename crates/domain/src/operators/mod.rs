@@ -1,7 +1,6 @@
-//! Operators that keep disruption budgets: what each waits for before it lets a pod go, its own command, and what a way past its
-//! budget would lose.
+//! Operators that manage PDBs: when each allows an eviction, its own commands, and what bypassing its PDB would risk.
 //!
-//! [`table`] has one entry for each; an operator that is not in it is placed by the owner of its pods (see [`keeper`]).
+//! Known operators are listed in the `table` module. Others are inferred from the owners of their pods.
 
 mod table;
 
@@ -9,49 +8,55 @@ use super::command::{self, Argument};
 use super::pod::PodRow;
 use std::collections::BTreeMap;
 
-/// How an operator lets go of a pod whose budget allows nothing.
+/// How an operator allows the eviction of a pod whose PDB allows no disruptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
+    /// The operator allows the eviction after the node is cordoned.
     AfterCordon,
-    /// As [`Self::AfterCordon`], and never for an only instance.
+    /// Like `AfterCordon`, but never for a single instance.
     ToReplica,
+    /// The operator adjusts the PDB when the data is safe without the pod.
     WhenDataIsSafe,
-    /// It refuses every eviction, whatever the budget says, and moves the pod when it can.
+    /// The operator refuses every eviction regardless of the PDB, and moves the pod itself when it can.
     OnRequest,
-    /// As [`Self::OnRequest`] where pods with this label `app` run; else the budget alone decides.
+    /// Like `OnRequest` if pods with this `app` label are running. Otherwise only the PDB applies.
     OnRequestTo(&'static str),
-    /// One pod at a time: the budget has room again when the last one is Ready.
+    /// The PDB allows the next eviction once the previous pod is Ready again.
     OneByOne,
-    /// The eviction is accepted at once, and the pod stops when the operator allows it: that may take hours.
+    /// The eviction is accepted immediately, but the pod stops only when the operator allows it, which can take hours.
     WhileStopping,
-    /// Not before somebody has done a step by hand.
+    /// The eviction requires a manual step.
     ByHand,
 }
 
 impl Release {
+    /// Returns `true` if the operator itself acts to unblock the eviction.
     pub fn is_by_itself(self) -> bool {
         !matches!(self, Self::OneByOne | Self::WhileStopping | Self::ByHand)
     }
 }
 
+/// A known operator and its eviction behavior.
 #[derive(Debug)]
 pub struct Operator {
     pub name: &'static str,
-    /// Labels of its pods, each with its value; empty = any value. All of them have to be there.
+    /// The labels that all of its pods have. An empty value matches any value.
     labels: &'static [(&'static str, &'static str)],
-    /// The label that names the resource of which the pod is a part; empty = none.
+    /// The label whose value names the custom resource that the pod belongs to. Empty if there is none.
     cluster: &'static str,
     pub release: Release,
-    /// What it waits for: the end of `it allows the eviction …`.
+    /// The condition that it waits for, phrased to follow `allows the eviction`.
     pub when: &'static str,
+    /// The consequence of bypassing its PDB.
     pub loss: &'static str,
-    /// Its pods come back on the same node, or not before that takes pods again.
+    /// Whether its pods can run again only on the same node, or only once that node is schedulable.
     pub is_bound: bool,
-    /// Its own commands, with `{namespace}`, `{pod}`, `{node}` and `{cluster}`.
+    /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}` and `{cluster}`.
     commands: &'static [&'static str],
 }
 
 impl Operator {
+    /// Returns the first known operator that matches a pod's labels.
     pub fn of(labels: &BTreeMap<String, String>) -> Option<&'static Self> {
         let has = |(key, value): &(&str, &str)| {
             labels.get(*key).is_some_and(|found| value.is_empty() || found == value)
@@ -59,7 +64,7 @@ impl Operator {
         table::OPERATORS.iter().find(|operator| operator.labels.iter().all(has))
     }
 
-    /// Its own commands for one pod. One that needs something which the pod does not tell is left out.
+    /// Returns the operator's commands for `pod`, omitting any with a placeholder that cannot be filled.
     pub fn commands(&self, pod: &PodRow) -> Vec<String> {
         let known = [
             ("{namespace}", Some(pod.key.namespace.as_str())),
@@ -80,7 +85,7 @@ impl Operator {
         self.commands.iter().filter_map(fill).collect()
     }
 
-    /// Whether it answers evictions itself, beside the budgets: by what is not read here.
+    /// Returns `true` if the operator decides on evictions in addition to PDBs, based on state that is not observed.
     pub fn is_asked<'a>(&self, mut pods: impl Iterator<Item = &'a PodRow>) -> bool {
         match self.release {
             Release::OnRequest => true,
@@ -91,38 +96,39 @@ impl Operator {
         }
     }
 
-    /// Whether a budget without room may get some that its figures do not tell: the rest of the node may follow the first pod.
+    /// Returns `true` if the operator may allow the node's remaining evictions after the first, even though the PDB
+    /// status does not show it.
     pub fn frees_node(&self) -> bool {
         self.is_bound && self.release == Release::WhenDataIsSafe
     }
 
-    /// `Longhorn allows the eviction when …`.
+    /// Describes the operator's condition, such as `Longhorn allows the eviction when …`.
     pub fn words(&self) -> String {
         format!("{} allows the eviction {}", self.name, self.when)
     }
 }
 
-/// Whether a budget that allows nothing at rest lets a pod go after all.
+/// Whether an operator will allow an eviction that the PDB normally forbids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AllowsEviction {
     ByItself,
-    /// On a condition that is not read here.
+    /// The eviction depends on a condition that is not observed.
     Perhaps,
     Never,
-    /// Nobody releases it: what the budget says holds.
+    /// The operator does not intervene, so the PDB decides.
     AsTheBudget,
 }
 
-/// Who may release a budget that allows nothing.
+/// An operator that may unblock a PDB that allows no disruptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BudgetKeeper {
     pub words: String,
     pub lets: AllowsEviction,
-    /// It is one of those that are known; else all that is known is that there is one.
+    /// Whether the operator is a known one, rather than inferred from the pod's owner.
     pub is_known: bool,
 }
 
-/// What is waited for while a budget refuses a pod, whose operator may still let it go; `None` = nobody does.
+/// Describes what a blocked eviction is waiting for if an operator may still allow it.
 pub fn awaited(pod: &PodRow) -> Option<String> {
     if let Some(operator) = Operator::of(&pod.labels) {
         return operator.release.is_by_itself().then(|| operator.words());
@@ -131,8 +137,9 @@ pub fn awaited(pod: &PodRow) -> Option<String> {
     Some(format!("the operator of {} {} may allow the eviction after the cordon", owner.kind, owner.name))
 }
 
-/// Who keeps a pod besides the API server's own controllers; `None` = nobody, and what its budget says now it says for ever.
-/// `near` are the pods of its namespace.
+/// Finds the operator that manages `pod`. `neighbors` are the pods in its namespace.
+///
+/// Returns `None` if only built-in controllers manage the pod, in which case its PDB will not be adjusted.
 pub fn keeper<'a>(pod: &PodRow, near: impl IntoIterator<Item = &'a PodRow>) -> Option<BudgetKeeper> {
     if let Some(operator) = Operator::of(&pod.labels) {
         let of = |pod: &PodRow| pod.labels.get(operator.cluster).cloned();
@@ -143,7 +150,7 @@ pub fn keeper<'a>(pod: &PodRow, near: impl IntoIterator<Item = &'a PodRow>) -> O
                 && other.labels.contains_key(operator.cluster)
         };
         let others: Vec<&PodRow> = near.into_iter().filter(is_member).collect();
-        // the role is handed over when all instances are well, and to another node
+        // A switchover requires all other instances to be Ready and on other nodes.
         let is_well = others.iter().all(|other| other.ready && other.node != pod.node);
         let lets = match operator.release {
             Release::ToReplica if others.is_empty() => AllowsEviction::Never,

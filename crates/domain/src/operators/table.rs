@@ -1,9 +1,12 @@
-//! The operators that are known. To add one: an entry here, before any whose labels its pods carry too.
+//! The table of known operators.
+//!
+//! The first match wins, so add a new entry before any whose labels its pods also carry.
 
 use super::{Operator, Release};
 
 const MEMBER: &str = "one member is missing until it is back and has caught up";
 
+/// The known operators, in matching order.
 pub(super) const OPERATORS: &[Operator] = &[
     Operator {
         name: "KubeVirt",

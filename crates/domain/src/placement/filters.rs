@@ -1,4 +1,4 @@
-//! What keeps a pod off a node: the filters of kube-scheduler (`pkg/scheduler/framework/plugins`), each a plain function.
+//! The kube-scheduler filters (`pkg/scheduler/framework/plugins`), as plain functions.
 
 use super::{Amounts, SlotRow, Spread, VolumeRow};
 use crate::node::NodeRow;
@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CORDON: &str = "node.kubernetes.io/unschedulable";
 
-/// What keeps a pod off a node.
+/// The reason why a pod cannot be scheduled on a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
     Cordoned,
     NotReady,
-    /// A taint that the pod does not tolerate, by its key.
+    /// The node has a taint with this key that the pod does not tolerate.
     Taint(String),
-    /// Not what its node selector or node affinity asks for.
+    /// The node does not match the pod's node selector or node affinity.
     Selector,
     Volume,
     Slots,
@@ -22,6 +22,7 @@ pub enum Obstacle {
     Full,
     Cpu,
     Memory,
+    /// The node has too little of this other resource.
     Other(String),
     Apart,
     Near,
@@ -29,7 +30,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// In a few words that follow a number of nodes.
+    /// Returns a phrase that can follow a node count, such as `short of CPU`.
     pub fn words(&self) -> String {
         match self {
             Self::Cordoned => "cordoned".to_owned(),
@@ -50,16 +51,17 @@ impl Obstacle {
     }
 }
 
-/// What the pods of a node take of it; those that have ended take nothing.
+/// The resources that the unfinished pods of a node use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Load {
     pub used: Amounts,
     pub pods: usize,
-    /// Ports of the host, as `80/TCP`.
+    /// The host ports in use, such as `80/TCP`.
     pub ports: Vec<String>,
 }
 
 impl Load {
+    /// Adds the requests and host ports of a pod, unless it has finished.
     pub fn add(&mut self, row: &PodRow) {
         if !row.is_finished() {
             self.used.add(&row.requests);
@@ -68,6 +70,7 @@ impl Load {
         }
     }
 
+    /// Removes the requests and host ports of a pod, unless it has finished.
     pub fn subtract(&mut self, row: &PodRow) {
         if !row.is_finished() {
             self.used.subtract(&row.requests);
@@ -77,13 +80,14 @@ impl Load {
     }
 }
 
+/// A node with its simulated cordon state and resource usage.
 #[derive(Debug)]
 pub(super) struct NodeCapacity<'a> {
     pub row: &'a NodeRow,
     pub is_closed: bool,
     pub load: Load,
     pub slots: Option<&'a SlotRow>,
-    /// The volumes of its pods; one of two pods is here twice.
+    /// The volumes of its pods, with one entry for each pod that uses a volume.
     pub attached: Vec<&'a VolumeRow>,
 }
 
@@ -92,26 +96,33 @@ impl<'a> NodeCapacity<'a> {
         Self { row, is_closed: row.cordoned, load, slots: None, attached: Vec::new() }
     }
 
+    /// Returns `true` if the node is Ready and not cordoned.
     pub(super) fn is_open(&self) -> bool {
         !self.is_closed && self.row.is_ready()
     }
 
-    /// CPU that is left, in thousandths of a core; without end where the kubelet has not said.
+    /// Returns the unrequested CPU in millicores. It is effectively unlimited if the kubelet has not reported its
+    /// capacity.
     pub(super) fn free_cpu(&self) -> u64 {
         let have = self.row.allocatable.as_ref().map_or(u64::MAX, |have| have.cpu_milli);
         have.saturating_sub(self.load.used.cpu_milli)
     }
 }
 
-/// What the rules of one pod mean at the moment.
+/// Precomputed cluster state for filtering nodes for one pod.
 #[derive(Default)]
 pub(super) struct Frame<'a, 'p> {
+    /// The topology key and excluded values for each anti-affinity term of the pod.
     pub apart: Vec<(&'p str, BTreeSet<&'a str>)>,
+    /// The topology domains excluded by the anti-affinity of other pods.
     pub repelled: BTreeSet<(&'a str, &'a str)>,
-    /// `None` = nowhere yet, and the pod may be the first.
+    /// The topology key and allowed values for each affinity term. `None` means that no pod matches yet and this one
+    /// may be the first.
     pub near: Vec<(&'p str, Option<BTreeSet<&'a str>>)>,
+    /// The number of matching pods per topology domain for each spread constraint.
     pub spread: Vec<(&'p Spread, BTreeMap<&'a str, usize>)>,
     pub volumes: Vec<&'a VolumeRow>,
+    /// The volumes that a replacement pod keeps, and that therefore restrict its placement.
     pub ties: Vec<&'a VolumeRow>,
 }
 
@@ -119,24 +130,26 @@ fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
     pod.rules.iter().flat_map(|rules| &rules.ports)
 }
 
-/// Whether two ports of a host cannot be taken together: one without an address takes it on all of them.
+/// Returns `true` if two host ports conflict. A port without an address binds all addresses.
 fn clashes(one: &str, other: &str) -> bool {
     let parts = |port| str::rsplit_once(port, ':').unwrap_or(("", port));
     let ((address, port), (taken, same)) = (parts(one), parts(other));
     port == same && (address.is_empty() || taken.is_empty() || address == taken)
 }
 
+/// Returns `true` if `node` matches the pod's node selector and required node affinity.
 pub(super) fn selects(pod: &PodRow, node: &NodeRow) -> bool {
     let terms = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_ref());
     pod.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
         && terms.is_none_or(|terms| terms.iter().any(|term| term.holds(node.name.as_str(), &node.labels)))
 }
 
+/// Returns `true` if the node is cordoned and the pod does not tolerate that.
 pub(super) fn is_shut(pod: &PodRow, place: &NodeCapacity<'_>) -> bool {
     place.is_closed && !pod.tolerates_cordon
 }
 
-/// The first taint that keeps a pod away; that of a cordon is told by the cordon.
+/// Returns the key of the first blocking taint that the pod does not tolerate. The cordon taint is handled separately.
 pub(super) fn taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&'n str> {
     let repels = |taint: &&String| {
         let effect = taint.rsplit_once(':').map_or("", |(_, effect)| effect);
@@ -148,6 +161,7 @@ pub(super) fn taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&'n str> {
     Some(found.split([':', '=']).next().unwrap_or(found))
 }
 
+/// Runs all filters and returns the first that rejects the node for `pod`.
 pub(super) fn obstacle(pod: &PodRow, place: &NodeCapacity<'_>, frame: &Frame<'_, '_>) -> Option<Obstacle> {
     let node = place.row;
     if is_shut(pod, place) {

@@ -1,7 +1,7 @@
-//! Where a pod may run: what it asks of a node, what a node has to give, and the rules that keep the two apart.
+//! Models where a pod can be scheduled, from its requirements and the capacity of nodes.
 //!
-//! The rules are kube-scheduler's filters (`pkg/scheduler/framework/plugins`): what is only a preference is left out,
-//! as it never keeps a pod from running.
+//! Only the filters of kube-scheduler (`pkg/scheduler/framework/plugins`) are modeled. Preferences are omitted because
+//! they never keep a pod from running.
 
 mod filters;
 mod repellers;
@@ -17,22 +17,25 @@ use serde::{Deserialize, Serialize};
 pub use space::{Resident, Space};
 use std::collections::BTreeMap;
 
-/// Resources that a pod asks for, or that a node has to give.
+/// Resource quantities that a pod requests or a node provides.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Amounts {
     pub cpu_milli: u64,
+    /// Memory in bytes.
     pub memory: u64,
-    /// Everything else that is counted (`nvidia.com/gpu`, `ephemeral-storage`, …), by name; `None` = nothing.
+    /// Other resources by name, such as `nvidia.com/gpu` and `ephemeral-storage`, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub others: Option<Box<BTreeMap<String, u64>>>,
 }
 
 impl Amounts {
+    /// Returns the quantity of a resource other than CPU and memory, or 0 if it is absent.
     pub fn other(&self, name: &str) -> u64 {
         self.others.as_ref().and_then(|others| others.get(name)).copied().unwrap_or(0)
     }
 
+    /// Adds `more`, saturating on overflow.
     pub fn add(&mut self, more: &Amounts) {
         self.cpu_milli = self.cpu_milli.saturating_add(more.cpu_milli);
         self.memory = self.memory.saturating_add(more.memory);
@@ -42,6 +45,7 @@ impl Amounts {
         }
     }
 
+    /// Subtracts `less`, saturating at zero.
     pub fn subtract(&mut self, less: &Amounts) {
         self.cpu_milli = self.cpu_milli.saturating_sub(less.cpu_milli);
         self.memory = self.memory.saturating_sub(less.memory);
@@ -53,33 +57,35 @@ impl Amounts {
     }
 }
 
-/// The rules of a pod beyond its `nodeSelector`; most pods have none.
+/// The scheduling constraints of a pod other than its `nodeSelector`. Most pods have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rules {
     pub tolerations: Vec<Toleration>,
-    /// Required node affinity: one of the terms must hold; `None` = not asked for.
+    /// The required node affinity, if any. At least one term must match.
     pub node_terms: Option<Vec<NodeTerm>>,
+    /// The required pod anti-affinity terms.
     pub apart: Vec<PodTerm>,
+    /// The required pod affinity terms.
     pub near: Vec<PodTerm>,
     /// Topology spread constraints with `DoNotSchedule`.
     pub spread: Vec<Spread>,
-    /// Ports of the host, as `80/TCP`; of one of its addresses only, as `10.0.0.1:80/TCP`.
+    /// Host ports, such as `80/TCP`, or `10.0.0.1:80/TCP` if bound to one address.
     pub ports: Vec<String>,
-    /// Generic ephemeral volumes, by the names that it gives them: the next pod gets new ones, on any node.
+    /// The names of generic ephemeral volumes. A replacement pod gets new ones on any node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ephemeral: Vec<String>,
-    /// Devices that it claims (`spec.resourceClaims`), by the names that it gives them.
+    /// The names of the pod's device claims (`spec.resourceClaims`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_paths: Vec<String>,
-    /// How long it stays on a node that does not answer; `None` = as usual.
+    /// How long the pod tolerates an unreachable node, or `None` for the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_for: Option<StaysFor>,
 }
 
-/// How long a pod stays on a node that does not answer.
+/// How long a pod stays bound to an unreachable node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StaysFor {
@@ -88,31 +94,33 @@ pub enum StaysFor {
 }
 
 impl StaysFor {
-    /// What admission gives every pod that does not say it.
+    /// The toleration that admission adds to pods that do not specify one.
     pub const USUAL: Self = Self::Seconds(300);
 }
 
 impl Rules {
+    /// Returns `true` if the pod has no such constraints.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
+/// A pod's toleration of a taint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Toleration {
-    /// The taint's key; empty = every one.
+    /// The taint key. Empty matches all keys.
     pub key: String,
-    /// The taint's value, unless `exists`.
+    /// The taint value. Ignored if `exists` is set.
     pub value: String,
-    /// `operator: Exists`: whatever the value.
+    /// Whether any value matches (`operator: Exists`).
     pub exists: bool,
-    /// `NoSchedule`, `NoExecute`, …; empty = every one.
+    /// The taint effect, such as `NoSchedule` or `NoExecute`. Empty matches all effects.
     pub effect: String,
 }
 
 impl Toleration {
-    /// Whether it tolerates a taint written as `key=value:Effect`.
+    /// Returns `true` if this matches a taint written as `key=value:Effect`.
     pub fn covers(&self, taint: &str) -> bool {
         let (what, effect) = taint.rsplit_once(':').unwrap_or((taint, ""));
         let (key, value) = what.split_once('=').unwrap_or((what, ""));
@@ -122,16 +130,17 @@ impl Toleration {
     }
 }
 
-/// One term of a node affinity: all of it must hold, and a term without requirements holds for no node.
+/// One term of a node affinity. All requirements must match, and an empty term matches no node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeTerm {
     pub expressions: Vec<Requirement>,
-    /// About its fields; only `metadata.name` exists.
+    /// Requirements on node fields. Only `metadata.name` is supported.
     pub fields: Vec<Requirement>,
 }
 
 impl NodeTerm {
+    /// Returns `true` if a node with this name and these labels satisfies the term.
     pub fn holds(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
         let name = BTreeMap::from([("metadata.name".to_owned(), name.to_owned())]);
         !(self.expressions.is_empty() && self.fields.is_empty())
@@ -145,15 +154,15 @@ impl NodeTerm {
 #[serde(default)]
 pub struct PodTerm {
     pub selector: Selector,
-    /// In which namespaces; empty = the pod's own.
+    /// The namespaces that the term applies to. Empty means the pod's own.
     pub namespaces: Vec<Text>,
-    /// In all namespaces (a namespace selector is taken for all of them).
+    /// Whether the term applies to all namespaces. Any namespace selector is treated this way.
     pub everywhere: bool,
     pub topology: String,
 }
 
 impl PodTerm {
-    /// Whether it speaks of another pod, in the rules of `of`.
+    /// Returns `true` if this term, declared by the pod `source`, selects `other`.
     pub fn means(&self, of: &PodRow, other: &PodRow) -> bool {
         let is_near = if self.namespaces.is_empty() {
             of.key.namespace == other.key.namespace
@@ -164,37 +173,40 @@ impl PodTerm {
     }
 }
 
-/// One hard topology spread constraint.
+/// A topology spread constraint with `DoNotSchedule`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spread {
     pub selector: Selector,
     pub topology: String,
     pub skew: u32,
-    /// With fewer places than this the emptiest counts as empty.
+    /// If there are fewer domains than this, the global minimum counts as zero (`minDomains`).
     pub least_places: u32,
-    /// Whether only nodes count whose taints the pod tolerates (`nodeTaintsPolicy: Honor`).
+    /// Whether only nodes whose taints the pod tolerates are counted (`nodeTaintsPolicy: Honor`).
     pub honors_taints: bool,
-    /// Whether nodes count that the pod's node affinity rules out (`nodeAffinityPolicy: Ignore`).
+    /// Whether nodes that the pod's node affinity excludes are counted (`nodeAffinityPolicy: Ignore`).
     pub ignores_affinity: bool,
 }
 
-/// A persistent volume that is not to be reached from every node, or of which a node takes only so many.
+/// A PersistentVolume that has a node affinity or counts toward a per-node volume limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeRow {
     pub name: String,
+    /// The namespace and name of the bound claim.
     pub claim: Option<(String, String)>,
-    /// From where it is reached: one of the terms must hold; none = from everywhere.
+    /// The node affinity terms, of which one must match. Empty means that every node has access.
     pub terms: Vec<NodeTerm>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver: Option<String>,
 }
 
 impl VolumeRow {
+    /// Returns `true` if `node` satisfies the volume's node affinity.
     pub fn reaches(&self, node: &NodeRow) -> bool {
         self.terms.is_empty() || self.terms.iter().any(|term| term.holds(node.name.as_str(), &node.labels))
     }
 
+    /// Returns `true` if `pod` uses the volume through a claim that is not ephemeral.
     pub fn is_of(&self, pod: &PodRow) -> bool {
         let of = |(namespace, claim): &(String, String)| {
             pod.key.namespace == *namespace && pod.claims.contains(claim) && !pod.is_ephemeral(claim)
@@ -210,11 +222,11 @@ impl Row for VolumeRow {
     }
 }
 
-/// How many volumes a node takes (`CSINode`).
+/// The volume limits of a node, from its `CSINode`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRow {
     pub node: NodeName,
-    /// The most volumes by CSI driver; a driver that is not here has no limit.
+    /// The maximum number of volumes by CSI driver. Drivers that are not listed have no limit.
     pub most: BTreeMap<String, usize>,
 }
 

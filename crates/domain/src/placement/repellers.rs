@@ -1,22 +1,26 @@
-//! Pods that keep others away from where they are (required anti-affinity), put together by what they ask: most have it from
-//! their Deployment and ask the same.
+//! Indexes pods with required anti-affinity.
+//!
+//! Pods are grouped by their terms, which most of them share with the rest of their Deployment.
 
 use super::PodTerm;
 use crate::ids::Text;
 use crate::pod::PodRow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Pods of one namespace with the same terms, and on which places they are.
+/// The pods of one namespace that share the same anti-affinity terms.
 #[derive(Debug)]
 struct Repeller<'a> {
     namespace: &'a Text,
     terms: &'a [PodTerm],
+    /// The number of pods on each node, by node index.
     at: BTreeMap<usize, usize>,
 }
 
+/// All term groups, indexed by the namespaces that their terms apply to.
 #[derive(Debug, Default)]
 pub(super) struct Repellers<'a> {
     all: Vec<Repeller<'a>>,
+    /// Group indexes by namespace and the address of the shared rules.
     index: HashMap<(&'a Text, usize), usize>,
     about: HashMap<&'a Text, Vec<usize>>,
     about_all: Vec<usize>,
@@ -44,12 +48,14 @@ impl<'a> Repellers<'a> {
         Some(at)
     }
 
+    /// Records a pod on a node, if it has anti-affinity terms.
     pub(super) fn add(&mut self, row: &'a PodRow, place: usize) {
         if let Some(at) = self.find(row) {
             *self.all[at].at.entry(place).or_default() += 1;
         }
     }
 
+    /// Removes a pod that was recorded with `add`.
     pub(super) fn remove(&mut self, row: &'a PodRow, place: usize) {
         let Some(at) = self.find(row) else { return };
         if let Some(count) = self.all[at].at.get_mut(&place) {
@@ -60,6 +66,7 @@ impl<'a> Repellers<'a> {
         }
     }
 
+    /// Returns the topology keys and values from which existing pods exclude `pod`. `label` looks up a label of a node.
     pub(super) fn repelled(
         &self,
         pod: &PodRow,

@@ -1,8 +1,8 @@
-//! The room in a cluster: which pods are where, and which nodes would take one more.
+//! A scheduling model for forecasts, which tracks where pods run and which nodes can fit another.
 //!
-//! A model to forecast with. Pods of other owners do not move in it, nothing is preempted, and preferences are left out. It is
-//! made for thousands of nodes: only the namespaces of the pods that it is about are looked at pod by pod, and a place is looked
-//! for from the emptiest (or the fullest) node on, not by asking all.
+//! It ignores preemption, scheduling preferences and the movement of unrelated pods. To scale to thousands of nodes, it
+//! tracks individual pods only in the relevant namespaces and searches nodes from the emptiest or fullest one instead
+//! of testing all.
 
 use super::filters::{Frame, NodeCapacity, is_shut, obstacle, selects, taint};
 use super::repellers::Repellers;
@@ -13,29 +13,34 @@ use crate::node::NodeRow;
 use crate::pod::PodRow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+/// A pod and the node that it runs on in the model.
 #[derive(Debug, Clone, Copy)]
 pub struct Resident<'a> {
     pub row: &'a PodRow,
     pub place: usize,
 }
 
-/// All nodes, and the pods that matter to those that are to be placed.
+/// All nodes, and the pods that affect the scheduling of a given set of pods.
 #[derive(Debug)]
 pub struct Space<'a> {
-    /// In the order of their names.
+    /// The nodes, sorted by name.
     places: Vec<NodeCapacity<'a>>,
+    /// The tracked pods by ID, with `None` for removed ones.
     residents: Vec<Option<Resident<'a>>>,
     by_place: HashMap<usize, Vec<usize>>,
-    /// Numbers of residents that have not ended, those that have left among them.
+    /// The IDs of unfinished pods, including those that have since been removed.
     by_namespace: HashMap<&'a Text, Vec<usize>>,
     repellers: Repellers<'a>,
+    /// The indexes of schedulable nodes, ordered by pod count.
     by_pods: BTreeSet<(usize, usize)>,
+    /// The indexes of schedulable nodes, ordered by free CPU.
     by_cpu: BTreeSet<(u64, usize)>,
     volumes: HashMap<(&'a str, &'a str), Vec<&'a VolumeRow>>,
     rooms_made: u64,
 }
 
 impl<'a> Space<'a> {
+    /// Builds a model of `cluster` that tracks everything needed to schedule `pods`.
     pub fn around(cluster: &'a ClusterState, pods: impl IntoIterator<Item = &'a PodRow>) -> Self {
         let places: Vec<NodeCapacity<'_>> = cluster
             .nodes
@@ -86,7 +91,7 @@ impl<'a> Space<'a> {
         space
     }
 
-    /// Whether a pod has volumes of which a node may take only so many.
+    /// Returns `true` if the pod has volumes that count toward a per-node limit.
     pub fn asks_slots(&self, pod: &PodRow) -> bool {
         self.volumes_of(pod).iter().any(|volume| volume.driver.is_some())
     }
@@ -104,7 +109,7 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// A pod that is there already: its node's load has it.
+    /// Tracks an existing pod, which its node's load already includes.
     fn look_at(&mut self, row: &'a PodRow) {
         if let Some(place) = row.node.as_ref().and_then(|node| self.find(node)) {
             self.register(row, place);
@@ -122,10 +127,12 @@ impl<'a> Space<'a> {
         id
     }
 
+    /// Returns the index of `node`, if it exists.
     pub fn find(&self, node: &NodeName) -> Option<usize> {
         self.places.binary_search_by(|place| place.row.name.cmp(node)).ok()
     }
 
+    /// Returns the node at an index.
     pub fn node(&self, place: usize) -> Option<&'a NodeRow> {
         self.places.get(place).map(|place| place.row)
     }
@@ -141,16 +148,18 @@ impl<'a> Space<'a> {
         }
     }
 
+    /// Cordons a node in the model.
     pub fn close(&mut self, place: usize) {
         self.change(place, |place| place.is_closed = true);
     }
 
+    /// Restores a node's observed cordon state.
     pub fn open(&mut self, place: usize) {
         self.change(place, |place| place.is_closed = place.row.cordoned);
         self.rooms_made += 1;
     }
 
-    /// Puts a pod on a node; the number that it goes by from now on.
+    /// Places a pod on a node and returns its ID.
     pub fn add(&mut self, row: &'a PodRow, place: usize) -> usize {
         let volumes = self.volumes_of(row);
         self.change(place, |place| {
@@ -160,6 +169,7 @@ impl<'a> Space<'a> {
         self.register(row, place)
     }
 
+    /// Removes a pod and frees its resources.
     pub fn remove(&mut self, id: usize) {
         let Some(resident) = self.residents.get_mut(id).and_then(Option::take) else { return };
         if resident.row.is_finished() {
@@ -178,7 +188,8 @@ impl<'a> Space<'a> {
         self.rooms_made += u64::from(self.places[resident.place].is_open());
     }
 
-    /// How often room was made on an open place: until that changes, a pod that found none will find none.
+    /// Returns a counter that increases whenever capacity is freed. Until it changes, a pod that did not fit still does
+    /// not.
     pub fn rooms_made(&self) -> u64 {
         self.rooms_made
     }
@@ -187,23 +198,26 @@ impl<'a> Space<'a> {
         ids.into_iter().flatten().filter_map(|id| Some((*id, self.residents[*id]?)))
     }
 
+    /// Iterates over the tracked pods with their IDs.
     pub fn residents(&self) -> impl Iterator<Item = (usize, Resident<'a>)> {
         self.residents.iter().enumerate().filter_map(|(id, resident)| Some((id, (*resident)?)))
     }
 
+    /// Iterates over the tracked pods on a node.
     pub fn residents_on(&self, place: usize) -> impl Iterator<Item = (usize, Resident<'a>)> {
         self.living(self.by_place.get(&place))
     }
 
-    /// The pods of a namespace that have not ended.
+    /// Iterates over the unfinished pods in `namespace`.
     pub fn residents_in(&self, namespace: &Text) -> impl Iterator<Item = (usize, Resident<'a>)> {
         self.living(self.by_namespace.get(namespace))
     }
 
+    /// Returns the indexes of the nodes that fit `pod`, and how many nodes each obstacle rules out.
     pub fn homes(&self, pod: &PodRow) -> (Vec<usize>, BTreeMap<Obstacle, usize>) {
         let frame = self.frame(pod);
         let (mut homes, mut obstacles) = (Vec::new(), BTreeMap::new());
-        // most nodes refuse for the same reason as the one before them
+        // Most nodes are rejected for the same reason as the previous one.
         let mut alike: Option<(Obstacle, usize)> = None;
         for (at, place) in self.places.iter().enumerate() {
             let Some(obstacle) = obstacle(pod, place, &frame) else {
@@ -225,12 +239,14 @@ impl<'a> Space<'a> {
         (homes, obstacles)
     }
 
-    /// Where the scheduler puts a pod: on the node with the fewest pods of the same owner, then the fewest pods (`spreads`), or
-    /// on the fullest that still takes it. None of the places in `but` counts.
+    /// Selects a node for `pod`, ignoring those in `excluded`.
+    ///
+    /// With `spreads`, prefers the node with the fewest pods of the same owner, then the fewest pods overall. Otherwise
+    /// picks the fullest node that fits.
     pub fn choose(&self, pod: &PodRow, spreads: bool, but: &BTreeSet<usize>) -> Option<usize> {
         let frame = self.frame(pod);
         let takes = |at: &usize| !but.contains(at) && obstacle(pod, &self.places[*at], &frame).is_none();
-        // a pod that tolerates a cordon may also go where others may not
+        // A pod that tolerates the cordon may also run on cordoned nodes.
         let closed = || {
             let all = (0..self.places.len()).filter(|at| pod.tolerates_cordon && self.places[*at].is_closed);
             all.filter(takes)
@@ -260,22 +276,24 @@ impl<'a> Space<'a> {
         best.map(|(_, at)| at).or_else(|| closed().next())
     }
 
+    /// Returns `true` if `pod` fits on any of the given nodes.
     pub fn takes_any(&self, pod: &PodRow, places: &BTreeSet<usize>) -> bool {
         let frame = self.frame(pod);
         places.iter().any(|at| obstacle(pod, &self.places[*at], &frame).is_none())
     }
 
+    /// Returns `true` if the pod's current node still satisfies its affinity, tolerations and volumes.
     pub fn keeps(&self, pod: &PodRow) -> bool {
         let own = pod.node.as_ref().and_then(|node| self.node(self.find(node)?));
         own.is_some_and(|node| {
             selects(pod, node)
-                // what the API server sets by itself goes with its cause
+                // Taints that Kubernetes sets automatically disappear with their cause.
                 && taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"))
                 && self.ties_of(pod).iter().all(|volume| volume.reaches(node))
         })
     }
 
-    /// The one node to which its selector, affinity or volume ties a pod, if it is only one.
+    /// Returns the only node that the pod's selector, affinity and volumes allow, if the cluster has others.
     pub fn tied_to(&self, pod: &PodRow) -> Option<&'a NodeName> {
         let volumes = self.ties_of(pod);
         let mut fits = self.places.iter().filter(|place| {
@@ -348,7 +366,7 @@ impl<'a> Space<'a> {
     fn counts(&self, pod: &PodRow, spread: &Spread) -> BTreeMap<&'a str, usize> {
         let mut counts = BTreeMap::new();
         let mut counted = BTreeSet::new();
-        // a node counts only with the labels of all hard constraints
+        // A node counts only if it has the topology labels of all hard constraints.
         let all = pod.rules.iter().flat_map(|rules| &rules.spread);
         for (at, place) in self.places.iter().enumerate() {
             let is_counted = all.clone().all(|one| self.label(at, &one.topology).is_some())

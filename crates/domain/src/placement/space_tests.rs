@@ -1,4 +1,4 @@
-//! Tests of the room: each filter of the scheduler by a case.
+//! Tests for the scheduling model, with cases for each scheduler filter.
 
 use super::*;
 use crate::node::{Readiness, sample as node_sample};
@@ -38,7 +38,7 @@ fn homes(nodes: &[NodeRow], pods: &[PodRow], pod: &PodRow) -> (Vec<usize>, BTree
     Space::around(&cluster(nodes, pods, &[]), [pod]).homes(pod)
 }
 
-/// What keeps the pod off `b`, beside the other pods.
+/// Returns the obstacle that keeps `pod` off node `b`, given the other pods.
 fn at_b(change: impl Fn(&mut NodeRow), others: &[PodRow], pod: &PodRow) -> Option<Obstacle> {
     let mut nodes = [node("a", "1"), node("b", "2")];
     change(&mut nodes[1]);
@@ -109,7 +109,7 @@ fn pods_that_must_not_or_must_meet() {
     };
     assert_eq!(off(&here, &with(apart("kubernetes.io/hostname"))), BTreeMap::from([(Obstacle::Apart, 1)]));
     assert_eq!(off(&here, &with(apart("zone"))), BTreeMap::from([(Obstacle::Apart, 2)]));
-    // the rule of the pod that is there counts as well
+    // The anti-affinity of an existing pod applies too.
     let lonely = [PodRow { rules: with(apart("kubernetes.io/hostname")).rules, ..pod("x", "b", "db") }];
     assert_eq!(off(&lonely, &pod("new", "", "web")), BTreeMap::from([(Obstacle::Apart, 1)]));
     let near = with(Rules { near: vec![term("kubernetes.io/hostname")], ..Rules::default() });
@@ -117,7 +117,7 @@ fn pods_that_must_not_or_must_meet() {
     assert_eq!(off(&[], &near), BTreeMap::new(), "the first of its kind may start anywhere");
     let other = PodRow { labels: BTreeMap::new().into(), ..near };
     assert_eq!(off(&[], &other), BTreeMap::from([(Obstacle::Near, 2)]));
-    // of two terms it takes a pod that both speak of
+    // With two terms, a single pod must match both.
     let of_db = PodTerm { selector: Selector::default(), namespaces: vec!["data".into()], ..term("zone") };
     let both = with(Rules { near: vec![term("kubernetes.io/hostname"), of_db], ..Rules::default() });
     assert_eq!(off(&here, &both), BTreeMap::from([(Obstacle::Near, 2)]));
@@ -140,7 +140,7 @@ fn a_cordoned_place_still_counts_for_the_spread() {
     assert!(found.is_empty() && obstacles.contains_key(&Obstacle::Spread), "{obstacles:?}");
     assert_eq!(on(&asks(Spread { honors_taints: true, ..spread.clone() })).0, [1]);
     assert_eq!(on(&asks(Spread { skew: 2, ..spread.clone() })).0, [1]);
-    // a node without the label of another hard constraint counts for none
+    // A node that lacks the label of one hard constraint counts for none of them.
     let mut bare = node("c", "1");
     bare.labels.remove("zone");
     let nodes = [node("b", "2"), bare];

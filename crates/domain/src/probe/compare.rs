@@ -1,43 +1,53 @@
-//! How answers are held against a baseline. Every threshold stands here, with the least number of answers that it needs:
-//! two answers out of the ordinary say nothing.
+//! Compares probe results with a baseline.
+//!
+//! All thresholds are defined here, each with a minimum sample count so that a few outliers have no effect.
 
 use super::{Budget, Digest, ProbeSpec, millis};
 use crate::time::brief;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// The minimum number of samples for any comparison.
 pub const LEAST_ANSWERS: u64 = 10;
+/// The minimum number of failures that can exhaust the error budget.
 pub const LEAST_FAILED: u64 = 3;
+/// The minimum number of slow or failed samples that can exhaust the latency budget.
 pub const LEAST_SLOW: u64 = 5;
-/// Percentiles of fewer answers are not compared: the 95th percentile of 20 is the second slowest.
+/// The minimum number of samples for comparing percentiles. With 20, the 95th percentile is the second slowest.
 pub const LEAST_COMPARED: u64 = 20;
-/// A 95th percentile of more than this much of the baseline's, in percent, is slower,
+/// The percentage of the baseline's p95 that a p95 must exceed to count as slower.
 const SLOWER: u64 = 150;
+/// The margin in microseconds by which it must also exceed the baseline's p95.
 const SLOWER_BY: u64 = 25_000;
-/// A single answer is slow after three times the baseline's 95th percentile, and never before this, in microseconds.
+/// The lower bound in microseconds for the default slow limit, which is three times the baseline's p95.
 const SLOW_FROM: u64 = 500_000;
 
+/// The result of comparing a probe with its baseline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeVerdict {
+    /// The baseline is still being measured.
     Measuring,
+    /// There are too few samples to compare.
     Early,
     AsBaseline,
     Slower,
     Failing,
-    /// It failed before anything was touched, and still does: nothing can be told from it.
+    /// The probe already failed in the baseline, so its failures are inconclusive.
     FailedBefore,
-    /// Slower than the budget allows: the run waits until that is over.
+    /// The latency budget is exhausted. The run waits until latency recovers.
     Slow,
-    /// More failures than the budget allows: the run does not go on by itself.
+    /// The error budget is exhausted. The run does not continue automatically.
     Spent,
 }
 
 impl ProbeVerdict {
+    /// Returns `true` if the probe performs worse than its baseline.
     pub fn is_worse(self) -> bool {
         matches!(self, Self::Slower | Self::Failing | Self::Slow | Self::Spent)
     }
 
+    /// Returns a rank for sorting verdicts. Higher is more urgent.
     pub fn urgency(self) -> u8 {
         match self {
             Self::AsBaseline => 0,
@@ -52,13 +62,14 @@ impl ProbeVerdict {
     }
 }
 
-/// After how many microseconds an answer is slow; `None` = the baseline had no good answer to tell.
+/// Returns the latency in microseconds above which a response is slow, or `None` if none is configured and the baseline
+/// has no successful response.
 pub fn slow_limit(budget: &Budget, baseline: &Digest) -> Option<u64> {
     let given = budget.slow_after.map(|span| u64::try_from(span.as_micros()).unwrap_or(u64::MAX));
     given.or_else(|| baseline.p95_us.map(|p95| (p95 * 3).max(SLOW_FROM)))
 }
 
-/// Whether `part` of `total` is more than the baseline's share and `percent` on top.
+/// Returns `true` if `part / total` exceeds the baseline's ratio by more than `percent` percentage points.
 fn exceeds(part: u64, total: u64, before: (u64, u64), percent: u8) -> bool {
     let (part_before, total_before) = (u128::from(before.0), u128::from(before.1.max(1)));
     let (part, total) = (u128::from(part), u128::from(total.max(1)));
@@ -66,12 +77,12 @@ fn exceeds(part: u64, total: u64, before: (u64, u64), percent: u8) -> bool {
     part * 100 * total_before > (part_before * 100 + u128::from(percent) * total_before) * total
 }
 
-/// Whether most of the baseline failed: what fails as much later is no news.
+/// Returns `true` if at least half of the baseline failed, which makes later failures inconclusive.
 pub fn is_unfit(baseline: &Digest) -> bool {
     baseline.failed * 2 >= baseline.total
 }
 
-/// Whether the budget of failures or that of slow answers is spent, and why; `None` = neither.
+/// Returns a verdict and message if the error or latency budget is exhausted.
 fn spent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest, span: &str) -> Option<(ProbeVerdict, String)> {
     if recent.total < LEAST_ANSWERS {
         return None;
@@ -108,7 +119,7 @@ fn failing(baseline: &Digest, recent: &Digest, span: &str) -> String {
     format!("{} of {} failed in the last {span}: {why}{before}", recent.failed, recent.total)
 }
 
-/// The last seconds against the baseline.
+/// Compares the sliding window with the baseline, and returns a verdict and message.
 pub fn recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
     let span = brief(spec.window());
     if let Some(judged) = spent(spec, baseline, recent, &span) {
@@ -127,8 +138,9 @@ pub fn recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> (ProbeVer
     latency(baseline, recent)
 }
 
-/// All answers against the baseline, at the end of a run. A few good answers are as the baseline when none of them was slow;
-/// from a few that are not nothing can be told.
+/// Compares all samples of a run with the baseline, and returns a verdict and message.
+///
+/// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is inconclusive.
 pub fn whole(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdict, String) {
     let head = format!(
         "{} asked, {}, {}; baseline of {}: {}, {}",
@@ -181,7 +193,7 @@ fn latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
     (verdict, format!("p95 {}, baseline {}: {words}", millis(now), millis(before)))
 }
 
-/// A baseline in a few words: `p95 38 ms`, `20 of 20 failed: connection refused`.
+/// Summarizes a baseline, such as `p95 38 ms` or `20 of 20 failed: connection refused`.
 pub fn figures(baseline: &Digest) -> String {
     match (baseline.p95_us, baseline.failed) {
         (Some(p95), 0) => format!("p95 {}", millis(p95)),
@@ -193,12 +205,12 @@ pub fn figures(baseline: &Digest) -> String {
     }
 }
 
-/// A baseline in full: `100 answers at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
+/// Describes a baseline in full, such as `100 answers at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
 pub fn baseline(digest: &Digest) -> String {
     format!("{} answers at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
 }
 
-/// The shortest interval that makes sense: there is no probe that never rests.
+/// The shortest allowed interval between the requests of a probe.
 pub const LEAST_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

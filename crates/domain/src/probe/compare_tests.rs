@@ -1,4 +1,4 @@
-//! The rules as tables, and what holds for all figures.
+//! Table and property tests for comparing probe results with a baseline.
 
 use super::*;
 use crate::probe::ProbeTarget;
@@ -8,7 +8,7 @@ fn spec() -> ProbeSpec {
     ProbeSpec::new(ProbeTarget::parse("http://web").expect("a target"))
 }
 
-/// Answers: all, failed, slow, the 95th percentile in milliseconds.
+/// Builds a digest from sample counts and a p95 in milliseconds.
 fn digest(total: u64, failed: u64, slow: u64, p95_ms: u64) -> Digest {
     let us = (total > failed).then_some(p95_ms * 1000);
     let why = (failed > 0).then(|| "connection refused".to_owned());

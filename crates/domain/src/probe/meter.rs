@@ -1,4 +1,4 @@
-//! Counts the answers of one probe: a baseline, a sliding window, and the whole run in a histogram of fixed size.
+//! Aggregates the samples of one probe into a baseline, a sliding window and a fixed-size histogram of the whole run.
 
 use super::compare::{self, ProbeVerdict};
 use super::scale::{Scale, micros};
@@ -7,10 +7,11 @@ use crate::time::Stamp;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// No window holds more answers; older ones go.
+/// The maximum number of samples in the window. Older ones are dropped.
 const MOST: usize = 4096;
 const SORTS: usize = 32;
 
+/// Collects the samples of one probe and evaluates them against its baseline.
 #[derive(Debug, Clone)]
 pub struct Meter {
     spec: ProbeSpec,
@@ -18,10 +19,11 @@ pub struct Meter {
     first: AnswerTally,
     whole: AnswerTally,
     window: VecDeque<Sample>,
+    /// The current chart bar and the last completed one.
     bars: (Option<Bar>, Option<Bar>),
 }
 
-/// Answers added up without being kept.
+/// Running totals of samples that are not stored individually.
 #[derive(Debug, Clone, Default)]
 struct AnswerTally {
     scale: Scale,
@@ -86,22 +88,24 @@ impl Meter {
         &self.spec
     }
 
+    /// Returns the baseline, or `None` while it is being measured.
     pub fn baseline(&self) -> Option<&Digest> {
         self.baseline.as_ref()
     }
 
-    /// A baseline that was taken earlier (by another process of the same run).
+    /// Adopts a baseline that an earlier process measured for the same run.
     pub fn based_on(&mut self, baseline: Digest) {
         self.baseline = Some(baseline);
     }
 
+    /// Turns the samples so far into the baseline, unless there already is one.
     pub fn settle_baseline(&mut self) {
         if self.baseline.is_none() {
             self.baseline = Some(self.first.digest());
         }
     }
 
-    /// Counts an answer: for the baseline until that is settled.
+    /// Records a sample. It counts toward the baseline until that is finished.
     pub fn add(&mut self, sample: Sample) {
         if sample.is_unknown {
             return;
@@ -135,7 +139,7 @@ impl Meter {
         self.bars.0 = Some(bar);
     }
 
-    /// The answers of the last seconds, added up.
+    /// Aggregates the samples in the sliding window.
     fn recent(&self, now: Stamp) -> Digest {
         let baseline = self.baseline.as_ref();
         let limit = baseline.and_then(|baseline| compare::slow_limit(&self.spec.budget, baseline));
@@ -145,6 +149,7 @@ impl Meter {
         tally.digest()
     }
 
+    /// Drops expired samples and evaluates the sliding window against the baseline.
     pub fn reading(&mut self, now: Stamp) -> ProbeReading {
         let span = self.spec.window();
         while self.window.front().is_some_and(|sample| now.since(sample.at) >= span) {
@@ -160,6 +165,7 @@ impl Meter {
         self.read(recent, verdict, words)
     }
 
+    /// Evaluates the whole run against the baseline.
     pub fn account(&self, now: Stamp) -> ProbeReading {
         let (verdict, words) = match &self.baseline {
             Some(baseline) => compare::whole(&self.spec, baseline, &self.whole.digest()),
@@ -217,7 +223,7 @@ mod tests {
         let reading = meter.reading(Stamp(10_600));
         assert_eq!((reading.verdict, reading.target.as_str()), (ProbeVerdict::Spent, "http://web/x?…"));
         assert_eq!(reading.words, "3 of 20 failed in the last 10s: connection refused");
-        // the failures have left the window
+        // The failures have left the window.
         (0..20).for_each(|at| meter.add(sample(11_000 + at * 500, 21, None)));
         assert_eq!(meter.reading(Stamp(20_600)).verdict, ProbeVerdict::AsBaseline);
         assert_eq!(meter.account(Stamp(20_600)).whole.failed, 3);

@@ -1,8 +1,8 @@
-//! Probes: questions that are asked of an application all through a run, and what their answers say about it.
+//! Probes, which send requests to an application throughout a run to detect degradation.
 //!
-//! A baseline is taken before anything is touched. Then the probe goes on at a steady pace; the answers of the last
-//! seconds are held against the baseline, and an error budget says when the run may not go on by itself.
-//! [`meter`] counts, [`compare`] judges, both pure.
+//! A baseline is measured before anything is changed. The probe then continues at a steady rate, recent results are
+//! compared with the baseline, and an error budget determines when the run must stop continuing automatically. The
+//! `meter` module aggregates samples and `compare` evaluates them. Neither performs I/O.
 
 pub mod compare;
 pub mod meter;
@@ -20,11 +20,12 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How often and how long a probe asks.
+/// The request rate and timeout of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbePace {
     pub interval: Duration,
     pub timeout: Duration,
+    /// The number of requests in the baseline.
     pub count: u32,
     pub concurrency: usize,
 }
@@ -36,17 +37,18 @@ impl Default for ProbePace {
     }
 }
 
-/// How much may go wrong before a run does not go on by itself any more: shares of the answers in a sliding window,
-/// on top of what went wrong in the baseline already.
+/// The error budget of a probe, as percentages of a sliding window on top of the baseline's rates.
+///
+/// Once it is exceeded, the run no longer continues automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
-    /// Percent of the answers that may fail.
+    /// The percentage of requests that may fail.
     pub failed: u8,
-    /// Percent of the answers that may fail or be slow.
+    /// The percentage of requests that may fail or be slow.
     pub slow: u8,
-    /// An answer is slow after this time; `None` = after three times the baseline's 95th percentile, and at least 500 ms.
+    /// The latency above which a response is slow. Defaults to three times the baseline's p95, and at least 500 ms.
     pub slow_after: Option<Duration>,
-    /// How far back is looked; stretched so that at least [`LEAST_WINDOW`] questions fit in.
+    /// The length of the sliding window. It is extended to hold at least `MIN_WINDOW_REQUESTS` requests.
     pub window: Duration,
 }
 
@@ -56,35 +58,37 @@ impl Default for Budget {
     }
 }
 
-/// So many questions are in a window at least, whatever the interval.
+/// The minimum number of requests in a window, regardless of the interval.
 pub const LEAST_WINDOW: u32 = 20;
 
+/// The configuration of one probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeSpec {
     pub name: String,
     pub target: ProbeTarget,
     pub pace: ProbePace,
     pub budget: Budget,
-    /// A PEM file of the authorities to trust instead of the machine's own, for `https://`.
+    /// A PEM file with the CAs to trust for `https://` instead of the system's.
     pub ca: Option<PathBuf>,
-    /// Given by its address on the command line, and not configured: the journal of a run keeps the address, so that whoever
-    /// goes on with the run asks it too.
+    /// Whether the probe was given on the command line instead of in the configuration. The journal then stores its
+    /// address for resumed runs.
     pub is_by_hand: bool,
 }
 
 impl ProbeSpec {
-    /// A probe given by hand: with the usual pace and budget, named after its target.
+    /// Creates an ad hoc probe with the default pace and budget, named after its target.
     pub fn new(target: ProbeTarget) -> Self {
         let (name, pace, budget) = (target.host(), ProbePace::default(), Budget::default());
         Self { name, target, pace, budget, ca: None, is_by_hand: true }
     }
 
+    /// Returns the effective length of the sliding window.
     pub fn window(&self) -> Duration {
         self.budget.window.max(self.pace.interval * LEAST_WINDOW)
     }
 }
 
-/// Gives probes of the same name numbers: `web`, `web (2)`.
+/// Makes probe names unique by numbering duplicates: `web`, `web (2)`.
 pub fn named_apart(mut specs: Vec<ProbeSpec>) -> Vec<ProbeSpec> {
     for at in 1..specs.len() {
         let (before, rest) = specs.split_at_mut(at);
@@ -92,44 +96,46 @@ pub fn named_apart(mut specs: Vec<ProbeSpec>) -> Vec<ProbeSpec> {
         if !same(&rest[0].name) {
             continue;
         }
-        // one more number than there are probes before it is enough
+        // With `index` earlier probes, one of `index + 1` numbers must be free.
         let free = (2..=at + 2).map(|number| format!("{} ({number})", rest[0].name)).find(|name| !same(name));
         rest[0].name = free.unwrap_or_default();
     }
     specs
 }
 
+/// The result of one probe request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
     pub at: Stamp,
     pub took: Duration,
-    /// Why it failed, in a few words without anything that changes from one failure to the next; `None` = it is good.
+    /// A short failure reason that is identical for repeated failures, or `None` on success.
     pub failure: Option<String>,
-    /// The question did not get as far as the application: the answer says nothing of it.
+    /// Whether the request never reached the application, in which case the sample is ignored.
     pub is_unknown: bool,
 }
 
-/// Answers, added up. Times are microseconds.
+/// Aggregated statistics of probe samples. Latencies are in microseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
     pub total: u64,
     pub failed: u64,
     #[serde(default)]
     pub slow: u64,
-    /// From the first to the last, in milliseconds.
+    /// The time from the first sample to the last, in milliseconds.
     pub span_ms: u64,
-    /// Half of the good answers were at least as fast; `None` = there was no good one.
+    /// The median latency of successful requests, or `None` if there were none.
     pub p50_us: Option<u64>,
-    /// 95 of 100 were.
+    /// The 95th percentile latency.
     pub p95_us: Option<u64>,
-    /// 99 of 100 were.
+    /// The 99th percentile latency.
     pub p99_us: Option<u64>,
+    /// The most frequent failure reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
 impl Digest {
-    /// `p50 12 ms, p95 41 ms, p99 80 ms`.
+    /// Formats the percentiles, such as `p50 12 ms, p95 41 ms, p99 80 ms`.
     pub fn latencies(&self) -> String {
         let one = |name: &str, us: Option<u64>| us.map(|us| format!("{name} {}", millis(us)));
         let parts = [one("p50", self.p50_us), one("p95", self.p95_us), one("p99", self.p99_us)];
@@ -137,7 +143,7 @@ impl Digest {
         if words.is_empty() { "no good answer".to_owned() } else { words.join(", ") }
     }
 
-    /// `0 failed`, `3 failed (connection refused)`.
+    /// Formats the failure count, such as `0 failed` or `3 failed (connection refused)`.
     pub fn failures(&self) -> String {
         match &self.why {
             Some(why) if self.failed > 0 => format!("{} failed ({why})", self.failed),
@@ -145,14 +151,14 @@ impl Digest {
         }
     }
 
-    /// Answers a second, in words: `2.0/s`.
+    /// Formats the number of samples per second, such as `2.0/s`.
     pub fn rate(&self) -> String {
         let tenths = (self.total * 10_000).checked_div(self.span_ms).unwrap_or(0);
         format!("{}.{}/s", tenths / 10, tenths % 10)
     }
 }
 
-/// A time in microseconds as people read it: `0.4 ms`, `41 ms`, `1.3 s`.
+/// Formats a latency given in microseconds, such as `0.4 ms`, `41 ms` or `1.3 s`.
 pub fn millis(us: u64) -> String {
     match us {
         0..10_000 => format!("{}.{} ms", us / 1000, us % 1000 / 100),
@@ -161,7 +167,7 @@ pub fn millis(us: u64) -> String {
     }
 }
 
-/// The answers of one second (or of one interval, when that is longer), for a line of bars.
+/// One bar of a probe's chart, covering one second or one interval, whichever is longer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bar {
     pub at: Stamp,
@@ -170,42 +176,45 @@ pub struct Bar {
     pub slowest_us: Option<u64>,
 }
 
-/// What one probe says at a moment.
+/// The state of one probe at a point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeReading {
     pub name: String,
-    /// What it asks, without a login and without what stands behind a `?`.
+    /// The target address, without credentials or query string.
     pub target: String,
-    /// Before anything was touched; `None` = still under way.
+    /// The baseline, or `None` while it is being measured.
     pub baseline: Option<Digest>,
+    /// The statistics of the sliding window.
     pub recent: Digest,
-    /// How many seconds that are, in milliseconds.
+    /// The length of the sliding window in milliseconds.
     pub window_ms: u64,
+    /// The statistics of the whole run.
     pub whole: Digest,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bar: Option<Bar>,
     pub verdict: ProbeVerdict,
-    /// The same in words: `p95 41 ms, baseline 38 ms: as the baseline`.
+    /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: as the baseline`.
     pub words: String,
 }
 
 impl ProbeReading {
+    /// Formats the reading as a log line.
     pub fn line(&self) -> String {
         format!("probe {}: {}", self.name, self.words)
     }
 
-    /// The judgement alone: `as the baseline`.
+    /// Returns the part of the message before the first colon, such as `as the baseline`.
     pub fn judgement(&self) -> &str {
         self.words.split_once(':').map_or(self.words.as_str(), |(judgement, _)| judgement)
     }
 
-    /// How far back the last seconds reach.
+    /// Formats the length of the sliding window.
     pub fn window(&self) -> String {
         brief(Duration::from_millis(self.window_ms))
     }
 }
 
-/// When the probes' account was taken.
+/// The occasion on which probe results were reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Moment {
@@ -216,6 +225,7 @@ pub enum Moment {
 }
 
 impl Moment {
+    /// Returns the display text.
     pub fn word(self) -> &'static str {
         match self {
             Self::Baseline => "baseline",
@@ -226,15 +236,17 @@ impl Moment {
     }
 }
 
+/// The number of chart bars kept per probe.
 pub const BARS: usize = 60;
 
-/// What is shown of a probe: its last reading, and the bars of the last minute.
+/// The display state of a probe: its latest reading and recent chart bars.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeShown {
     pub reading: ProbeReading,
     pub bars: Vec<Bar>,
 }
 
+/// Merges new readings into `views`, keeping at most `MAX_BARS` bars per probe.
 pub fn show(shown: &mut Vec<ProbeShown>, readings: &[ProbeReading]) {
     for reading in readings {
         let at = shown.iter().position(|known| known.reading.name == reading.name);

@@ -1,8 +1,10 @@
-//! A histogram of fixed size: buckets that are 5 % wide, from 50 µs to some minutes. A percentile is off by 5 % at most.
+//! A fixed-size latency histogram from 50 µs to several minutes.
+//!
+//! Buckets are 5% wide, which bounds the error of a percentile to 5%.
 
 use std::time::Duration;
 
-/// Upper bounds of the buckets, in microseconds; what is slower than all of them counts in the last one.
+/// The upper bounds of the buckets in microseconds. Larger values go in the last bucket.
 const BOUNDS: [u64; 320] = bounds();
 
 const fn bounds() -> [u64; 320] {
@@ -16,11 +18,12 @@ const fn bounds() -> [u64; 320] {
     list
 }
 
+/// Converts a duration to microseconds, saturating on overflow.
 pub(super) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How often each latency was seen.
+/// The number of samples in each latency bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Scale {
     counts: Vec<u32>,
@@ -34,6 +37,7 @@ impl Default for Scale {
 }
 
 impl Scale {
+    /// Records one latency.
     pub(super) fn add(&mut self, took: Duration) {
         let us = micros(took);
         let at = BOUNDS.partition_point(|bound| *bound < us).min(BOUNDS.len() - 1);
@@ -41,7 +45,8 @@ impl Scale {
         self.total += 1;
     }
 
-    /// The time within which `percent` of 100 were: the upper bound of their bucket.
+    /// Returns the upper bound in microseconds of the bucket that contains the percentile, or `None` if the histogram
+    /// is empty.
     pub(super) fn percentile(&self, percent: u64) -> Option<u64> {
         let rank = (self.total * percent).div_ceil(100).max(1);
         let mut seen = 0;

@@ -1,4 +1,4 @@
-//! When the probes are worse than the baseline, more time between nodes may help; that has a price, and the price is said.
+//! Suggests a longer interval between nodes when probes degrade, along with the delay that it causes.
 
 use super::super::time::brief;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 const LEAST: Duration = Duration::from_secs(10);
 const MOST: Duration = Duration::from_mins(10);
 
-/// A longer interval, and by how much the end comes later.
+/// A proposed increase of the interval between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Suggestion {
     pub from: Duration,
@@ -14,17 +14,21 @@ pub struct Suggestion {
     pub turns_left: usize,
 }
 
-/// Twice the interval, at least 10 s more and at most 10 min; `None` = it is as long as that already, or none is to come.
+/// Suggests doubling `interval`, by at least 10 seconds and up to 10 minutes.
+///
+/// Returns `None` if it is already at the maximum or no intervals remain.
 pub fn longer(interval: Duration, turns_left: usize) -> Option<Suggestion> {
     let to = (interval * 2).max(interval + LEAST).min(MOST);
     (to > interval && turns_left > 0).then_some(Suggestion { from: interval, to, turns_left })
 }
 
 impl Suggestion {
+    /// Returns how much later the rolling update would finish.
     pub fn delay(&self) -> Duration {
         self.to.saturating_sub(self.from) * u32::try_from(self.turns_left).unwrap_or(u32::MAX)
     }
 
+    /// Describes the suggestion and its delay.
     pub fn words(&self) -> String {
         let price = format!("the end comes {} later", brief(self.delay()));
         let price = match self.turns_left {

@@ -1,36 +1,40 @@
-//! What a probe asks, and how that is written as an address.
+//! Probe targets and their address syntax.
 
 use super::super::secret::scrub;
 use super::super::text::clean;
 use std::fmt;
 
-/// What is asked. An address may hold a login or a token: only [`shown`](Self::shown) is for people, logs and journals.
+/// The endpoint that a probe sends requests to.
+///
+/// An address may contain credentials, so use `redacted` for display, logs and journals.
 #[derive(Clone, PartialEq, Eq)]
 pub enum ProbeTarget {
-    /// A GET whose answer is 200 to 399 (as a kubelet's HTTP probe counts); no redirect is followed.
+    /// An HTTP GET that succeeds with a status from 200 to 399, like a kubelet probe. Redirects are not followed.
     Http { url: String },
     Tcp {
-        /// Host name or address, IPv6 in brackets, and port.
+        /// The host and port, with an IPv6 address in brackets.
         address: String,
     },
     Dns {
-        /// The server that is asked over UDP, with its port; `None` = as this machine resolves names.
+        /// The DNS server and port to query over UDP, or `None` for the system resolver.
         server: Option<String>,
         name: String,
     },
     Service {
         namespace: String,
-        /// Its name, with `https:` before it where it speaks TLS.
+        /// The Service name, prefixed with `https:` if it uses TLS.
         name: String,
         port: String,
-        /// The path, with its `/`.
+        /// The path, including the leading `/`.
         path: String,
     },
 }
 
 impl ProbeTarget {
-    /// Reads `http://…`, `https://…`, `tcp://host:port`, `dns://name`, `dns://server/name`,
-    /// `service://namespace/name:port/path` (or `service://namespace/https:name:port/path`).
+    /// Parses `http://…`, `https://…`, `tcp://host:port`, `dns://name`, `dns://server/name`,
+    /// `service://namespace/name:port/path` or `service://namespace/https:name:port/path`.
+    ///
+    /// Error messages never include the input.
     pub fn parse(text: &str) -> Result<Self, String> {
         const FORMS: &str = "a probe is http://…, https://…, tcp://HOST:PORT, dns://NAME, dns://SERVER/NAME or \
                              service://NAMESPACE/NAME:PORT/PATH";
@@ -61,6 +65,7 @@ impl ProbeTarget {
         }
     }
 
+    /// Returns the host or service name, which is the default name of the probe.
     pub fn host(&self) -> String {
         let text = match self {
             Self::Http { url } => {
@@ -75,15 +80,15 @@ impl ProbeTarget {
         clean(text)
     }
 
-    /// The whole address, where all of it may stand in a journal: it has no login, nothing behind a `?`, and nothing that looks
-    /// like a secret. `None` = only [`shown`](Self::shown) may.
+    /// Returns the full address if it is safe to store in a journal, or `None` if it has credentials, a query string or
+    /// anything that resembles a secret.
     pub fn plain(&self) -> Option<String> {
         let shown = self.shown();
         let is_whole = Self::parse(&shown).is_ok_and(|same| same == *self);
         is_whole.then_some(shown)
     }
 
-    /// The address without a login, without what stands behind a `?`, and without anything that looks like a secret.
+    /// Returns the address without credentials, the query string or anything that resembles a secret.
     pub fn shown(&self) -> String {
         let text = match self {
             Self::Http { url } => {
@@ -128,7 +133,7 @@ fn dns(rest: &str) -> Result<ProbeTarget, String> {
     if is_name(name) { Ok(ProbeTarget::Dns { server, name: name.to_owned() }) } else { Err(wrong()) }
 }
 
-/// `10.96.0.10` → `10.96.0.10:53`; what has a port keeps it.
+/// Appends `port` unless `host` already has one, so `10.96.0.10` becomes `10.96.0.10:53`.
 fn with_port(host: &str, port: u16) -> String {
     let has_port = match host.rsplit_once(':') {
         Some((before, _)) if before.starts_with('[') => before.ends_with(']'),

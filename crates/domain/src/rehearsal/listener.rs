@@ -1,4 +1,4 @@
-//! Listens to the events of a run and keeps what a rehearsal is about. Pure.
+//! Collects simulation results from the events of a run. Performs no I/O.
 
 use super::{NeedsSomebody, RehearsedBlock, Stretch};
 use crate::ids::{BudgetKey, NodeName, RunId};
@@ -8,9 +8,10 @@ use crate::time::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A step of a run: that of a roll, or of one of its nodes.
+/// Identifies a step of a rolling update or of one of its node runs, by run ID and index.
 type StepPlace = (RunId, usize);
 
+/// The longest gap between two blocks by the same PDB that are merged into one.
 const BETWEEN: Duration = Duration::from_secs(5);
 
 fn begin(wait: &BudgetWait, at: Duration) -> RehearsedBlock {
@@ -27,6 +28,7 @@ fn begin(wait: &BudgetWait, at: Duration) -> RehearsedBlock {
     }
 }
 
+/// Records step timings, PDB blocks and interventions from run events.
 #[derive(Debug, Default)]
 pub struct Listener {
     began: Option<Stamp>,
@@ -40,6 +42,7 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// Processes an event of the top-level run.
     pub fn hear(&mut self, event: &RunEvent) {
         if self.began.is_none() {
             self.began = Some(event.at);
@@ -50,14 +53,17 @@ impl Listener {
         }
     }
 
+    /// Returns the time from the start of the run to `at`.
     pub fn since(&self, at: Stamp) -> Duration {
         self.began.map_or(Duration::ZERO, |began| at.since(began))
     }
 
+    /// Returns the duration and final state of the run once it has finished.
     pub fn end(&self) -> Option<(Duration, RunState)> {
         self.ended.map(|(at, state)| (self.since(at), state))
     }
 
+    /// Iterates over the ongoing blocks, each with its duration so far.
     pub fn lasting(&mut self, now: Stamp) -> impl Iterator<Item = (Duration, &mut RehearsedBlock)> {
         let now = self.since(now);
         self.open.values_mut().map(move |block| (now.saturating_sub(block.at), block))
@@ -108,7 +114,7 @@ impl Listener {
         }
     }
 
-    /// The same block that was over a moment ago: the pod was asked for again, and again refused.
+    /// Removes and returns a matching block that just ended, as happens when an eviction is retried and refused again.
     fn earlier(&mut self, wait: &BudgetWait, at: Duration) -> Option<RehearsedBlock> {
         let is_same = |block: &RehearsedBlock| {
             block.node == wait.node
@@ -118,7 +124,7 @@ impl Listener {
         self.blocks.iter().rposition(is_same).map(|place| self.blocks.remove(place))
     }
 
-    /// Ends the open blocks that `which` means.
+    /// Closes the open blocks that match `predicate`.
     fn close(
         &mut self,
         at: Stamp,
@@ -151,7 +157,7 @@ impl Listener {
         self.steps.push(Stretch { at: began, took: now.saturating_sub(began), node, step, well, words });
     }
 
-    /// Notes that somebody has to decide; once, though a roll says it after the run of its node.
+    /// Records that a user must decide. Ignores duplicates, since a rolling update repeats the message of its node run.
     pub fn need(
         &mut self,
         at: Stamp,

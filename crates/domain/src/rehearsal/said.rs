@@ -1,4 +1,4 @@
-//! What a rehearsal said of a step: it stands beside the step of the real run.
+//! Per-step simulation results, displayed next to the steps of the real run.
 
 use super::{Played, Rehearsal, RehearsedBlock, Stretch};
 use crate::ids::NodeName;
@@ -7,24 +7,28 @@ use crate::time::{brief, seconds};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// PDB blocks shorter than this are not reported.
 const WORTH_A_WORD: Duration = Duration::from_secs(10);
 
+/// The simulated duration and outcome of one step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Said {
-    /// When the cluster was copied, RFC 3339.
+    /// The time at which the cluster state was captured, in RFC 3339 format.
     pub taken: String,
     #[serde(rename = "took_seconds", with = "seconds")]
     pub took: Duration,
-    /// Why it failed; empty = it did not.
+    /// The failure message, or an empty string if the step succeeded.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failed: String,
+    /// One description for each PDB that blocked the step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocks: Vec<String>,
+    /// The results of the nested steps, if this step is a node run of a roll.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<RehearsedStep>,
 }
 
-/// A step of a node's own run.
+/// The simulated result of one step within a node run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RehearsedStep {
     pub step: StepKind,
@@ -36,6 +40,7 @@ impl Said {
         self.took >= Duration::from_secs(1) || !self.failed.is_empty()
     }
 
+    /// Formats the duration, any PDB blocks and the failure message as one line.
     pub fn words(&self) -> String {
         let mut words = vec![brief(self.took)];
         words.extend(self.blocks.iter().cloned());
@@ -47,6 +52,7 @@ impl Said {
 }
 
 impl Rehearsal {
+    /// Attaches the simulated results to the steps of `plan`. Steps that succeeded in under a second get none.
     pub fn tell(&self, plan: &mut Plan) {
         for step in &mut plan.steps {
             step.rehearsed = self.said(step.node.as_ref(), step.kind).map(Box::new);
@@ -80,6 +86,7 @@ impl Rehearsal {
     }
 }
 
+/// Returns the reportable PDB blocks that began on the step's node while the step was running.
 fn blocks<'a>(play: &'a Played, stretch: &'a Stretch) -> impl Iterator<Item = &'a RehearsedBlock> {
     let end = stretch.at + stretch.took;
     play.blocks.iter().filter(move |block| {
@@ -88,6 +95,7 @@ fn blocks<'a>(play: &'a Played, stretch: &'a Stretch) -> impl Iterator<Item = &'
     })
 }
 
+/// Copies the simulated results for `node` from a roll's plan to the plan of that node's own run.
 pub fn pass_on(of: &Plan, node: &NodeName, plan: &mut Plan) {
     let turn = of.steps.iter().find(|step| step.kind == StepKind::Turn && step.node.as_ref() == Some(node));
     let Some(said) = turn.and_then(|turn| turn.rehearsed.as_ref()) else { return };

@@ -1,30 +1,38 @@
-//! Why an eviction is blocked: the classes, and what waiting does about each.
+//! Classifies the causes of a blocked eviction and whether waiting resolves them.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A class of block. Several may hold at once.
+/// A cause of a blocked eviction. Several can apply at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BlockClass {
+    /// Pods are still starting, or a rollout is in progress.
     Recovering,
+    /// The PDB allows no disruptions even when all pods are healthy.
     StructuralZero,
-    /// Pods of the application do not get Ready.
+    /// The application's pods do not become Ready.
     AppUnhealthy,
+    /// Replacement pods cannot be scheduled or created.
     NoCapacity,
+    /// More than one PDB selects the pod.
     Overlap,
-    /// The budget's controller cannot compute it, or is away.
+    /// The disruption controller cannot compute the PDB's status, or is not running.
     Uncomputed,
+    /// An operator manages the PDB or its pods.
     OperatorOwned,
+    /// Another eviction is using the allowed disruptions.
     UsedElsewhere,
-    /// It is not the budget that holds the pod.
+    /// Something other than the PDB keeps the pod from terminating.
     NotTheBudget,
+    /// The PDB selects pods of several workloads.
     WideSelector,
+    /// The pod cannot run on any other node.
     PinnedPod,
 }
 
 impl BlockClass {
-    /// `D2`: the letter and number of the class in the manual.
+    /// Returns the code that identifies the class in the manual, such as `D2`.
     pub fn code(self) -> &'static str {
         match self {
             Self::Recovering => "D1",
@@ -41,6 +49,7 @@ impl BlockClass {
         }
     }
 
+    /// Returns a short description for display.
     pub fn name(self) -> &'static str {
         match self {
             Self::Recovering => "pods are recovering",
@@ -58,13 +67,13 @@ impl BlockClass {
     }
 }
 
-/// Whether the block goes away by itself.
+/// Whether waiting resolves a block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Waiting {
     #[default]
     Helps,
-    /// Only if something that is not known happens.
+    /// The outcome depends on events that cannot be predicted.
     MayHelp,
     Never,
 }
@@ -79,19 +88,20 @@ impl fmt::Display for Waiting {
     }
 }
 
-/// One class that holds, and how it shows.
+/// A block class that applies to a PDB, with the supporting evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockFinding {
     pub class: BlockClass,
+    /// A short description for table cells.
     pub brief: String,
-    /// How it shows, one fact a line; the first says most.
+    /// The supporting facts, one per entry, most significant first.
     pub evidence: Vec<String>,
     /// Whether waiting unblocks the PDB. The same in all findings of one PDB.
     pub waiting: Waiting,
 }
 
 impl BlockFinding {
-    /// `minAvailable 1 needs 1 of 1: never`: for a row of a table.
+    /// Formats the finding for a table cell, such as `minAvailable 1 needs 1 of 1: never`.
     pub fn note(&self) -> String {
         let waiting = match self.waiting {
             Waiting::Helps => ": wait",
@@ -101,7 +111,7 @@ impl BlockFinding {
         format!("{}{waiting}", self.brief)
     }
 
-    /// `the budget needs all its pods: minAvailable 1 needs 1 of 1 (D2)`.
+    /// Formats the class description, the first piece of evidence and the class code as one line.
     pub fn line(&self) -> String {
         let evidence = self.evidence.first().map_or("", String::as_str);
         format!("{}: {evidence} ({})", self.class.name(), self.class.code())

@@ -1,4 +1,4 @@
-//! Which classes of block hold, by what the objects say. Pure.
+//! Detects why a PDB blocks evictions. Performs no I/O.
 
 use super::class::{BlockClass, BlockFinding, Waiting};
 use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE};
@@ -11,10 +11,13 @@ use crate::time::brief;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A pod that is not Ready after this time is not merely starting.
+/// The age after which an unready pod is considered unhealthy rather than starting.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_mins(10);
 
-/// Whether the budget lets a target (or any of its pods, when none is named) go now.
+/// Returns whether evictions under the PDB are blocked.
+///
+/// This is the case if it covers pods and allows no disruptions, if another PDB covers one of its pods, or if a target
+/// pod is terminating or on a dead node.
 pub fn blocks(facts: &BudgetFacts) -> bool {
     let row = &facts.budget;
     let is_covered_twice = |pod: &CoveredPod| facts.overlapping(&pod.row).next().is_some();
@@ -26,7 +29,7 @@ pub fn blocks(facts: &BudgetFacts) -> bool {
         || facts.targets().any(|pod| pod.row.deleting.is_some() || facts.grave(&pod.row).is_some())
 }
 
-/// The classes that hold, the one that explains most first; empty = nothing is blocked.
+/// Returns the block classes that apply, most significant first. The result is empty if nothing is blocked.
 pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
     if !blocks(facts) {
         return Vec::new();
@@ -92,6 +95,7 @@ fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
     causes.max().unwrap_or(Waiting::MayHelp).max(best)
 }
 
+/// Builds a finding, or returns `None` if there is no evidence.
 fn finding(
     class: BlockClass,
     waiting: Waiting,
@@ -101,7 +105,7 @@ fn finding(
     (!evidence.is_empty()).then(|| BlockFinding { class, brief: brief.into(), evidence, waiting })
 }
 
-/// The pods that are to move, or all where none is.
+/// Returns the target pods, or all covered pods if there are no targets.
 fn in_question(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
     let has_targets = facts.targets().next().is_some();
     facts.pods.iter().filter(move |pod| pod.is_target || !has_targets)
@@ -166,7 +170,7 @@ fn unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
         .filter(|pod| pod.is_starting() && pod.row.node.is_some())
         .filter(|pod| pod.row.created.is_some_and(|created| facts.now.since(created) >= STARTS_WITHIN))
         .collect();
-    // under AlwaysAllow only the Ready ones are held back
+    // With `AlwaysAllow`, the PDB only blocks the eviction of Ready pods.
     let holds = in_question(facts).any(|pod| pod.row.ready || policy == UnhealthyPolicy::IfHealthyBudget);
     if !holds {
         return None;
@@ -262,6 +266,7 @@ fn uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     finding(BlockClass::Uncomputed, waiting, brief, evidence)
 }
 
+/// Returns the first relevant pod that a known operator manages, together with that operator.
 pub(super) fn known_operator(facts: &BudgetFacts) -> Option<(&'static Operator, &CoveredPod)> {
     in_question(facts).find_map(|pod| Some((Operator::of(&pod.row.labels)?, pod)))
 }
@@ -282,7 +287,7 @@ fn operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     if let Some(owner) = foreign {
         evidence.push(format!("its pods belong to {} {}", owner.kind, owner.name));
     }
-    // a role alone is no operator
+    // A role label alone does not prove that an operator is involved.
     if !evidence.is_empty()
         && let Some(role) = pinned_role(&facts.budget.selector.labels)
     {
@@ -305,7 +310,7 @@ fn used_elsewhere(facts: &BudgetFacts) -> Option<BlockFinding> {
         }
     }
     let target_nodes: BTreeSet<_> = facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
-    // of a budget that lets none go in any case, no other drain has taken the place
+    // If the PDB never allows a disruption, no other drain can have used one.
     if target_nodes.len() > 1 && facts.budget.never_allows().is_none() {
         let nodes: Vec<&str> = target_nodes.iter().map(|node| node.as_str()).collect();
         evidence.push(format!("several nodes with its pods are cordoned: {}", nodes.join(", ")));
@@ -357,7 +362,7 @@ fn wide(facts: &BudgetFacts) -> Option<BlockFinding> {
         }
         Ok(_) => Vec::new(),
         Err(_) => {
-            // without the workloads: ReplicaSets of one Deployment count as one by the labels of their pods
+            // The workloads are unknown, so use pod labels to group the ReplicaSets of each Deployment.
             let owners: BTreeSet<_> = facts.pods.iter().filter_map(|pod| pod.row.workload()).collect();
             let words: Vec<&str> = owners.into_iter().collect();
             if words.len() < 2 {

@@ -1,4 +1,4 @@
-//! Classes, case by case.
+//! Tests for the detection of each block class.
 
 use super::*;
 use crate::pod::Owner;
@@ -217,7 +217,7 @@ fn d10_a_selector_over_two_workloads() {
     facts.workloads.as_mut().unwrap().push(other);
     assert_eq!(classes(&facts), [BlockClass::StructuralZero, BlockClass::WideSelector]);
     assert!(evidence(&facts, BlockClass::WideSelector).contains("deployment/web, deployment/api"));
-    // by the rows alone: two ReplicaSets of one Deployment are one
+    // Without the workloads, two ReplicaSets of one Deployment still count as one.
     facts.workloads = Err("not read".into());
     for (at, hash) in [(0, "aaa"), (1, "bbb"), (2, "bbb")] {
         let row = &mut facts.pods[at].row;

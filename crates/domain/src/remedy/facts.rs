@@ -1,5 +1,6 @@
-//! What a diagnosis is made from. What could not be read is there as the words why not: unknown is never taken for
-//! good.
+//! The inputs for diagnosing a PDB.
+//!
+//! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for healthy.
 
 use super::impact::NodeImpact;
 use super::keepers::Keepers;
@@ -16,27 +17,27 @@ use crate::table::Table;
 use crate::time::Stamp;
 use std::time::Duration;
 
-/// The leader of the kube-controller-manager renews its lease every 2 s and loses it after 15 s: one that was not renewed
-/// for longer than this has no leader.
+/// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews its lease
+/// every 2s and loses it after 15s.
 pub(super) const LEASE_STALE: Duration = Duration::from_secs(30);
 
-/// A fact, or why it is not known.
+/// A value read from the cluster, or the reason why it is unknown.
 pub type Learned<T> = Result<T, String>;
 
-/// One pod that the budget covers.
+/// A pod that the PDB selects.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CoveredPod {
     pub row: Shared<PodRow>,
-    /// It is to move: it is on a cordoned node, or was named.
+    /// Whether the pod needs to be evicted, because its node is cordoned or the user specified it.
     pub is_target: bool,
-    /// Why it can start nowhere else, besides its node selector: volumes of this node.
+    /// Reasons other than the node selector why the pod cannot run elsewhere, such as node-local volumes.
     pub pins: Vec<String>,
-    /// `metadata.resourceVersion` as it was read.
+    /// The pod's `metadata.resourceVersion` at the time it was fetched.
     pub version: String,
 }
 
 impl CoveredPod {
-    /// A pod that is to move when its node is cordoned: somebody wants it to go.
+    /// Wraps `row` and marks it as a target if its node is cordoned.
     pub fn of(row: Shared<PodRow>, nodes: &Table<NodeRow>) -> Self {
         let node = row.node.as_ref().and_then(|node| nodes.get(node));
         Self {
@@ -47,12 +48,12 @@ impl CoveredPod {
         }
     }
 
-    /// Runs, is not Ready, and does not look as if it only needs time.
+    /// Returns whether the pod is unready, is not terminating, and has restarted repeatedly or has a container error.
     pub fn is_sick(&self) -> bool {
         !self.row.ready && self.row.deleting.is_none() && (self.row.restarts > 1 || self.ails().is_some())
     }
 
-    /// The reason that its container gives for not running.
+    /// Returns the container's waiting reason if it indicates an error, such as `CrashLoopBackOff`.
     pub fn ails(&self) -> Option<&str> {
         let reason = self.row.waiting.as_deref()?;
         let word = reason.split(':').next().unwrap_or(reason);
@@ -70,13 +71,13 @@ impl CoveredPod {
         .then_some(reason)
     }
 
-    /// Not Ready, and not known to be ill: started a while ago at most.
+    /// Returns whether the pod is unready but neither failing, terminating nor unschedulable.
     pub fn is_starting(&self) -> bool {
         !self.row.ready && self.row.deleting.is_none() && !self.is_sick() && self.row.unplaced().is_none()
     }
 }
 
-/// How a workload replaces its pods.
+/// The update strategy of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
     Rolling {
@@ -86,15 +87,15 @@ pub enum Strategy {
         unavailable: Amount,
     },
     Recreate,
-    /// A StatefulSet's: one pod is gone before its successor starts.
+    /// The StatefulSet strategy, which deletes each pod before its replacement starts.
     InPlace,
-    /// Only pods that somebody deletes are replaced.
+    /// Pods are only replaced after they are deleted manually.
     OnDelete,
-    /// None of its own (a ReplicaSet), or one that is not known.
+    /// The workload has no strategy (a ReplicaSet) or an unrecognized one.
     None,
 }
 
-/// How far a workload's rollout is.
+/// The rollout progress of a workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rollout {
     /// `metadata.generation`.
@@ -109,56 +110,60 @@ pub struct Rollout {
     pub available: i32,
     /// `spec.paused`.
     pub is_paused: bool,
-    /// Condition Progressing: its reason when it is True, and when False (the rollout is stuck).
+    /// The status and reason of the `Progressing` condition. A `false` status means that the rollout is stuck.
     pub progressing: Option<(bool, String)>,
-    /// The message of condition `ReplicaFailure`: pods cannot be created (a quota).
+    /// The message of the `ReplicaFailure` condition, which is set if pods cannot be created, for example because of a
+    /// quota.
     pub failure: Option<String>,
 }
 
+/// A `HorizontalPodAutoscaler` that targets a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Autoscaler {
     pub key: ObjectKey,
-    /// `spec.minReplicas`; `None` = 1.
+    /// `spec.minReplicas`, which defaults to 1 if unset.
     pub min: Option<i32>,
     /// `spec.maxReplicas`.
     pub max: i32,
-    /// Who keeps it; a KEDA ScaledObject shows as its controller.
+    /// The autoscaler's owner and field managers. A KEDA ScaledObject appears as its controller.
     pub keepers: Keepers,
 }
 
-/// What is at the top of the owners of some covered pods.
+/// The top-level owner of some of a PDB's pods.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Workload {
     pub key: ObjectKey,
     pub keepers: Keepers,
-    /// `spec.replicas`; `None` where the kind has none.
+    /// `spec.replicas`, or `None` if the kind has no such field.
     pub replicas: Option<i32>,
-    /// Whether the kind has a scale that pitstop sets (apps/v1 Deployment, ReplicaSet).
+    /// Whether pitstop can scale this kind (an apps/v1 Deployment or ReplicaSet).
     pub is_scalable: bool,
     pub strategy: Strategy,
     pub rollout: Rollout,
-    /// Every container has a readiness probe: Ready then means more than started.
+    /// Whether every container has a readiness probe, so that Ready means more than started.
     pub has_probe: bool,
-    /// Mounts claims: `ReadWriteOnce` volumes follow one node.
+    /// Whether the pods mount persistent volume claims. A `ReadWriteOnce` volume attaches to one node at a time.
     pub claims: bool,
-    /// No two of its pods may share a node (required anti-affinity by host name).
+    /// Whether required anti-affinity by hostname keeps the pods on separate nodes.
     pub spreads: bool,
     pub autoscaler: Learned<Option<Autoscaler>>,
-    /// Uids of what stands between it and its pods (ReplicaSets), and its own.
+    /// The UIDs of the workload and of the ReplicaSets between it and its pods.
     pub uids: Vec<Text>,
 }
 
 impl Workload {
-    /// `deployment/web`, as kubectl takes it.
+    /// Returns the name in kubectl's `kind/name` form, such as `deployment/web`.
     pub fn word(&self) -> String {
         format!("{}/{}", self.key.kind.to_lowercase(), self.key.name)
     }
 
+    /// Returns whether the pod belongs to this workload, directly or through a ReplicaSet.
     pub fn owns(&self, pod: &PodRow) -> bool {
         pod.owner.as_ref().is_some_and(|owner| self.uids.contains(&owner.uid))
     }
 }
 
+/// The state of a PDB, its pods and their owners, as needed to diagnose a blocked eviction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BudgetFacts {
     pub now: Stamp,
@@ -166,15 +171,18 @@ pub struct BudgetFacts {
     pub spec: BudgetSpec,
     pub keepers: Keepers,
     pub pods: Vec<CoveredPod>,
-    /// Those that have ended: the controller of budgets asks for the size of their owners too.
+    /// Covered pods that have finished. The disruption controller looks up the scale of their owners too.
     pub ended: Vec<Shared<PodRow>>,
+    /// The other PDBs in the namespace.
     pub others: Vec<BudgetRow>,
     pub workloads: Learned<Vec<Workload>>,
     pub nodes: Learned<Table<NodeRow>>,
-    /// How long ago the kube-controller-manager renewed its lease: it computes every budget's status.
+    /// The time since the kube-controller-manager, which computes every PDB's status, last renewed its lease.
     pub controller: Learned<Duration>,
     pub ends: Learned<bool>,
+    /// The minor version of the API server.
     pub minor: Learned<u32>,
+    /// Other nodes on which a replacement pod fits.
     pub room: Learned<Vec<NodeName>>,
     /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under another PDB.
     pub peers: Vec<Shared<PodRow>>,
@@ -183,7 +191,10 @@ pub struct BudgetFacts {
 }
 
 impl BudgetFacts {
-    /// What the state of the cluster tells: enough to name the class. A remedy needs the rest, which is read for it.
+    /// Builds the facts from the cached cluster state.
+    ///
+    /// This is enough to classify a block. Offering remedies requires the remaining fields, which must be fetched
+    /// separately.
     pub fn from_state(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Self {
         let unread = || "not read".to_owned();
         let covered: Vec<&Shared<PodRow>> = if budget.uid.is_empty() {
@@ -221,18 +232,20 @@ impl BudgetFacts {
         }
     }
 
-    /// Whether the budget's status says nothing of now: of an older spec, not computed, or its controller is away.
+    /// Returns whether the PDB's status is unreliable because it is outdated, was not computed, or the controller is
+    /// down.
     pub fn is_dead(&self) -> bool {
         !self.budget.is_counted() || self.controller.as_ref().is_ok_and(|age| *age > LEASE_STALE)
     }
 
-    /// How many pods are healthy: by the budget's status, or by themselves where that is dead.
+    /// Returns the number of healthy pods from the PDB's status, or counts the pods if the status is stale.
     pub fn healthy(&self) -> i32 {
         let own = || self.pods.iter().filter(|pod| self.budget.counts(&pod.row)).count();
         if self.is_dead() { i32::try_from(own()).unwrap_or(i32::MAX) } else { self.budget.healthy }
     }
 
-    /// Pods whose owner has no size, ended ones among them: a budget that needs the sizes is not computed with them.
+    /// Returns the pods, including finished ones, whose owner has no replica count. They prevent the controller from
+    /// computing a PDB that depends on replica counts.
     pub fn sizeless(&self) -> impl Iterator<Item = &PodRow> {
         let all = self.pods.iter().map(|pod| &pod.row).chain(&self.ended).map(|row| &**row);
         all.filter(|row| {
@@ -241,11 +254,12 @@ impl BudgetFacts {
         })
     }
 
+    /// Returns the pods that need to be evicted.
     pub fn targets(&self) -> impl Iterator<Item = &CoveredPod> {
         self.pods.iter().filter(|pod| pod.is_target)
     }
 
-    /// The one workload of all covered pods; `None` = several, none, or not known.
+    /// Returns the workload that owns the covered pods, or `None` unless exactly one is known.
     pub fn only_workload(&self) -> Option<&Workload> {
         match self.workloads.as_deref() {
             Ok([only]) => Some(only),
@@ -253,24 +267,27 @@ impl BudgetFacts {
         }
     }
 
+    /// Returns the other PDBs that also select `pod`.
     pub fn overlapping<'a>(&'a self, pod: &'a PodRow) -> impl Iterator<Item = &'a BudgetRow> {
         self.others.iter().filter(move |other| other.covers(pod))
     }
 
-    /// Pods under no budget: what holds them is something else.
+    /// Returns whether these facts describe pods that no PDB covers.
     pub fn is_unprotected(&self) -> bool {
         self.budget.uid.is_empty()
     }
 
-    /// The dead node that a pod is on: nobody stops it there.
+    /// Returns the pod's node if its readiness is `Unknown`, in which case no kubelet can terminate the pod.
     pub fn grave(&self, pod: &PodRow) -> Option<&NodeRow> {
         self.node_of(pod).filter(|node| node.readiness == Readiness::Unknown)
     }
 
+    /// Returns the node that `pod` is scheduled on, if it is known.
     pub fn node_of(&self, pod: &PodRow) -> Option<&NodeRow> {
         self.nodes.as_ref().ok()?.get(pod.node.as_ref()?)
     }
 
+    /// Returns the covered pod with the given key.
     pub fn pod(&self, key: &PodKey) -> Option<&CoveredPod> {
         self.pods.iter().find(|pod| pod.row.key == *key)
     }

@@ -1,19 +1,20 @@
-//! Who keeps an object as it is: its controller, and the tools that write the very field that is to change.
+//! Determines which controllers and deployment tools may revert a change to an object.
 
 use crate::pod::Owner;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A tool that writes objects again from a source of its own.
+/// A tool that reapplies objects from its own source of truth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Tool {
     ArgoCd,
     Flux,
-    /// Helm without either: writes at the next release only.
+    /// Helm without Argo CD or Flux, which only rewrites objects at the next release.
     Helm,
 }
 
 impl Tool {
+    /// Returns the tool's display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::ArgoCd => "Argo CD",
@@ -22,6 +23,7 @@ impl Tool {
         }
     }
 
+    /// Returns whether the tool reconciles continuously and so reverts manual changes.
     pub fn reverts(self) -> bool {
         !matches!(self, Self::Helm)
     }
@@ -36,33 +38,36 @@ impl Tool {
     }
 }
 
-/// The marks and owners of one object, as far as they matter here.
+/// An object's controller, field managers and tracking tools.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keepers {
     /// The owner reference with `controller: true`.
     pub controller: Option<Owner>,
-    /// Field managers by field (`spec.replicas`), in the order of the object's `managedFields`.
+    /// Field managers by field path (such as `spec.replicas`), in `managedFields` order.
     pub managers: BTreeMap<String, Vec<String>>,
+    /// The tools that track the object, each with its name for the object's source.
     pub trackers: BTreeMap<Tool, String>,
 }
 
-/// A tool that writes a field.
+/// A deployment tool that manages a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keeper {
     pub tool: Tool,
-    /// What it calls the object's source; may be empty.
+    /// The tool's name for the object's source. May be empty.
     pub source: String,
     pub evidence: String,
 }
 
 impl Keepers {
-    /// The tool that is known to write one of these fields, by `managedFields`; a tool that merely tracks the object
-    /// does not count (Argo CD and Flux leave fields alone that their source does not set).
+    /// Returns the deployment tool that manages one of `fields`, according to `managedFields`.
+    ///
+    /// A tool that only tracks the object is ignored, because Argo CD and Flux do not touch fields that their source
+    /// leaves unset.
     pub fn of(&self, fields: &[&str]) -> Option<Keeper> {
         fields.iter().find_map(|field| {
             let mut manager = self.managers.get(*field)?.iter().rev();
             let (tool, manager) = manager.find_map(|manager| Some((Tool::of_manager(manager)?, manager)))?;
-            // Helm's own manager under Flux's labels is Flux
+            // A Helm field manager on an object that Flux tracks is Flux.
             let tool = match (tool, self.trackers.contains_key(&Tool::Flux)) {
                 (Tool::Helm, true) => Tool::Flux,
                 (tool, _) => tool,
@@ -75,18 +80,20 @@ impl Keepers {
         })
     }
 
-    /// Tools that track the object and do not own the fields.
+    /// Returns the tools that track the object but do not manage `fields`.
     pub fn others(&self, fields: &[&str]) -> Vec<Tool> {
         let keeper = self.of(fields).map(|keeper| keeper.tool);
         self.trackers.keys().copied().filter(|tool| Some(*tool) != keeper).collect()
     }
 
+    /// Returns the object's controller unless it is a built-in kind.
     pub fn operator(&self) -> Option<&Owner> {
         self.controller.as_ref().filter(|owner| !owner.is_builtin())
     }
 }
 
 impl Keeper {
+    /// Returns the command that suspends reconciliation, or an empty string for Helm.
     pub fn suspend(&self, namespace: &str) -> String {
         let name = if self.source.is_empty() { "NAME" } else { &self.source };
         match self.tool {
@@ -97,10 +104,11 @@ impl Keeper {
     }
 }
 
-/// Labels that name the role of a member: a budget over the primary alone is one of one by design.
+/// Labels that hold a member's role. A PDB that selects only the primary covers a single pod by design.
 const ROLES: &[&str] =
     &["cnpg.io/instanceRole", "role", "spilo-role", "cluster-role", "postgres-operator.crunchydata.com/role"];
 
+/// Returns the role in `labels` if it denotes a primary or leader.
 pub fn pinned_role(labels: &BTreeMap<String, String>) -> Option<&str> {
     let role = ROLES.iter().find_map(|label| labels.get(*label))?;
     matches!(role.as_str(), "primary" | "master" | "leader").then_some(role)

@@ -1,9 +1,8 @@
-//! Ways out of a blocked eviction: why it is blocked, and what can be done about it, the safest way first.
+//! Diagnoses blocked evictions and offers remedies, safest first.
 //!
-//! [`analyse`] takes [`BudgetFacts`] and gives an [`Analysis`]: the [`BlockClass`]es that hold with their evidence, and an [`Offer`]
-//! for each [`Remedy`] that applies. An offer says what it needs, which of that is met, what it costs, what a person
-//! would type, what may go wrong, and what is put back afterwards. Nothing is offered as safe on the strength of something
-//! that is not known.
+//! `analyze` turns `BudgetFacts` into an `Analysis`, which contains the causes of the block with their evidence and an
+//! `Offer` for each applicable `Remedy`. An offer lists its preconditions, its impact, the equivalent commands, the
+//! risks and what is reverted afterwards. A precondition that cannot be verified never counts as met.
 
 pub mod class;
 pub mod detect;
@@ -31,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A way out. The order is the order of safety.
+/// A remedy for a blocked eviction. Variants are ordered from safest to riskiest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Remedy {
@@ -40,24 +39,25 @@ pub enum Remedy {
     HandOver,
     Narrow,
     Surge,
-    /// Restart the rollout: the new pods start elsewhere.
+    /// Restarts the rollout so that new pods start on other nodes.
     Restart,
-    /// Let pods that are not Ready go, whatever the budget says.
+    /// Allows the eviction of unready pods regardless of the PDB.
     AllowUnhealthy,
-    /// Delete a pod that is not Ready.
+    /// Deletes an unready pod.
     DeleteUnready,
     Relax,
     SkipPod,
     SkipNode,
     DeleteHealthy,
     DisableEviction,
-    /// Give up the pods of a dead node: Kubernetes then starts them elsewhere, and detaches their volumes.
+    /// Taints a dead node so that Kubernetes reschedules its pods and detaches their volumes.
     OutOfService,
     ForceDelete,
     DeleteBudget,
 }
 
 impl Remedy {
+    /// All remedies, safest first.
     pub const ALL: [Self; 16] = [
         Self::Wait,
         Self::Capacity,
@@ -77,6 +77,7 @@ impl Remedy {
         Self::DeleteBudget,
     ];
 
+    /// Returns the kebab-case identifier, which matches the serialized form.
     pub fn name(self) -> &'static str {
         match self {
             Self::Wait => "wait",
@@ -98,7 +99,7 @@ impl Remedy {
         }
     }
 
-    /// Its place among all ways, 1 = the safest; two ways may share one.
+    /// Returns the safety rank, where 1 is the safest. Remedies can share a rank.
     pub fn rank(self) -> u8 {
         match self {
             Self::Wait => 1,
@@ -118,10 +119,12 @@ impl Remedy {
         }
     }
 
+    /// Returns the remedy with the given kebab-case identifier.
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|remedy| remedy.name() == name)
     }
 
+    /// Returns a one-line description for display.
     pub fn title(self) -> &'static str {
         match self {
             Self::Wait => "wait until the budget has room",
@@ -143,7 +146,7 @@ impl Remedy {
         }
     }
 
-    /// Whether pitstop carries it out; the others it only explains.
+    /// Returns whether pitstop can apply the remedy. The others are only explained.
     pub fn is_carried_out(self) -> bool {
         !matches!(
             self,
@@ -151,15 +154,18 @@ impl Remedy {
         )
     }
 
+    /// Returns whether the remedy makes a change that must be reverted afterwards.
     pub fn borrows(self) -> bool {
         matches!(self, Self::Surge | Self::AllowUnhealthy | Self::Relax)
     }
 
-    /// Whether it takes the protection of a budget away from a pod: such a remedy needs a typed name.
+    /// Returns whether the remedy removes a PDB's protection from a pod. The user must type a name to confirm such a
+    /// remedy.
     pub fn weakens(self) -> bool {
         matches!(self, Self::AllowUnhealthy | Self::Relax | Self::DeleteHealthy | Self::DisableEviction)
     }
 
+    /// Returns whether the remedy evicts or deletes the target pods itself.
     pub fn moves_pods(self) -> bool {
         matches!(
             self,
@@ -172,6 +178,7 @@ impl Remedy {
         )
     }
 
+    /// Returns whether pitstop applies the remedy and it does more than wait.
     pub fn changes(self) -> bool {
         self.is_carried_out() && self != Self::Wait
     }
@@ -183,7 +190,7 @@ impl fmt::Display for Remedy {
     }
 }
 
-/// A pod that is to move.
+/// A pod that needs to be evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodToMove {
     pub pod: PodKey,
@@ -191,25 +198,27 @@ pub struct PodToMove {
     pub is_ready: bool,
 }
 
-/// A remedy that was chosen for a budget: what a run of kind resolve is about.
+/// The remedy chosen for a PDB, which is the subject of a resolve run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolution {
     pub budget: BudgetKey,
     pub remedy: Remedy,
     pub targets: Vec<PodToMove>,
-    /// Some of what it needs is not known: that asks for more confirmation.
+    /// Whether a precondition could not be verified, which requires stronger confirmation.
     pub is_unsure: bool,
-    /// Pods of the budget that were healthy when it was chosen; `None` = an older version did not note it.
+    /// The number of healthy pods when the remedy was chosen, or `None` if an older version did not record it.
     #[serde(default)]
     pub healthy: Option<i32>,
 }
 
 impl Resolution {
+    /// Returns how many times the remedy is applied: once per target when relaxing a PDB, otherwise once.
     pub fn rounds(&self) -> usize {
         if self.remedy == Remedy::Relax { self.targets.len().max(1) } else { 1 }
     }
 }
 
+/// The diagnosis of a PDB and the available remedies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Analysis {
     pub budget: BudgetKey,
@@ -219,19 +228,20 @@ pub struct Analysis {
     pub summary: String,
     pub findings: Vec<BlockFinding>,
     pub targets: Vec<PodToMove>,
-    /// What applies, the safest first.
+    /// The applicable remedies, safest first.
     pub offers: Vec<Offer>,
-    /// What was looked at and not offered, and what could not be read.
+    /// Notes on remedies that were ruled out and on data that could not be fetched.
     pub notes: Vec<String>,
 }
 
 impl Analysis {
+    /// Returns the offer for `remedy`, if it applies.
     pub fn offer(&self, remedy: Remedy) -> Option<&Offer> {
         self.offers.iter().find(|offer| offer.remedy == remedy)
     }
 
-    /// As [`Self::choose`], but for every pod of the node: a budget is relaxed for one eviction after the other, and all stay that
-    /// are to stay.
+    /// Like `choose`, but targets all of the node's pods when relaxing the PDB (one eviction at a time) or skipping
+    /// pods.
     pub fn choose_all(&self, remedy: Remedy) -> Resolution {
         let chosen = self.choose(remedy);
         let is_for_all = matches!(remedy, Remedy::Relax | Remedy::SkipPod);
@@ -241,7 +251,8 @@ impl Analysis {
         Resolution { targets, ..chosen }
     }
 
-    /// What a run of this remedy is about: one pod for the remedies that are for one, else all that they are for.
+    /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that they apply
+    /// to.
     pub fn choose(&self, remedy: Remedy) -> Resolution {
         let of = |wanted: &dyn Fn(&PodToMove) -> bool| -> Vec<PodToMove> {
             self.targets.iter().filter(|target| wanted(target)).cloned().collect()
@@ -266,7 +277,8 @@ impl Analysis {
     }
 }
 
-/// What to ask about for the pods of dead nodes: their budgets, or their applications where no budget covers them.
+/// Returns the PDBs to diagnose for the pods on those `nodes` that are dead. A pod without a PDB is keyed by its
+/// application name.
 pub fn on_dead_nodes<'a>(
     cluster: &ClusterState,
     nodes: impl IntoIterator<Item = &'a NodeName>,
@@ -281,7 +293,7 @@ pub fn on_dead_nodes<'a>(
     keys.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// The block in one line: its class, its best evidence, and what waiting does.
+/// Summarizes the block in one line: its class, the main evidence and whether waiting helps.
 pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
     let row = &facts.budget;
     match findings {
@@ -297,7 +309,7 @@ pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
     }
 }
 
-/// The block in the fewest words, for a row of a table; `None` = it blocks nothing now.
+/// Summarizes the block for a table cell, or returns `None` if nothing is blocked.
 pub fn note(facts: &BudgetFacts) -> Option<String> {
     let findings = detect(facts);
     let first = findings.first()?;
@@ -305,6 +317,7 @@ pub fn note(facts: &BudgetFacts) -> Option<String> {
     Some(if more == 0 { first.note() } else { format!("{} (+{more} more)", first.note()) })
 }
 
+/// Diagnoses the PDB and lists the applicable remedies.
 pub fn analyse(facts: &BudgetFacts) -> Analysis {
     let findings = detect(facts);
     let targets = facts

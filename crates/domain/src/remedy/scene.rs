@@ -1,4 +1,4 @@
-//! Facts for tests: a Deployment of healthy pods under a budget, to be made worse.
+//! Test fixtures: a healthy Deployment under a PDB, and helpers that degrade it.
 
 use super::facts::{Autoscaler, BudgetFacts, CoveredPod, Rollout, Strategy, Workload};
 use super::keepers::Keepers;
@@ -13,8 +13,10 @@ use crate::time::Stamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The current time in all fixtures.
 pub const NOW: Stamp = Stamp(1_000_000_000);
 
+/// Builds a worker node.
 pub fn node(name: &str, cordoned: bool) -> NodeRow {
     NodeRow {
         name: name.into(),
@@ -26,6 +28,7 @@ pub fn node(name: &str, cordoned: bool) -> NodeRow {
     }
 }
 
+/// Builds an object key in the `shop` namespace.
 pub fn key(api_version: &str, kind: &str, name: &str) -> ObjectKey {
     ObjectKey {
         api_version: api_version.into(),
@@ -36,6 +39,7 @@ pub fn key(api_version: &str, kind: &str, name: &str) -> ObjectKey {
     }
 }
 
+/// Builds the fully rolled out Deployment `web`.
 pub fn deployment(replicas: i32) -> Workload {
     let quarter = Amount::Percent(25);
     Workload {
@@ -60,12 +64,13 @@ pub fn deployment(replicas: i32) -> Workload {
     }
 }
 
+/// Builds an autoscaler for `web`.
 pub fn autoscaler(min: Option<i32>, max: i32) -> Autoscaler {
     let key = key("autoscaling/v2", "HorizontalPodAutoscaler", "web");
     Autoscaler { key, min, max, keepers: Keepers::default() }
 }
 
-/// A Deployment of so many healthy pods under a budget; `worker-1`, with the first of them, is cordoned.
+/// Builds a Deployment with `replicas` healthy pods under a PDB. The first pod runs on `worker-1`, which is cordoned.
 pub fn facts(demand: Demand, replicas: i32) -> BudgetFacts {
     let desired = size::desired(demand, replicas);
     let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
@@ -111,6 +116,7 @@ pub fn facts(demand: Demand, replicas: i32) -> BudgetFacts {
     }
 }
 
+/// Puts the pod at `index` into `CrashLoopBackOff`.
 pub fn crash(facts: &mut BudgetFacts, at: usize) {
     let row = &mut facts.pods[at].row;
     row.ready = false;
@@ -120,6 +126,7 @@ pub fn crash(facts: &mut BudgetFacts, at: usize) {
     recount(facts);
 }
 
+/// Makes the pod at `index` pending and unschedulable.
 pub fn unplace(facts: &mut BudgetFacts, at: usize) {
     let row = &mut facts.pods[at].row;
     row.ready = false;
@@ -131,6 +138,7 @@ pub fn unplace(facts: &mut BudgetFacts, at: usize) {
     recount(facts);
 }
 
+/// Recomputes the allowed disruptions from the healthy and desired counts.
 pub fn recount(facts: &mut BudgetFacts) {
     facts.budget.allowed = (facts.budget.healthy - facts.budget.desired).max(0);
 }

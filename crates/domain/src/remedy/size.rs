@@ -1,11 +1,11 @@
-//! How much: the smallest surge that gives a budget room, and the smallest change that lets one pod go.
+//! Computes the smallest surge, or the smallest PDB change, that allows one eviction.
 
 use crate::budget::{Amount, Demand};
 
-/// Larger surges are not offered: what helps only with many more pods does not help at 03:00.
+/// The largest surge that is offered. Adding more pods than this is impractical during maintenance.
 pub const LARGEST_SURGE: i32 = 2;
 
-/// `desiredHealthy` of so many pods (`disruption.go`): shares of either kind round up.
+/// Computes `desiredHealthy` for `pods` replicas as `disruption.go` does. Percentages round up for both fields.
 pub fn desired(demand: Demand, pods: i32) -> i32 {
     match demand {
         Demand::MinAvailable(amount) => amount.of(pods),
@@ -14,7 +14,7 @@ pub fn desired(demand: Demand, pods: i32) -> i32 {
     }
 }
 
-/// How many pods more it takes until one may go when all of them are healthy; `None` = no number helps.
+/// Returns how many extra healthy pods are needed to allow one eviction, or `None` if no number is enough.
 pub fn surge(demand: Demand, pods: i32) -> Option<i32> {
     let enough = match demand {
         Demand::Nothing => return None,
@@ -37,14 +37,15 @@ pub fn surge(demand: Demand, pods: i32) -> Option<i32> {
     Some(enough.saturating_sub(pods).max(0))
 }
 
-/// What the budget has to ask for so that exactly one of the healthy pods may go: the field stays the same one, so that
-/// what is put back is one field. `None` = no pod is healthy, and no number would let a healthy one go.
+/// Returns the requirement that allows exactly one healthy pod to be evicted, or `None` if no pod is healthy.
+///
+/// The result uses the same field as `demand`, so only one field has to be restored.
 pub fn relaxed(demand: Demand, healthy: i32, expected: i32) -> Option<Demand> {
     if healthy < 1 {
         return None;
     }
     Some(match demand {
-        // an integer minimum is computed without the owners' scale, so it also works where that fails
+        // An integer `minAvailable` does not depend on the owners' scale, so it works even if that lookup fails.
         Demand::MinAvailable(_) | Demand::Nothing => Demand::MinAvailable(Amount::Pods(healthy - 1)),
         Demand::MaxUnavailable(_) => {
             Demand::MaxUnavailable(Amount::Pods(expected.saturating_sub(healthy).max(0).saturating_add(1)))
@@ -59,6 +60,7 @@ mod tests {
     use Demand::{MaxUnavailable, MinAvailable, Nothing};
     use proptest::prelude::*;
 
+    /// Requirement, pod count, `desiredHealthy`, allowed disruptions and required surge.
     const TABLE: &[(Demand, i32, i32, i32, Option<i32>)] = &[
         (MinAvailable(Pods(1)), 1, 1, 0, Some(1)),
         (MinAvailable(Pods(3)), 3, 3, 0, Some(1)),

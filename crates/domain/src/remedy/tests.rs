@@ -1,4 +1,4 @@
-//! Offers, case by case.
+//! Tests for the remedies offered in each situation.
 
 use super::facts::Strategy;
 use super::scene::{autoscaler, crash, facts, key, recount};
@@ -246,7 +246,7 @@ fn a_pod_that_may_only_be_starting_is_not_deleted_lightly() {
 fn no_size_is_printed_that_was_not_read_or_is_not_ours() {
     type Change = fn(&mut facts::Workload);
     let cases: [Change; 4] = [
-        // an operator's resource: its size is never read
+        // The replica count of an operator's custom resource is never read.
         |one| {
             one.key = key("example.net/v1", "BrokerPool", "events");
             (one.replicas, one.is_scalable) = (None, false);
@@ -299,7 +299,7 @@ fn an_operator_is_asked_in_its_own_way_and_its_data_is_not_passed_by() {
     assert!(!delete.may_run() && delete.traps[0].contains("switched off"), "{delete:?}");
 }
 
-/// A Deployment of three and a Job's pod under one budget, which is not computed for that.
+/// Builds a PDB that cannot be computed because it selects a Job's pod as well as three Deployment pods.
 fn mixed(has_ended: bool) -> BudgetFacts {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     for pod in &mut facts.pods {

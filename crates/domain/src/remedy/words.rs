@@ -1,4 +1,4 @@
-//! Commands as a person could type them.
+//! Formats the kubectl commands that correspond to a remedy's actions.
 
 use super::facts::{BudgetFacts, Workload};
 use crate::change::{BudgetSpec, TemporaryChange};
@@ -6,7 +6,8 @@ use crate::ids::PodKey;
 
 use serde_json::json;
 
-/// `kubectl create --raw …/eviction`: kubectl has no command of its own for one eviction.
+/// Formats a command that evicts one pod. It uses `kubectl create --raw` because kubectl has no subcommand for a single
+/// eviction.
 pub fn evict(pod: &PodKey) -> String {
     let body = json!({
         "apiVersion": "policy/v1", "kind": "Eviction",
@@ -17,6 +18,7 @@ pub fn evict(pod: &PodKey) -> String {
     crate::cmd!("echo {} | kubectl create --raw {} -f -", body, path)
 }
 
+/// Formats a command that deletes a pod, with its UID and optionally its resource version as preconditions.
 pub fn delete(pod: &PodKey, version: Option<&str>) -> String {
     let mut preconditions = json!({"uid": pod.uid});
     if let Some(version) = version {
@@ -27,6 +29,7 @@ pub fn delete(pod: &PodKey, version: Option<&str>) -> String {
     crate::cmd!("echo {} | kubectl delete --raw {} -f -", body, path)
 }
 
+/// Formats the commands that apply the `patched` spec to the PDB and that restore the original, in that order.
 pub fn patch(facts: &BudgetFacts, ours: BudgetSpec) -> (String, String) {
     let change = |before, ours| TemporaryChange::BudgetChanged {
         budget: facts.budget.key.clone(),
@@ -38,6 +41,7 @@ pub fn patch(facts: &BudgetFacts, ours: BudgetSpec) -> (String, String) {
     (change(ours, facts.spec).command(), change(facts.spec, ours).command())
 }
 
+/// Formats a command that scales a workload, provided that it still has `from` replicas.
 pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
     crate::cmd!(
         "kubectl -n {} scale {} --current-replicas={} --replicas={}",
@@ -48,10 +52,12 @@ pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
     )
 }
 
+/// Formats a command that waits for a workload's rollout.
 pub fn rollout_status(workload: &Workload) -> String {
     crate::cmd!("kubectl -n {} rollout status {}", workload.key.namespace, workload.word())
 }
 
+/// Formats a command that watches the PDB.
 pub fn watch(facts: &BudgetFacts) -> String {
     crate::cmd!("kubectl -n {} get pdb {} -w", facts.budget.key.namespace, facts.budget.key.name)
 }

@@ -1,4 +1,4 @@
-//! The page that leads back to an etcd, as it is printed.
+//! Tests for the printed etcd restore instructions.
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn every_member_is_restored_with_its_own_name_and_the_same_cluster() {
         "ssh cp-2 'sudo /run/etcd/usr/local/bin/etcdutl snapshot restore /var/tmp/etcd-ab-1.db --name cp-2 {cluster} --initial-cluster-token restored-{stamp} --initial-advertise-peer-urls https://10.0.0.2:2380 --data-dir {dir} --bump-revision 1000000000 --mark-compacted && "
     );
     assert!(text.contains(&restore), "{text}");
-    // a disk of its own cannot be moved: what is in it can
+    // A mount point cannot be moved, but its contents can.
     assert!(
         !text.contains("mv /var/lib/etcd ") && text.contains(&format!("mv {dir}/member /var/lib/etcd/")),
         "{text}"
@@ -70,7 +70,7 @@ fn every_member_is_restored_with_its_own_name_and_the_same_cluster() {
     assert!(text.contains("skipped, learner or never started: 1 member"), "{text}");
     assert!(text.contains("the paths are kubeadm's"), "{text}");
     assert!(!text.contains("rm -rf"), "nothing is deleted: {text}");
-    // moving a directory away under a member that still writes would lose what it writes
+    // Moving the directory while the member is still running would lose its writes.
     assert!(text.contains("while pgrep -x etcd") && text.contains("grep -m1 \"/etcd:v*3.5.21\""), "{text}");
 }
 

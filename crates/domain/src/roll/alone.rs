@@ -1,4 +1,6 @@
-//! Nodes that are asked for and get no turn: whoever took them out of service knows why, and no turn brings them back.
+//! Determines which of the requested nodes a roll excludes.
+//!
+//! A node that someone took out of service is excluded so that the roll does not return it to service.
 
 use super::RollAction;
 use crate::cluster::ClusterState;
@@ -6,6 +8,7 @@ use crate::ids::NodeName;
 use crate::node::NodeRow;
 use serde::{Deserialize, Serialize};
 
+/// A requested node that a roll does not service, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftAlone {
     pub node: NodeName,
@@ -13,12 +16,16 @@ pub struct LeftAlone {
 }
 
 impl LeftAlone {
+    /// Formats the exclusion for the run log.
     pub fn words(&self) -> String {
         format!("{} is left alone: {}", self.node, self.why)
     }
 }
 
-/// Workers that cannot be serviced, or were out of service before the run. Where all nodes are out of service, they are meant.
+/// Returns the workers that cannot be serviced or were already out of service.
+///
+/// If that would exclude every requested node, the selection is taken as intentional and only those that cannot be
+/// serviced are returned.
 pub fn left_alone(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<LeftAlone> {
     if *action == RollAction::DrainOnly {
         return Vec::new();
@@ -37,7 +44,7 @@ pub fn left_alone(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
     if all.len() < nodes.len() { all } else { list(&never) }
 }
 
-/// KubeOne's workers: whoever upgrades one in place gets the old version back with the next machine.
+/// Excludes KubeOne workers from in-place upgrades, because the next machine would have the old version again.
 fn made_anew(action: &RollAction, row: &NodeRow) -> Option<String> {
     let RollAction::Upgrade(upgrade) = action else { return None };
     row.labels.contains_key("machine-controller/owned-by").then(|| {
@@ -64,7 +71,8 @@ fn away(row: &NodeRow) -> Option<String> {
     cordoned(row).map(|words| format!("{words} before this run"))
 }
 
-/// Somebody has cordoned the node by hand. What an earlier run of ours has left cordoned is meant to be gone on with.
+/// Describes the node's cordon if it was set manually. A cordon from an earlier pitstop run is ignored so that the work
+/// can continue.
 pub fn cordoned(row: &NodeRow) -> Option<String> {
     let note = row.cordon.as_ref();
     (row.cordoned && note.is_none_or(|note| note.run.is_none())).then(|| {

@@ -1,8 +1,8 @@
-//! Rolling: what is done to many nodes one after the other, in which order, and how many may be away at a time.
+//! Plans a roll: the action applied to each node, the order, and how many nodes may be unavailable at once.
 //!
-//! The control plane comes first, one node at a time, etcd followers before the leader; then one worker alone (the canary);
-//! then the other workers, spread over their zones. A node counts as away from the beginning of its turn until the pause
-//! after it is over.
+//! Control-plane nodes go first, one at a time, with etcd followers before the leader. A single worker (the canary)
+//! follows, then the remaining workers, spread across zones. A node counts as unavailable from the start of its run
+//! until the end of the pause that follows it.
 
 mod alone;
 mod room;
@@ -26,18 +26,19 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+/// The well-known label that holds a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-/// The same in clusters older than Kubernetes 1.17.
+/// The zone label used before Kubernetes 1.17.
 const OLD_ZONE: &str = "failure-domain.beta.kubernetes.io/zone";
 
-/// What is done to each node.
+/// The action that a roll applies to each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum RollAction {
     #[default]
     Reboot,
     DrainOnly,
-    /// The whole way of a reboot, with a command of the configuration instead of the reboot.
+    /// Runs all steps of a reboot, but with the named command from the configuration in place of the reboot itself.
     Command(String),
     Upgrade(Upgrade),
 }
@@ -69,12 +70,12 @@ impl FromStr for RollAction {
     }
 }
 
-/// How many workers may be away at a time.
+/// The maximum number of workers that may be unavailable at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum Quota {
     Nodes(usize),
-    /// So many in a hundred of the roll's workers, rounded down, but one at least.
+    /// A percentage of the roll's workers, rounded down to no less than one.
     Percent(usize),
 }
 
@@ -85,6 +86,7 @@ impl Default for Quota {
 }
 
 impl Quota {
+    /// Returns the limit as a node count for a roll of `workers` workers. The result is at least 1.
     pub fn of(self, workers: usize) -> usize {
         match self {
             Self::Nodes(count) => count.max(1),
@@ -137,7 +139,7 @@ macro_rules! as_text {
 
 as_text!(RollAction, Quota);
 
-/// The two roles that have pauses of their own.
+/// The node roles for which the pause between nodes is configured separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PauseRole {
@@ -151,6 +153,7 @@ impl fmt::Display for PauseRole {
     }
 }
 
+/// The user-configurable settings of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollOptions {
     pub action: RollAction,
@@ -159,7 +162,7 @@ pub struct RollOptions {
     pub control_plane_interval: Duration,
     #[serde(rename = "node_interval_seconds", with = "super::time::seconds")]
     pub node_interval: Duration,
-    /// Whether the first worker goes alone, and is looked at before the others begin.
+    /// Whether the first worker is serviced alone and verified before the others start.
     pub canary: bool,
     #[serde(rename = "canary_pause_seconds", with = "super::time::seconds")]
     pub canary_pause: Duration,
@@ -181,6 +184,7 @@ impl Default for RollOptions {
 }
 
 impl RollOptions {
+    /// Returns the pause after each node of `role`.
     pub fn interval(&self, role: PauseRole) -> Duration {
         match role {
             PauseRole::ControlPlane => self.control_plane_interval,
@@ -188,6 +192,7 @@ impl RollOptions {
         }
     }
 
+    /// Sets the pause after each node of `role`.
     pub fn set_interval(&mut self, role: PauseRole, quiet: Duration) {
         match role {
             PauseRole::ControlPlane => self.control_plane_interval = quiet,
@@ -196,21 +201,23 @@ impl RollOptions {
     }
 }
 
-/// The groups, in the order in which they come.
+/// The stages of a roll, in execution order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RollGroup {
     ControlPlane,
-    /// The first worker, alone.
+    /// The first worker, which is serviced alone.
     Canary,
     Workers,
 }
 
 impl RollGroup {
+    /// Returns the role whose pause applies to this group.
     pub fn role(self) -> PauseRole {
         if self == Self::ControlPlane { PauseRole::ControlPlane } else { PauseRole::Worker }
     }
 
+    /// Returns the group's display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::ControlPlane => "control plane",
@@ -220,7 +227,7 @@ impl RollGroup {
     }
 }
 
-/// One node's place in a roll.
+/// A node scheduled in a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Turn {
     pub node: NodeName,
@@ -228,30 +235,32 @@ pub struct Turn {
     pub zone: Option<String>,
 }
 
+/// The planned nodes and options of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roll {
     pub options: RollOptions,
-    /// The nodes in the order in which they come, one for each turn of the plan.
+    /// The nodes in execution order, one for each node step of the plan.
     pub turns: Vec<Turn>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_alone: Vec<LeftAlone>,
-    /// In the plan of one node's run: which place it has.
+    /// The node's position in the roll. Set only in the plan of a node run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<RollPosition>,
 }
 
-/// The place of a node in its roll, for the command that is run for it.
+/// A node's position in its roll, used to expand placeholders in the custom command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollPosition {
     /// `control-plane` or `worker`.
     pub role: String,
-    /// The how manieth it is, from 1 on.
+    /// The one-based position of the node.
     pub turn: usize,
+    /// Whether the node is the first of its role.
     pub is_first: bool,
 }
 
 impl RollPosition {
-    /// The words of a command with `{role}`, `{turn}` and `{first}` filled in.
+    /// Replaces `{role}`, `{turn}` and `{first}` in each argument.
     pub fn fill(&self, argv: &[String]) -> Vec<String> {
         let (turn, first) = (self.turn.to_string(), self.is_first.to_string());
         let fill = |word: &String| {
@@ -262,6 +271,7 @@ impl RollPosition {
 }
 
 impl Roll {
+    /// Returns the position of `node`, or `None` if it is not part of the roll.
     pub fn place_of(&self, node: &NodeName) -> Option<RollPosition> {
         let at = self.turns.iter().position(|turn| turn.node == *node)?;
         let is_master = |turn: &Turn| turn.group == RollGroup::ControlPlane;
@@ -273,7 +283,7 @@ impl Roll {
         })
     }
 
-    /// `3 control-plane nodes and 47 workers`
+    /// Formats the node counts, such as `3 control-plane nodes and 47 workers`.
     pub fn counted(&self) -> String {
         let masters = self.turns.iter().filter(|turn| turn.group == RollGroup::ControlPlane).count();
         let parts = [(masters, "control-plane node"), (self.turns.len() - masters, "worker")];
@@ -283,12 +293,12 @@ impl Roll {
     }
 }
 
-/// The zone of a node; `None` = it has no label that says so.
+/// Returns the node's zone, or `None` if it has no zone label.
 pub fn zone(row: &NodeRow) -> Option<String> {
     row.labels.get(ZONE).or_else(|| row.labels.get(OLD_ZONE)).cloned()
 }
 
-/// Names with numbers in them in the order of the numbers: `worker-2` before `worker-10`.
+/// Returns a key that sorts embedded numbers by value, so that `worker-2` precedes `worker-10`.
 fn natural(name: &str) -> Vec<(String, u64)> {
     let mut parts: Vec<(String, u64)> = vec![(String::new(), 0)];
     let mut was_digit = false;
@@ -309,8 +319,8 @@ fn natural(name: &str) -> Vec<(String, u64)> {
     parts
 }
 
-/// The order: etcd followers before the leader, then the workers, one zone after the other in turn. `is_master` says which
-/// nodes belong to the control plane or host etcd.
+/// Orders the nodes for a roll: control-plane and etcd nodes with the etcd leader last, then the workers round-robin
+/// across zones.
 pub fn sequence(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec<Turn> {
     let zone_of = |node: &NodeName| cluster.nodes.get(node).and_then(zone);
     let leader = cluster.etcd.as_ref().and_then(EtcdView::leader).and_then(|member| member.node.clone());
@@ -318,7 +328,7 @@ pub fn sequence(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec
         nodes.iter().partition(|node| cluster.hosts_control_plane_or_etcd(node));
     masters.sort_by_key(|node| (Some(*node) == leader.as_ref(), natural(node.as_str())));
     workers.sort_by_key(|node| natural(node.as_str()));
-    // the first of each zone, then the second of each, …
+    // Take the first node of each zone, then the second of each, and so on.
     let mut seen: BTreeMap<Option<String>, usize> = BTreeMap::new();
     let mut ranked: Vec<(usize, &NodeName)> = Vec::new();
     for node in workers {

@@ -1,4 +1,4 @@
-//! Whether another worker may go: the quota over the whole cluster, and each zone's share of it.
+//! Decides whether another worker may start, given the cluster-wide unavailability limit and each zone's share of it.
 
 use super::{Quota, Turn, zone};
 use crate::ids::NodeName;
@@ -7,11 +7,11 @@ use crate::table::Table;
 use crate::text::count;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Workers that take no pods now.
+/// The workers that currently accept no pods, with their zones.
 pub type Unavailable = BTreeMap<NodeName, Option<String>>;
 
-/// Workers that are away for whatever reason, with their zones: not Ready, cordoned, or in a turn that has begun (`ours`).
-/// `meant` are the ones that are meant to stay as they are: they do not count.
+/// Returns the workers that are not Ready, cordoned or `in_progress`. Nodes in `ignored` are intentionally out of
+/// service and do not count.
 pub fn unavailable(
     rows: &Table<NodeRow>,
     is_master: impl Fn(&NodeName) -> bool,
@@ -21,26 +21,26 @@ pub fn unavailable(
     let of_cluster = rows.values().filter(|row| !is_master(&row.name) && !meant.contains(&row.name));
     let away = of_cluster.filter(|row| !row.is_ready() || row.cordoned || ours.contains(&row.name));
     let mut found: Unavailable = away.map(|row| (row.name.clone(), zone(row))).collect();
-    // a node whose object is gone is away too
+    // A node whose Node object was deleted is unavailable too.
     for node in ours.iter().filter(|node| !rows.contains_key(*node)) {
         found.insert(node.clone(), None);
     }
     found
 }
 
-/// What the quota says about the next worker.
+/// The result of choosing the next worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaRoom {
-    /// It may go: its place in the list.
+    /// The worker at this index of the waiting list may start.
     Next(usize),
-    /// None may go now, and why.
+    /// No worker may start, for the given reason.
     Full(String),
 }
 
-/// The next of the workers that may go: the first of the zone that lacks fewest.
+/// Picks the first waiting worker from the zone with the fewest unavailable nodes.
 ///
-/// Of each zone, no more are in their turns (`ours`) at a time than its share of the quota, rounded up: three of three zones,
-/// one of each.
+/// Each zone may have at most its share of the limit in progress, rounded up. For example, a limit of three across
+/// three zones allows one node per zone.
 pub fn room(
     waiting: &[&Turn],
     (away, ours): (&Unavailable, &BTreeSet<NodeName>),
@@ -54,7 +54,7 @@ pub fn room(
         |turn: &Turn| away.iter().filter(|(node, zone)| **zone == turn.zone && **node != turn.node).count();
     let turns =
         |turn: &Turn| away.iter().filter(|(node, zone)| **zone == turn.zone && ours.contains(*node)).count();
-    // one that is away already takes no room of its own
+    // A node that is already unavailable does not count against itself.
     let fits = |turn: &Turn| away.keys().filter(|node| **node != turn.node).count() < most;
     let mut best: Option<(usize, usize)> = None;
     for (at, turn) in waiting.iter().enumerate().filter(|(_, turn)| fits(turn)) {

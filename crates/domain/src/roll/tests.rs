@@ -1,4 +1,4 @@
-//! The order of a roll, and how many may be away.
+//! Tests for node ordering and the unavailability limit.
 
 use super::*;
 use crate::node::sample;
@@ -73,7 +73,7 @@ fn room_counts_whoever_is_away_and_keeps_each_zone() {
     assert!(away.is_empty());
     assert_eq!(room(&all, (&away, &none), quota, &all), QuotaRoom::Next(0));
 
-    // one of zone a is in its turn: the next is of another zone, though a third would fit
+    // A node in zone a is in progress, so the next comes from another zone even though the limit allows more.
     let ours: BTreeSet<NodeName> = ["worker-1".into()].into();
     let away = unavailable(&rows, |_| false, &ours, &none);
     let waiting = [all[3], all[1]];
@@ -83,7 +83,7 @@ fn room_counts_whoever_is_away_and_keeps_each_zone() {
         matches!(room(&waiting[..1], (&away, &ours), quota, &all), QuotaRoom::Full(why) if why.contains("zone"))
     );
 
-    // what somebody else cordoned counts, and its own turn takes no more room
+    // A node cordoned by someone else counts against the limit but can still be serviced itself.
     rows.get_mut(&NodeName::from("worker-3")).unwrap().cordoned = true;
     let away = unavailable(&rows, |_| false, &none, &none);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! A roll as its events add up: which node is done, under way, next, or stuck.
+//! The state of a roll, built from its events: which nodes are done, running, queued or stuck.
 
 use super::{LeftAlone, RollGroup, RollOptions};
 use crate::change::PatchState;
@@ -8,20 +8,24 @@ use crate::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, St
 use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
 
+/// The state of one node's run within a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TurnView {
-    /// Index of its step in the plan.
+    /// The index of the node's step in the roll's plan.
     pub step: usize,
     pub node: NodeName,
     pub group: RollGroup,
     pub zone: Option<String>,
     pub run: Option<RunId>,
+    /// The view of the node's run. It is dropped once the run succeeds without leftover changes.
     pub child: Option<Box<RunView>>,
+    /// How many times the node was moved to the end of the queue.
     pub postponed: u32,
+    /// When the node was last postponed, if its run had already started by then.
     pub put_off: Option<Stamp>,
     pub began: Option<Stamp>,
     pub ended: Option<Stamp>,
-    /// The engineer left it out: what was begun on it is put back, and it does not come again.
+    /// Whether the user skipped the node. Its changes are undone and it is not queued again.
     #[serde(default)]
     pub left_out: bool,
     /// The state of the node's patch command, kept after `child` is dropped.
@@ -30,16 +34,18 @@ pub struct TurnView {
 }
 
 impl TurnView {
+    /// Returns whether the node's step has ended and its run needs no further attention.
     pub fn is_over(&self) -> bool {
         self.ended.is_some() && self.child.is_none()
     }
 
-    /// It ended well, or its node had no need of it.
+    /// Returns whether the node's run succeeded or was not needed.
     fn is_done(&self, run: &RunView) -> bool {
         let state = run.steps.get(self.step).map(|step| &step.state);
         state.is_some_and(|state| state.is_done() || state.has_passed() && !self.left_out)
     }
 
+    /// Returns whether the node's run is still open but has failed, is paused or awaits confirmation.
     pub fn is_stuck(&self) -> bool {
         self.child.as_ref().is_some_and(|child| {
             child.ended.is_none()
@@ -50,23 +56,26 @@ impl TurnView {
 
 const NAMED: usize = 5;
 
+/// The progress of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollView {
     pub options: RollOptions,
-    /// Every node's turn, in the planned order.
+    /// The run of each node, in planned order.
     pub turns: Vec<TurnView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_alone: Vec<LeftAlone>,
-    /// The turns to come, by the indices of their steps, the next one first.
+    /// The step indices of the queued nodes, next first.
     pub queue: Vec<usize>,
-    /// What it waits for before the next node, in words; empty = nothing but the nodes under way.
+    /// What the roll is waiting for before the next node. Empty if it only waits for running nodes.
     pub paced: String,
+    /// When the current wait ends, if known.
     pub until: Option<Stamp>,
+    /// The step index of the node that a confirmation starts.
     pub next: Option<usize>,
 }
 
 impl RollView {
-    /// At the beginning; `None` = the plan is not that of a roll.
+    /// Creates the initial view, or returns `None` if `plan` is not a roll.
     pub fn of(plan: &Plan) -> Option<Self> {
         let roll = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll)?;
         let steps = plan.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::Turn);
@@ -98,6 +107,7 @@ impl RollView {
         })
     }
 
+    /// Returns the node run at the given step index.
     pub fn turn(&self, step: usize) -> Option<&TurnView> {
         self.turns.iter().find(|turn| turn.step == step)
     }
@@ -106,13 +116,14 @@ impl RollView {
         self.turns.iter_mut().find(|turn| turn.step == step)
     }
 
+    /// Returns the node runs that are in progress.
     pub fn under_way<'r>(&'r self, run: &'r RunView) -> impl Iterator<Item = &'r TurnView> {
         self.turns.iter().filter(|turn| {
             run.steps.get(turn.step).is_some_and(|view| matches!(view.state, StepState::Running(_)))
         })
     }
 
-    /// How many turns of a group ended well, of how many; `None` = of all groups.
+    /// Returns the numbers of completed and total nodes in `group`, or in all groups if it is `None`.
     pub fn done(&self, run: &RunView, group: Option<RollGroup>) -> (usize, usize) {
         let of = |turn: &&TurnView| group.is_none_or(|group| turn.group == group);
         let is_done = |turn: &&TurnView| turn.is_done(run);
@@ -120,7 +131,7 @@ impl RollView {
         (all.clone().filter(is_done).count(), all.count())
     }
 
-    /// How far the cluster is, by groups: `control plane: 1 of 3 done, cp-3 failed, cp-1 untouched`.
+    /// Summarizes the progress by role, listing unfinished and untouched nodes.
     pub fn standing(&self, run: &RunView) -> String {
         let named = |group: bool, word: &str, is_so: &dyn Fn(&TurnView) -> bool| {
             let all = self.turns.iter().filter(|turn| (turn.group == RollGroup::ControlPlane) == group);
@@ -150,7 +161,8 @@ impl RollView {
             .join("; ")
     }
 
-    /// The turn that wants a decision most; else the one that a confirmation begins, while the run waits for one.
+    /// Returns the step index of a stuck node run or, while the roll is waiting, of the node that a confirmation
+    /// starts.
     pub fn current(&self, run: &RunView) -> Option<usize> {
         if run.steps.iter().any(|view| view.is_undo) {
             return None;
@@ -162,7 +174,7 @@ impl RollView {
         self.next.filter(|_| waits)
     }
 
-    /// The canary was put off, or there was nothing to do on it: the next worker takes its place.
+    /// Makes the next worker the canary after the previous one was postponed or skipped.
     fn name_canary(&mut self, was: usize) {
         let next = self.queue.iter().find(|step| {
             **step != was && self.turn(**step).is_some_and(|turn| turn.group == RollGroup::Workers)
@@ -175,8 +187,10 @@ impl RollView {
         }
     }
 
-    /// Another process goes on. Turns that were begun and are not over come first, as planned: also one whose run had not begun
-    /// yet, and one that failed.
+    /// Prepares the view for a resumed run.
+    ///
+    /// Nodes that were dequeued but not completed return to the front of the queue in planned order. This includes
+    /// failed nodes and nodes whose run had not started.
     pub(crate) fn reopen(&mut self, steps: &[StepView]) {
         let is_open = |turn: &&TurnView| {
             let is_over = steps.get(turn.step).is_some_and(|view| view.state.has_passed());
@@ -211,6 +225,7 @@ impl RollView {
         }
     }
 
+    /// Updates the view with an event of the roll.
     pub(crate) fn apply(&mut self, event: &RunEvent) {
         match &event.change {
             RunChange::StepStarted { step, .. } => {
@@ -243,7 +258,7 @@ impl RollView {
                 self.queue.clone_from(queue);
                 if let Some(turn) = postponed.and_then(|step| self.turn_mut(step)) {
                     turn.postponed += 1;
-                    // one that was not begun yet was only moved
+                    // A node that had not started was only reordered.
                     turn.put_off = turn.began.map(|_| event.at);
                     turn.run = None;
                     turn.child = None;

@@ -1,4 +1,4 @@
-//! A roll as plain data for programs: how it stands, and the account at its end. The field names are stable.
+//! Machine-readable status and final report of a rolling update. The serialized field names are stable.
 
 use super::phase::{Role, TurnPhase};
 use super::{Aim, BlockingBudget, Estimate, PodTally, RollEnd, RollPace, RollStage, RollingUpdate};
@@ -8,6 +8,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The progress of the nodes that have one role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct RoleCount {
     pub role: Role,
@@ -15,13 +16,14 @@ pub struct RoleCount {
     pub total: usize,
 }
 
+/// The status and timings of one node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeAccount {
     pub node: NodeName,
     pub role: Role,
     pub phase: TurnPhase,
     pub since: Stamp,
-    /// Pods that have left, of how many; only while they move, and when they are known.
+    /// The numbers of evicted and total pods. Set only while the node is cordoned or draining and its pods are known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<(u64, u64)>,
     pub waits_for: String,
@@ -29,22 +31,23 @@ pub struct NodeAccount {
     pub block: Option<BlockingBudget>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<NodeName>,
-    /// What its last turn took, in seconds.
+    /// The duration of the node's current or last update, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took: Option<Secs>,
-    /// What its phases took, in seconds.
+    /// The time spent in each phase, in seconds.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub phases: BTreeMap<TurnPhase, Secs>,
-    /// For how long a budget blocked it, in seconds.
+    /// The time spent blocked by a PDB, in seconds.
     #[serde(with = "seconds")]
     pub blocked: Duration,
 }
 
-/// A duration that is written as a number of seconds.
+/// A duration that is serialized as a number of seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Secs(#[serde(with = "seconds")] pub Duration);
 
+/// The current status of a rolling update.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct RollingStatus {
     pub is_roll: bool,
@@ -53,14 +56,16 @@ pub struct RollingStatus {
     pub counts: Vec<RoleCount>,
     pub done: usize,
     pub total: usize,
+    /// The nodes being updated.
     pub now: Vec<NodeAccount>,
+    /// The nodes that have not been updated yet.
     pub next: Vec<NodeName>,
     pub failed: Vec<NodeAccount>,
     pub pace: RollPace,
-    /// Pods that the cluster stands on and that are not Ready, on nodes that nobody works on: the next node may wait for them.
+    /// Unready system-critical pods on nodes that are not being updated. They may delay the next node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unwell: Vec<String>,
-    /// When it ends; `null` = not forecast (then `no_estimate` says why).
+    /// The estimated end. If it is absent, `no_estimate` gives the reason.
     pub estimate: Option<Estimate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_estimate: Option<String>,
@@ -68,7 +73,7 @@ pub struct RollingStatus {
     pub pods: Option<PodTally>,
 }
 
-/// The account of a roll at its end.
+/// The final report of a rolling update.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct RollingReport {
     pub how: RollEnd,
@@ -80,9 +85,9 @@ pub struct RollingReport {
     pub aim: Aim,
     pub driver: Option<String>,
     pub counts: Vec<RoleCount>,
-    /// The median turn, and the slow tenth, in seconds, without the time in which a budget blocked.
+    /// The median and 90th percentile of the node update time in seconds, excluding time blocked by a PDB.
     pub turn: Option<(Secs, Secs)>,
-    /// The median interval between turns, and the slow tenth, in seconds.
+    /// The median and 90th percentile of the interval between node updates, in seconds.
     pub interval: Option<(Secs, Secs)>,
     pub nodes: Vec<NodeAccount>,
     pub pods_before: Option<PodTally>,
@@ -113,6 +118,7 @@ impl RollingUpdate {
         }
     }
 
+    /// Returns the status at `now`.
     pub fn status(&self, now: Stamp) -> RollingStatus {
         let (done, total) = self.progress();
         let accounts = |tracks: Vec<&super::Track>| {
@@ -139,6 +145,7 @@ impl RollingUpdate {
         }
     }
 
+    /// Returns the final report, or `None` if the update has not ended.
     pub fn account(&self) -> Option<RollingReport> {
         let RollStage::Ended { began, at, how } = self.stage else { return None };
         let secs = |(median, slow): (Duration, Duration)| (Secs(median), Secs(slow));

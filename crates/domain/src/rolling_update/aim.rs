@@ -1,4 +1,4 @@
-//! What a roll makes of the nodes: named by hand, or read off what it has changed so far.
+//! Determines the target state of a rolling update, from user input or from the changes observed so far.
 
 use super::identity::{Identity, IdentityChange};
 use super::track::Track;
@@ -8,14 +8,15 @@ use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// What the user specified about the rolling update to watch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchArgs {
     pub to_version: Option<String>,
-    /// When the roll began: nodes that were created or became Ready since then have had their turn.
+    /// The start of the update. Nodes that were created or became Ready since then count as updated.
     pub since: Option<Stamp>,
 }
 
-/// What every node is to be.
+/// The state that every node should reach.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind", content = "to")]
 pub enum Aim {
@@ -26,12 +27,12 @@ pub enum Aim {
     Kernel(String),
     Replaced,
     Rebooted,
-    /// Drained and put back: the turns so far changed nothing that the API shows.
+    /// Nodes are drained and uncordoned without any change that is visible in the API.
     Turned,
 }
 
 impl Aim {
-    /// `to v1.35.1`, `a reboot of each node`.
+    /// Describes the target for display, such as `to v1.35.1`.
     pub fn words(&self) -> String {
         match self {
             Self::Unknown => "target still unknown".to_owned(),
@@ -43,11 +44,13 @@ impl Aim {
         }
     }
 
-    /// Whether it says by itself which nodes are still to come. (That every node is to be rebooted is an assumption.)
+    /// Returns whether the target alone shows which nodes are pending. For a reboot, it is only an assumption that all
+    /// nodes are included.
     pub fn names_the_rest(&self) -> bool {
         matches!(self, Self::Version(_) | Self::Image(_) | Self::Kernel(_))
     }
 
+    /// Determines the target from `args` or, failing that, from the changes to the nodes updated so far.
     pub(super) fn of<'a>(
         args: &WatchArgs,
         tracks: impl Iterator<Item = &'a Track> + Clone,
@@ -79,7 +82,7 @@ impl Aim {
         if made(IdentityChange::Boot).is_some() {
             return Self::Rebooted;
         }
-        // what a turn changed that was under way at the first look, nobody has seen
+        // The changes of an update that was already in progress at the first observation are unknown.
         let has_turned = turned.clone().any(|track| !track.midway || track.turns > 1);
         match Self::by_difference(args, tracks, is_rolling) {
             Self::Version(version) => Self::Version(version),
@@ -88,7 +91,7 @@ impl Aim {
         }
     }
 
-    /// No turn was seen: what differs between nodes tells, the newest being what is wanted.
+    /// Infers the target from differences between the nodes, assuming that the newest value is the desired one.
     fn by_difference<'a>(
         args: &WatchArgs,
         tracks: impl Iterator<Item = &'a Track> + Clone,
@@ -109,15 +112,16 @@ impl Aim {
         if !is_rolling {
             return Self::Unknown;
         }
-        // pools may differ for ever in these, so they count only while somebody is at work
+        // Node pools can differ permanently in image and kernel, so use them only while an update is in progress.
         if let Some(image) = newest(|identity| &identity.os_image) {
             return Self::Image(image);
         }
         newest(|identity| &identity.kernel).map_or(Self::Unknown, Self::Kernel)
     }
 
+    /// Returns whether the node has reached the target.
     pub(super) fn is_met(&self, track: &Track) -> bool {
-        // kured takes its mark away a little after the turn
+        // kured removes its annotation shortly after the node is done.
         let was_serviced = track.turns > 0 && track.had_cordon && !track.changed.is_empty();
         if track.marks.to_come.is_some() && !was_serviced {
             return false;
@@ -128,7 +132,7 @@ impl Aim {
         let is_new = has(IdentityChange::Node) || track.replaces.is_some();
         match self {
             Self::Version(to) => same_version(&now.version, to),
-            // pools may be of several images: one that was changed has had its turn
+            // Node pools can use different images, so any image change counts as updated.
             Self::Image(to) => now.os_image == *to || has(IdentityChange::Image),
             Self::Kernel(to) => now.kernel == *to || has(IdentityChange::Kernel),
             Self::Replaced => is_new || had_turn,
@@ -152,7 +156,7 @@ impl RollingUpdate {
         }
     }
 
-    /// Whether it is known which nodes are still to come: the target says so, or its driver has marked them.
+    /// Returns whether the pending nodes are known, either from the target or because the driving tool marked them.
     pub fn names_the_rest(&self) -> bool {
         self.aim.names_the_rest()
             || self.is_listed
@@ -160,7 +164,7 @@ impl RollingUpdate {
     }
 }
 
-/// Versions are the same with and without the leading `v`.
+/// Compares two versions, ignoring a leading `v`.
 fn same_version(one: &str, other: &str) -> bool {
     one.trim_start_matches('v') == other.trim_start_matches('v')
 }

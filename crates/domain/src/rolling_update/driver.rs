@@ -1,4 +1,4 @@
-//! Who drives a roll, by the marks and objects that it leaves.
+//! Identifies the tool or user that drives a rolling update from the markers and objects that it creates.
 
 use super::RollingUpdate;
 use super::timeline::{Event, TimelineEntry};
@@ -7,12 +7,13 @@ use crate::time::Stamp;
 use std::collections::BTreeSet;
 
 impl RollingUpdate {
-    /// Names whoever is at work: a holder of our lock, a tool's marks or objects, else who cordons.
+    /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools. Falls back
+    /// to whoever cordoned the nodes.
     pub(super) fn drivers(&mut self, now: Stamp, seen: &ClusterState, news: &mut Vec<TimelineEntry>) {
         let lease = seen.lock.as_ref().filter(|lease| !lease.is_stale(now) && lease.failure_note.is_none());
         let is_ours = |run: &str| run.starts_with("roll-");
         let run = lease.and_then(|lease| lease.run.as_ref()).filter(|run| is_ours(run.as_str()));
-        // a lease that cannot be read is not one that nobody renews
+        // A lease that cannot be read may still be held.
         self.is_led = run.is_some() || (self.is_led && !self.is_live);
         let rolls = |tool: &str| matches!(tool, "kured" | "system-upgrade-controller" | "Cluster API");
         self.has_actor = self.is_led || seen.actors.iter().any(|actor| rolls(&actor.tool));
@@ -32,10 +33,10 @@ impl RollingUpdate {
             return;
         }
         let name = names.into_iter().collect::<Vec<_>>().join(", ");
-        // a tool that is known already stays: who cordons may be its client library
+        // Keep a tool that is already identified, because a cordon may only show the name of its client library.
         let is_better = self.driver.as_ref().is_none_or(|known| *known != name) && !self.is_known(&name);
         if is_better {
-            // who drives the tool may be known a moment later
+            // The user behind a tool may become known slightly later.
             let is_told = self.driver.as_ref().is_some_and(|known| name.starts_with(known.as_str()));
             let text = format!("driven by {name}");
             let entry = TimelineEntry { at: now, event: Event::Driver, node: None, text };

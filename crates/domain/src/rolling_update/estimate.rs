@@ -1,8 +1,9 @@
-//! When a roll will be over: what turns and the intervals between them have taken, times what is left.
+//! Estimates when a rolling update ends from the measured node updates and the intervals between them.
 //!
-//! For each role: nodes to come, in waves of as many as are taken at once, each with the median of the measured turns and of
-//! the intervals; the late end with their slow tenth. Time in which a budget blocked a turn is not counted: nobody knows whether
-//! the next one will be blocked. A role that was not measured yet borrows from the others, and that is said.
+//! For each role, the pending nodes are grouped into waves of the observed concurrency. Each wave takes the median
+//! update time plus the median interval; the pessimistic estimate uses the 90th percentiles. Time blocked by a PDB is
+//! excluded because future blocks cannot be predicted. A role without samples uses those of the other roles, and the
+//! estimate notes this.
 
 use super::phase::{Role, TurnPhase};
 use super::{RollingUpdate, Track};
@@ -13,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The number of samples required for an estimate.
 pub(super) const LEAST: usize = 2;
 
-/// One turn as it was measured.
+/// The measured timings of one node update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TurnSample {
     pub node: NodeName,
@@ -27,21 +29,26 @@ pub struct TurnSample {
 }
 
 impl TurnSample {
+    /// Returns the duration without the time blocked by a PDB.
     pub fn net(&self) -> Duration {
         self.took.saturating_sub(self.blocked)
     }
 }
 
-/// When it ends, if it goes on as so far.
+/// The estimated end of a rolling update at its current pace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Estimate {
+    /// The likely end.
     pub ends: Stamp,
+    /// The pessimistic end.
     pub late: Stamp,
+    /// The number of measured node updates behind the estimate.
     pub measured: usize,
+    /// A description of how the estimate was derived.
     pub basis: String,
 }
 
-/// The median and the slow tenth (nearest rank); `None` without values.
+/// Returns the median and the 90th percentile (nearest rank), or `None` if `values` is empty.
 fn spread(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
     values.sort();
     let last = values.len().checked_sub(1)?;
@@ -51,7 +58,8 @@ fn spread(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
 }
 
 impl RollingUpdate {
-    /// What a turn of a role takes; of any role when it was not measured yet (then the flag is set).
+    /// Returns the median and 90th percentile of the update time for `role`. If the role has no samples, uses all
+    /// samples and sets the flag.
     fn turn(&self, role: Role) -> Option<(Duration, Duration, bool)> {
         let of = |only: Option<Role>| {
             spread(
@@ -67,12 +75,13 @@ impl RollingUpdate {
             .or_else(|| of(None).map(|(median, slow)| (median, slow, true)))
     }
 
-    /// What a turn of any role takes: the median and the slow tenth.
+    /// Returns the median and 90th percentile of the update time across all roles.
     pub(super) fn usual_turn(&self) -> Option<(Duration, Duration)> {
         spread(self.samples.iter().map(TurnSample::net).collect())
     }
 
-    /// What lies between two turns, after a node of this role; of any when there is none.
+    /// Returns the median and 90th percentile of the interval after a node of `role`. Falls back to the intervals of
+    /// all roles.
     pub fn interval(&self, role: Option<Role>) -> Option<(Duration, Duration)> {
         let of = |only: Option<Role>| {
             let kept = self.intervals.iter().filter(|(of, _)| only.is_none_or(|role| *of == role));
@@ -81,18 +90,20 @@ impl RollingUpdate {
         role.and_then(|role| of(Some(role))).or_else(|| of(None))
     }
 
-    /// What a phase usually takes: the median and the slow tenth; `None` until two were measured.
+    /// Returns the median and 90th percentile of the time spent in `phase`, or `None` with fewer than two samples.
     pub fn usual(&self, phase: TurnPhase) -> Option<(Duration, Duration)> {
         let values: Vec<Duration> =
             self.samples.iter().filter_map(|sample| sample.spent.get(&phase).copied()).collect();
         if values.len() < LEAST { None } else { spread(values) }
     }
 
+    /// Returns the highest concurrency among the last five node updates of `role`.
     fn at_once(&self, role: Role) -> usize {
         let last = self.together.iter().rev().filter(|(of, _)| *of == role).take(5).map(|(_, busy)| *busy);
         last.max().unwrap_or(1).max(1)
     }
 
+    /// Estimates the end of the update, or returns the reason why there is no estimate.
     pub fn estimate(&self, now: Stamp) -> Result<Estimate, String> {
         if !self.is_rolling() {
             return Err("no rolling update is under way".to_owned());
@@ -130,7 +141,7 @@ impl RollingUpdate {
             likely += (median + pause) * waves;
             late += (slow + long) * waves;
             if std::mem::take(&mut is_first) {
-                // the first of these intervals is under way already
+                // Part of the first interval has already elapsed.
                 let rested = self.last_done().map_or(Duration::ZERO, |done| now.since(done));
                 likely = likely.saturating_sub(rested.min(pause));
                 late = late.saturating_sub(rested.min(long));
@@ -141,7 +152,7 @@ impl RollingUpdate {
         Ok(Estimate { ends: now.plus(likely), late: now.plus(late.max(likely)), measured, basis })
     }
 
-    /// `, 3m12s each + 1m between`.
+    /// Formats the pace as a suffix, such as `, 3m12s each + 1m between`.
     fn pace_words(&self) -> String {
         let each =
             self.usual_turn().map(|(median, _)| format!(", {} each", brief(median))).unwrap_or_default();
@@ -156,7 +167,7 @@ impl RollingUpdate {
         self.counted_nodes().filter(|track| track.turns > 0).filter_map(|track| track.done_at).max()
     }
 
-    /// Without measured turns: how far apart nodes that are done already became Ready, by their own stamps.
+    /// Estimates the end without samples, from the times at which the completed nodes became Ready.
     fn by_stamps(&self, now: Stamp) -> Option<Estimate> {
         const RECENT: Duration = Duration::from_hours(24);
         if !self.aim.names_the_rest() && self.args.since.is_none() {

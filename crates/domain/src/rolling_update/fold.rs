@@ -1,4 +1,4 @@
-//! The fold: what has changed since the last look, and what that means.
+//! Advances the state of a rolling update by comparing each observation of the cluster with the previous one.
 
 use super::estimate::TurnSample;
 use super::phase::TurnPhase;
@@ -14,29 +14,31 @@ use crate::time::{Stamp, brief};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Without anything measured, a node that is away for longer has failed. kops validates for as long by default.
+/// How long a node may be down before it counts as failed, if there are no samples. Matches the default validation
+/// timeout of kops.
 const GONE: Duration = Duration::from_mins(15);
-/// The first look waits so long for the pods, without which nothing can be said of a drain.
+/// How long the first observation waits for the pod list, which is needed to follow a drain.
 const LISTING: Duration = Duration::from_secs(5);
-/// Pods are counted at most this often.
+/// The minimum interval between pod counts.
 const TALLY: Duration = Duration::from_secs(1);
-/// So many pods that are not Ready are named.
+/// The maximum number of unready critical pods to list.
 const UNWELL: usize = 3;
-/// Who has not looked for longer than this has missed something.
+/// A longer gap between observations counts as missing data.
 const MISSED: Duration = Duration::from_mins(2);
-/// With nodes left, a roll in which nothing happens for so many usual intervals counts as over, and not before this time.
+/// An update with pending nodes counts as stopped after this many typical intervals without activity.
 const PATIENCE: u32 = 6;
 const STILL_LEAST: Duration = Duration::from_mins(5);
 const STILL: Duration = Duration::from_mins(15);
 const STILL_KURED: Duration = Duration::from_mins(90);
+/// How long activity that never became a rolling update is remembered.
 pub(super) const FORGET: Duration = Duration::from_mins(30);
 
 impl RollingUpdate {
-    /// Takes the cluster as it is now. Until the nodes were listed once, there is nothing to give it.
+    /// Updates the state from the current cluster state. Call this only after the nodes have been listed.
     ///
-    /// The roll is over when no node is at work and none is to come. With nodes left it is over when nothing has happened for
-    /// six times the slow tenth of the intervals, at least 5 minutes; where none was measured, for 15 minutes (90 where kured drives
-    /// it, 5 after a failure).
+    /// The update ends when no node is in progress or pending. With pending nodes, it ends after a period of
+    /// inactivity: six times the 90th percentile of the intervals, but at least 5 minutes. Without measured intervals
+    /// the period is 15 minutes, 90 minutes if kured is the driver, or 5 minutes after a failure.
     pub fn observe(&mut self, now: Stamp, seen: &ClusterState) {
         let is_first = self.seen.is_none();
         if is_first && !seen.knows_pods() && now.since(*self.awaits_pods.get_or_insert(now)) < LISTING {
@@ -77,7 +79,8 @@ impl RollingUpdate {
         self.count_pods(now, seen);
     }
 
-    /// Adopts what an earlier process kept; what follows is told as having been missed.
+    /// Restores the state saved by an earlier process, keeping any explicit watch arguments. The next observation
+    /// reports what was missed.
     pub fn adopt(&mut self, earlier: Self) {
         let args = std::mem::take(&mut self.args);
         *self = earlier;
@@ -102,7 +105,7 @@ impl RollingUpdate {
         }
     }
 
-    /// The first look: what is there is the beginning, but what is under way is.
+    /// Records the first observation as the baseline, except for node updates that are already in progress.
     fn first(&mut self, now: Stamp, seen: &ClusterState) {
         for row in seen.nodes.values() {
             self.tracks.insert(row.name.clone(), Track::new(row, now));
@@ -120,6 +123,7 @@ impl RollingUpdate {
         }
     }
 
+    /// Returns whether the nodes run different kubelet versions.
     pub(super) fn is_mixed(&self) -> bool {
         let versions: BTreeSet<&str> = self
             .tracks
@@ -145,7 +149,7 @@ impl RollingUpdate {
         }
     }
 
-    /// Nodes that were removed, and nodes that came; those that came in a removed one's place take over its turn.
+    /// Handles removed and added nodes. A replacement takes over the update of the node that it replaces.
     fn come_and_go(&mut self, now: Stamp, seen: &ClusterState, news: &mut Vec<TimelineEntry>) {
         let is_gone = |track: &&Track| !track.is_gone && !seen.nodes.contains_key(&track.name);
         let removed: Vec<NodeName> =
@@ -159,10 +163,10 @@ impl RollingUpdate {
             self.added(row, now, news);
         }
         for track in self.tracks.values_mut().filter(|track| track.is_gone) {
-            // the same name again
+            // A node with the same name may have been created again.
             track.is_gone = !seen.nodes.contains_key(&track.name);
         }
-        // a node that went for one that had come before
+        // A surge node may replace a node that was removed after it joined.
         let free: Vec<NodeName> = self.extras().map(|track| track.name.clone()).collect();
         for name in free {
             if let Some(row) = seen.nodes.get(&name) {
@@ -196,9 +200,11 @@ impl RollingUpdate {
         }
     }
 
-    /// Gives a node the place of one of its role that is gone, the earliest first, one of its own zone before others. One that
-    /// had come before is taken for another zone's only when nothing comes there: it may have come for a node that was gone
-    /// before anybody looked.
+    /// Matches `row` with a removed node of the same role, preferring the same zone and then the earliest removal.
+    /// Returns whether it found one.
+    ///
+    /// A node that joined earlier only replaces one from another zone after a delay, because it may be the replacement
+    /// for a node that was removed before the watch started.
     fn pair(&mut self, row: &NodeRow, now: Stamp, is_fresh: bool, news: &mut Vec<TimelineEntry>) -> bool {
         let Some(new) = self.tracks.get(&row.name) else { return false };
         let (role, zone) = (new.role, new.zone.clone());
@@ -217,6 +223,7 @@ impl RollingUpdate {
         true
     }
 
+    /// Returns whether there is evidence that a rolling update is starting.
     fn is_sign(&self, before: &BTreeSet<NodeName>) -> bool {
         let began = |track: &Track| {
             let is_turn = track.phase.is_in_turn() || (track.just_ended && !track.has_crashed());
@@ -310,6 +317,7 @@ impl RollingUpdate {
         }
     }
 
+    /// Infers the target again and marks each idle node as done or waiting.
     fn judge(&mut self, now: Stamp, news: &mut Vec<TimelineEntry>) {
         let is_rolling = self.is_rolling();
         let members = self.tracks.values().filter(|track| !track.is_extra);
@@ -373,7 +381,7 @@ impl RollingUpdate {
         let failed = count_of(TurnPhase::Failed);
         let waiting = members().filter(|track| track.phase == TurnPhase::Waiting && !track.was_ill).count();
         if let RollStage::Ended { began, at, how } = self.stage {
-            // one that had failed has come back after all
+            // A failed node has recovered.
             if how == RollEnd::Failed && failed == 0 && !is_busy {
                 self.stage = RollStage::Ended { began, at, how: RollEnd::Complete };
             }
@@ -417,7 +425,8 @@ impl RollingUpdate {
         }
     }
 
-    /// Whoever rolls waits for these: kops, for one, takes no further node while a critical pod is not Ready.
+    /// Describes the unready system-critical pods that may delay the update. kops, for example, starts no further node
+    /// while one is unready.
     fn unwell_pods(&self, seen: &ClusterState) -> Vec<String> {
         let is_at_work =
             |node: &NodeName| self.tracks.get(node).is_some_and(|track| track.phase.is_in_turn());

@@ -1,9 +1,9 @@
-//! What makes a node the one that it is, and what of it a turn changes.
+//! Tracks the node properties that an update can change.
 
 use crate::node::NodeRow;
 use serde::{Deserialize, Serialize};
 
-/// What a turn may change of a node. An empty text is not known.
+/// The properties of a node that an update can change. An empty string means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// `metadata.uid` of the Node object.
@@ -14,7 +14,7 @@ pub struct Identity {
     pub os_image: String,
 }
 
-/// What changed, the one that says most first.
+/// A property that changed, ordered from most to least significant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IdentityChange {
@@ -26,6 +26,7 @@ pub enum IdentityChange {
 }
 
 impl Identity {
+    /// Reads the identity of a node.
     pub fn of(row: &NodeRow) -> Self {
         Self {
             uid: row.uid.clone(),
@@ -36,6 +37,7 @@ impl Identity {
         }
     }
 
+    /// Returns the properties that differ in `later`, ignoring unknown values.
     pub fn changes(&self, later: &Self) -> Vec<IdentityChange> {
         let pairs = [
             (IdentityChange::Version, &self.version, &later.version),
@@ -50,14 +52,15 @@ impl Identity {
         pairs.into_iter().filter_map(differs).collect()
     }
 
+    /// Returns whether any known property differs in `later`.
     pub fn is_anew(&self, later: &Self) -> bool {
         !self.changes(later).is_empty()
     }
 
-    /// What a turn made of the node, in few words: `v1.34.2 → v1.35.1, another Node object`.
+    /// Describes the differences, such as `v1.34.2 → v1.35.1, a new Node object`.
     pub fn words(&self, later: &Self) -> String {
         let mut changes = self.changes(later);
-        // a new machine has booted, of course
+        // Any other change makes the reboot not worth mentioning.
         if changes.len() > 1 {
             changes.retain(|change| *change != IdentityChange::Boot);
         }

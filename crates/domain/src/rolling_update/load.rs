@@ -1,7 +1,7 @@
-//! The pods that a node in its turn still has, and the budgets that hold them.
+//! Tracks the pods that remain on a draining node and the PDBs that block them.
 //!
-//! Nobody writes down a refused eviction, so a block is read off the objects: a pod that has to move, is not being
-//! deleted, and whose eviction the API server would refuse.
+//! Kubernetes does not record refused evictions, so a block is inferred: the pod must be evicted, is not terminating,
+//! and the API server would refuse its eviction.
 
 use crate::budget::BudgetRow;
 use crate::cluster::ClusterState;
@@ -14,23 +14,27 @@ use serde::{Deserialize, Serialize};
 
 const NAMED: usize = 5;
 
-/// A budget that holds pods of a node.
+/// A PDB that blocks the eviction of pods on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockingBudget {
     pub budget: BudgetKey,
-    /// A second one over the same pod: its eviction is always refused.
+    /// A second PDB that selects the same pod, in which case eviction always fails.
     pub second: Option<BudgetKey>,
+    /// The PDB's `desiredHealthy`.
     pub needs: i32,
+    /// The PDB's `currentHealthy`.
     pub has: i32,
+    /// The number of blocked pods.
     pub held: u64,
+    /// The first few blocked pods.
     pub pods: Vec<PodKey>,
     pub since: Stamp,
-    /// Why waiting will not help; `None` = it may.
+    /// The reason why waiting will not help, or `None` if it might.
     pub never: Option<String>,
 }
 
 impl BlockingBudget {
-    /// `blocked by shop/web (needs 3, has 3)`.
+    /// Describes the block, such as `blocked by shop/web (needs 3, has 3)`.
     pub fn words(&self) -> String {
         format!("blocked by {}", self.cause())
     }
@@ -44,39 +48,45 @@ impl BlockingBudget {
     }
 }
 
-/// The pods of one node that a drain has to move.
+/// The pods that a drain must evict from one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainLoad {
-    /// Pods and budgets could be read: the numbers are those of now.
+    /// Whether pods and PDBs could be read, so that the counts are current.
     #[serde(default)]
     pub is_known: bool,
-    /// How many there were when the turn began, or at most since.
+    /// The highest number of pods to evict since the node's update began.
     pub total: u64,
+    /// The number of pods still on the node.
     pub left: u64,
+    /// The number of remaining pods that are terminating.
     pub leaving: u64,
-    /// Of these: nothing holds them, and nobody has evicted them yet.
+    /// The number of remaining pods that are neither blocked nor terminating.
     pub free: u64,
+    /// The latest end of a terminating pod's grace period.
     pub grace_ends: Option<Stamp>,
+    /// The pod that is furthest past its grace period, and when that period ended.
     pub lingering: Option<(PodKey, Stamp)>,
     pub block: Option<BlockingBudget>,
 }
 
 impl DrainLoad {
+    /// Returns the number of pods that have left the node.
     pub fn gone(&self) -> u64 {
         self.total.saturating_sub(self.left)
     }
 
+    /// Returns the blocking PDB if the counts are current and no other pod can be evicted.
     pub fn blocking(&self) -> Option<&BlockingBudget> {
         self.block.as_ref().filter(|_| self.free == 0 && self.is_known)
     }
 
-    /// The same, when pods or budgets cannot be read: how it is now is not known.
+    /// Marks the counts as outdated because pods or PDBs cannot be read.
     #[must_use]
     pub fn unknown(self) -> Self {
         Self { is_known: false, ..self }
     }
 
-    /// Reads it anew; `self` is what was known before.
+    /// Recomputes the progress from `cluster`, carrying over the total and the start of an ongoing block.
     #[must_use]
     pub fn next(&self, node: &NodeName, now: Stamp, seen: &ClusterState) -> Self {
         let mut load = Self { is_known: true, total: self.total, ..Self::default() };
@@ -102,7 +112,7 @@ impl DrainLoad {
     }
 }
 
-/// The budget (and a second one) that refuses a pod's eviction now.
+/// Returns the PDB that would refuse the pod's eviction, and a second PDB if one overlaps.
 fn holder<'a>(pod: &'a PodRow, seen: &'a ClusterState) -> Option<(&'a BudgetRow, Option<&'a BudgetRow>)> {
     let over: Vec<&BudgetRow> = seen.budgets_of(pod).collect();
     match eviction::ask(pod, &over) {
@@ -111,7 +121,7 @@ fn holder<'a>(pod: &'a PodRow, seen: &'a ClusterState) -> Option<(&'a BudgetRow,
     }
 }
 
-/// The block to speak of: the one that holds most, a hopeless one before others.
+/// Selects the block to report, preferring permanent blocks and then the PDB that blocks the most pods.
 fn block(
     held: &[(&PodRow, &BudgetRow, Option<&BudgetRow>)],
     before: Option<&BlockingBudget>,

@@ -1,23 +1,26 @@
-//! What the marks of other tools on a node say about a roll.
+//! Interprets the labels, annotations and taints that update tools put on a node.
 
 use crate::change::MARK;
 use crate::mark::{Meaning, NodeMark};
 use serde::{Deserialize, Serialize};
 
-/// The marks of one node, sorted by what they mean.
+/// The update markers on one node, grouped by meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
+    /// The marker that schedules the node for an update.
     pub to_come: Option<String>,
+    /// The marker of a running update.
     pub at_work: Option<String>,
+    /// The marker of a failed update.
     pub failed: Option<String>,
-    /// A roll of pitstop marks all its nodes when it begins: those without the mark are none of it.
+    /// Whether the node has the taint that a pitstop roll puts on all of its nodes at the start.
     pub is_listed: bool,
-    /// Says that it is removed for good, because there are too many.
+    /// Whether the node is being removed permanently by a scale-down.
     pub is_surplus: bool,
 }
 
 impl Marks {
-    /// Sorts the marks of a node; what says nothing about a roll is left out.
+    /// Groups a node's markers by meaning, ignoring those unrelated to updates.
     pub fn of(marks: &[NodeMark], taints: &[String]) -> Self {
         let first = |wanted: &[Meaning]| {
             marks.iter().find(|mark| wanted.contains(&mark.meaning)).map(ToString::to_string)
@@ -33,7 +36,7 @@ impl Marks {
         }
     }
 
-    /// The tool that left them: what stands before the colon.
+    /// Returns the name of the tool that set the markers, which is the text before the colon.
     pub fn tool(&self) -> Option<&str> {
         let word = self.at_work.as_ref().or(self.to_come.as_ref()).or(self.failed.as_ref())?;
         Some(word.split(':').next().unwrap_or(word))

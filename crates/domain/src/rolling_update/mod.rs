@@ -1,16 +1,16 @@
-//! A rolling update as the cluster's objects show it, whoever drives it: kops, a cloud's node groups, kubeadm by hand,
-//! Cluster API, system-upgrade-controller, machine-config operator, kured, or pitstop.
+//! Infers the progress of a rolling update from the cluster's objects.
 //!
-//! [`RollingUpdate`] is a fold: [`RollingUpdate::observe`] is given the cluster as it is now and compares them with what it knew.
-//! It asks nobody and keeps no clock. A second console on the same cluster sees the same.
+//! This works for any driver: kops, cloud node groups, manual kubeadm upgrades, Cluster API, system-upgrade-controller,
+//! the machine-config operator, kured or pitstop. `RollingUpdate::observe` compares each cluster state with the
+//! previous one. It performs no I/O and reads no clock, so a second console on the same cluster shows the same result.
 //!
-//! When a roll begins: a node is cordoned, or comes back with something new (boot id, kubelet version, kernel, OS image, uid),
-//! or carries the mark of a tool that its turn is to come. It is called a roll ([`RollingUpdate::is_roll`]) when there is more than one
-//! node's maintenance to see: a second node had or has its turn, a tool that rolls has left its marks or objects, versions
-//! are mixed while somebody is at work, or the target was named. What was cordoned or not Ready before is set apart.
+//! Tracking starts when a node is cordoned, returns with a new boot ID, kubelet version, kernel, OS image or UID, or is
+//! marked for an update. The activity counts as a rolling update (`RollingUpdate::is_roll`) once a second node is
+//! involved, an update tool's markers or objects are present, versions are mixed while a node is being updated, or the
+//! user specified a target. Nodes that were already cordoned or not Ready are handled separately.
 //!
-//! When it is over: no node is at work and none is to come. Where it is not known which nodes are to come (a reboot
-//! of some nodes), it counts as over when nothing has happened for long; see [`RollingUpdate::observe`].
+//! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only some nodes
+//! are rebooted, it ends after a period of inactivity.
 
 mod account;
 mod aim;
@@ -50,19 +50,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// How a rolling update ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RollEnd {
     Complete,
     Failed,
-    /// Nothing has happened for long, and nodes are left (or may be: see [`RollingUpdate::names_the_rest`]).
+    /// There was no activity for a long time, although nodes are or may be pending.
     Stopped,
 }
 
+/// The lifecycle stage of a rolling update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RollStage {
-    /// None.
+    /// No update is being tracked.
     #[default]
     Idle,
     Rolling {
@@ -75,48 +77,58 @@ pub enum RollStage {
     },
 }
 
-/// How long things may take before they count as late; from what was measured.
+/// The update-wide state that decides a node's next phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Limits<'a> {
     is_rolling: bool,
+    /// How long a node may be down before it counts as failed.
     gone: Duration,
     is_live: bool,
     sight: &'a sight::BlindSpans,
 }
 
-/// A rolling update, and the nodes of a cluster on their way through it.
+/// The observed state of a rolling update and of each node in it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RollingUpdate {
     #[serde(rename = "wish")]
     pub args: WatchArgs,
     pub stage: RollStage,
     pub aim: Aim,
+    /// The tool or user that drives the update, if known.
     pub driver: Option<String>,
+    /// The pod counts at the start of the update.
     pub before: Option<PodTally>,
+    /// The current pod counts.
     pub pods: Option<PodTally>,
-    /// Pods that the cluster stands on and that are not Ready, on nodes that nobody works on.
+    /// Unready system-critical pods on nodes that are not being updated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unwell: Vec<String>,
     pub timeline: Timeline,
     tracks: BTreeMap<NodeName, Track>,
     samples: Vec<TurnSample>,
-    /// From the end of one turn to the beginning of the next, while no node was at work; by the role of the earlier node.
+    /// The idle times between node updates, each with the role of the preceding node.
     intervals: Vec<(Role, Duration)>,
+    /// The role of each started node and the number of nodes in progress at that time.
     together: Vec<(Role, usize)>,
-    /// The last observation; the last one while the API answered.
+    /// The time of the last observation.
     seen: Option<Stamp>,
+    /// The time of the last observation with current data from the API server.
     live: Option<Stamp>,
     is_live: bool,
     #[serde(default)]
     sight: sight::BlindSpans,
+    /// When the pods were last counted.
     tallied: Option<Stamp>,
+    /// Whether a pitstop roll holds the maintenance lock.
     is_led: bool,
+    /// Whether pitstop or another update tool is known to be active.
     has_actor: bool,
-    /// Its driver has listed its nodes: others do not count.
+    /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
     was_mixed: bool,
+    /// The stall that was last reported in the timeline.
     told: Option<pace::Topic>,
-    /// It was to be looked at first, and the pods were not listed yet.
+    /// When the first observation started to wait for the pod list.
     #[serde(default)]
     awaits_pods: Option<Stamp>,
 }
@@ -126,8 +138,8 @@ impl RollingUpdate {
         Self { args, ..Self::default() }
     }
 
-    /// The nodes of the roll in the order of roles and names: all, unless its driver has listed them, without those that came
-    /// in addition.
+    /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes and, if the driver
+    /// marked its nodes, all others.
     pub fn members(&self) -> Vec<&Track> {
         let mut all: Vec<&Track> = self.counted_nodes().collect();
         all.sort_by(|one, other| {
@@ -136,7 +148,7 @@ impl RollingUpdate {
         all
     }
 
-    /// The same in no order that means anything.
+    /// Returns the nodes that are part of the update, in no particular order.
     fn counted_nodes(&self) -> impl Iterator<Item = &Track> {
         let is_of = |track: &Track| track.was_listed || track.turns > 0 || track.phase.is_in_turn();
         let first = self.first_role();
@@ -144,8 +156,10 @@ impl RollingUpdate {
         self.tracks.values().filter(counts).filter(move |track| !self.is_listed || is_of(track))
     }
 
-    /// Tools take the roles in their order: one that was passed by, with every node still waiting, is not to come. kured takes any
-    /// node that needs it.
+    /// Returns the first role that the update includes.
+    ///
+    /// Tools process roles in order, so an earlier role whose nodes are all still waiting was skipped. kured is an
+    /// exception because it reboots any node that needs it.
     fn first_role(&self) -> Role {
         let is_part = |track: &&Track| {
             track.phase != TurnPhase::Waiting || track.turns > 0 || track.marks.to_come.is_some()
@@ -160,41 +174,47 @@ impl RollingUpdate {
         self.driver.as_deref().is_some_and(|driver| driver.contains(tool))
     }
 
-    /// Nodes that came in addition: no node has gone for them yet.
+    /// Returns the added nodes that have not replaced a node yet.
     pub fn extras(&self) -> impl Iterator<Item = &Track> {
         self.tracks.values().filter(|track| track.is_extra)
     }
 
+    /// Returns the tracked state of `node`.
     pub fn track(&self, node: &NodeName) -> Option<&Track> {
         self.tracks.get(node)
     }
 
+    /// Returns whether the activity amounts to a rolling update rather than maintenance of a single node.
     pub fn is_roll(&self) -> bool {
         if self.stage == RollStage::Idle {
             return false;
         }
         let members = || self.counted_nodes();
-        // runs of pitstop for one node each are single maintenance, however many there are, and crashes are none
+        // Single-node pitstop runs and crashes do not count, however many there are.
         let turns = self.turned().filter(|track| !track.is_single && !track.has_crashed()).count();
         let is_named = self.args != WatchArgs::default();
         let is_marked = members().any(|track| track.marks.to_come.is_some());
         turns > 1 || is_named || is_marked || self.has_actor || (self.was_mixed && turns > 0)
     }
 
+    /// Returns the nodes that have been updated or are being updated.
     pub fn turned(&self) -> impl Iterator<Item = &Track> {
         self.counted_nodes().filter(|track| track.turns > 0 || track.phase.is_in_turn())
     }
 
-    /// Whether a roll is only a guess: two nodes had a turn, nobody works on a third, and nothing says that more are to come.
+    /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and nothing
+    /// indicates that more follow.
     pub fn is_guess(&self) -> bool {
         let is_named = self.args != WatchArgs::default() || self.has_actor || self.names_the_rest();
         !is_named && self.at_work().is_empty() && self.turned().count() < 3
     }
 
+    /// Returns whether the update has started and not yet ended.
     pub fn is_rolling(&self) -> bool {
         matches!(self.stage, RollStage::Rolling { .. })
     }
 
+    /// Returns the start time, or `None` if no update is being tracked.
     pub fn began(&self) -> Option<Stamp> {
         match self.stage {
             RollStage::Idle => None,
@@ -202,7 +222,7 @@ impl RollingUpdate {
         }
     }
 
-    /// Done, and of how many, by role; roles without nodes are left out.
+    /// Returns the completed and total node counts for each role that has nodes.
     pub fn counts(&self) -> Vec<RoleCount> {
         let of = |role: Role| {
             let all = || self.counted_nodes().filter(|track| track.role == role);
@@ -212,30 +232,34 @@ impl RollingUpdate {
         Role::ALL.into_iter().map(of).filter(|count| count.total > 0).collect()
     }
 
+    /// Returns the numbers of completed and total nodes.
     pub fn progress(&self) -> (usize, usize) {
         self.counts().iter().fold((0, 0), |(done, total), count| (done + count.done, total + count.total))
     }
 
+    /// Returns the nodes in `phase`, sorted by role and name.
     pub fn in_phase(&self, phase: TurnPhase) -> Vec<&Track> {
         self.members().into_iter().filter(|track| track.phase == phase).collect()
     }
 
-    /// The nodes that are at work, the longest first.
+    /// Returns the nodes being updated, longest-running first.
     pub fn at_work(&self) -> Vec<&Track> {
         let mut all: Vec<&Track> = self.counted_nodes().filter(|track| track.phase.is_at_work()).collect();
         all.sort_by_key(|track| track.entered);
         all
     }
 
+    /// Returns the timings of the completed node updates.
     pub fn samples(&self) -> &[TurnSample] {
         &self.samples
     }
 
+    /// Returns the time of the last observation.
     pub fn seen(&self) -> Option<Stamp> {
         self.seen
     }
 
-    /// Whether it is of the same cluster as these nodes: at least one Node object is the same.
+    /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object matches.
     pub fn is_of(&self, nodes: &Table<NodeRow>) -> bool {
         let is_same = |row: &NodeRow| {
             self.tracks

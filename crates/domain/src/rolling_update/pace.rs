@@ -1,4 +1,4 @@
-//! Whether a roll moves, is quiet as usual, or is stuck, and on what.
+//! Determines whether a rolling update is progressing, quiet or stuck, and why.
 
 use super::estimate::LEAST;
 use super::phase::TurnPhase;
@@ -11,31 +11,32 @@ use crate::time::{Stamp, brief};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A budget that may give way by itself blocks for so long before it counts as stuck. (One that never will counts at once.)
+/// How long a PDB that may recover can block before the update counts as stuck. A permanent block counts immediately.
 const BLOCKED: Duration = Duration::from_mins(1);
-/// It is told in the timeline after this time; shorter ones are the usual course of a drain.
+/// How long a block lasts before it appears in the timeline. Shorter blocks are normal during a drain.
 const BLOCK_NEWS: Duration = Duration::from_secs(10);
 const LINGERS: Duration = Duration::from_mins(1);
 const FRESH: Duration = Duration::from_secs(30);
 const LATE: u32 = 3;
 const LATE_LEAST: Duration = Duration::from_mins(1);
-/// A node that stopped being Ready so often after its return comes and goes: each time it looks as if it moved.
+/// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise look like
+/// progress.
 const RESTLESS: u32 = 3;
 
-/// What keeps a roll from going on.
+/// A condition that keeps a rolling update from progressing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
     pub since: Stamp,
     pub node: Option<NodeName>,
     pub budget: Option<BudgetKey>,
-    /// What is the matter: `worker-7 drains, blocked by shop/web (needs 3, has 3)`.
+    /// The cause, such as `worker-7 drains, blocked by shop/web (needs 3, has 3)`.
     pub why: String,
-    /// Why waiting will not help; `None` = it may.
+    /// The reason why waiting will not help, or `None` if it might.
     pub never: Option<String>,
 }
 
 impl Stall {
-    /// `stuck for 14m: worker-7 drains, blocked by shop/web (needs 3, has 3)`.
+    /// Formats the duration and cause of the stall.
     pub fn words(&self, now: Stamp) -> String {
         format!("stuck for {}: {}", brief(now.since(self.since)), self.why)
     }
@@ -45,26 +46,28 @@ impl Stall {
     }
 }
 
-/// What was told to be stuck.
+/// Identifies a stall so that it is reported only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Topic {
     node: Option<NodeName>,
     budget: Option<BudgetKey>,
 }
 
+/// Whether a rolling update is making progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RollPace {
     Idle,
     Moving,
-    /// Nothing has changed for a while, and that is usual; in words.
+    /// Nothing has changed recently, but no timeout has expired. Contains a description.
     Quiet(String),
     Stuck(Stall),
-    /// The API does not answer: nothing is known since then.
+    /// The API server has been unreachable since the given time.
     Blind(Stamp),
 }
 
 impl RollingUpdate {
+    /// Returns the pace of the update at `now`.
     pub fn pace(&self, now: Stamp) -> RollPace {
         if !self.is_rolling() {
             return RollPace::Idle;
@@ -103,6 +106,7 @@ impl RollingUpdate {
         })
     }
 
+    /// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.
     pub fn held_by(&self) -> String {
         match self.unwell.as_slice() {
             [] => String::new(),
@@ -110,7 +114,7 @@ impl RollingUpdate {
         }
     }
 
-    /// All that is stuck: what waiting will not help first, then the longest.
+    /// Returns all stalls: permanent blocks first, then other PDB blocks, then the rest, each oldest first.
     pub fn stalls(&self, now: Stamp) -> Vec<Stall> {
         if !self.is_rolling() || !self.is_live {
             return Vec::new();
@@ -174,7 +178,7 @@ impl RollingUpdate {
         Some(stall(since, why))
     }
 
-    /// When a phase is late: three times its slow tenth, else a figure that fits most clusters.
+    /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few samples.
     fn late_after(&self, phase: TurnPhase) -> Duration {
         let default = match phase {
             TurnPhase::Away | TurnPhase::Ready => Duration::from_mins(10),
@@ -183,6 +187,7 @@ impl RollingUpdate {
         self.usual(phase).map_or(default, |(_, slow)| (slow * LATE).max(LATE_LEAST))
     }
 
+    /// Returns a stall if nodes are pending but none has been updated for too long.
     fn nobody(&self, now: Stamp) -> Option<Stall> {
         const DEFAULT: Duration = Duration::from_mins(30);
         const LEAST_WAIT: Duration = Duration::from_mins(2);
@@ -196,7 +201,7 @@ impl RollingUpdate {
             Some((_, slow)) if self.samples.len() > LEAST => (slow * (LATE + 1)).max(LEAST_WAIT),
             _ => DEFAULT,
         };
-        // whoever validates the cluster between two nodes has stopped at these
+        // A tool that validates the cluster between nodes is probably waiting for the unready pods.
         let held = self.interval(None).map_or(LEAST_WAIT, |(_, slow)| (slow * 2).max(LATE_LEAST));
         let limit = if self.unwell.is_empty() { limit } else { limit.min(held) };
         if self.sight.seen(since, now) <= limit {
@@ -206,6 +211,7 @@ impl RollingUpdate {
         Some(Stall { since, node: None, budget: None, why, never: None })
     }
 
+    /// Adds timeline entries for new blocks and for stalls that started or cleared.
     pub(super) fn stalls_told(&mut self, now: Stamp) {
         if !self.is_live {
             return;
@@ -228,7 +234,7 @@ impl RollingUpdate {
         if topic == self.told {
             return;
         }
-        // blocks have lines of their own
+        // PDB blocks have their own entries.
         let was_block = self.told.as_ref().is_some_and(|topic| topic.budget.is_some());
         match stall {
             Some(stall) if stall.budget.is_some() => {}

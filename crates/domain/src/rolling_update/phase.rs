@@ -1,29 +1,30 @@
-//! Where a node is on its way through a rolling update, and which role it has.
+//! The phases and roles of nodes in a rolling update.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Where a node is in its turn, in the order of a turn.
+/// The phase of a node's update, in chronological order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TurnPhase {
-    /// Has not had its turn, as far as can be told.
+    /// The node has not been seen to be updated.
     Waiting,
-    /// Out of scheduling; no pod has left yet.
+    /// The node is cordoned, but no pod has been evicted yet.
     Cordoned,
     Draining,
-    /// Not Ready, silent, or its Node object is removed.
+    /// The node is not Ready or unreachable, or its Node object was deleted.
     Away,
-    /// Here again with something new (boot id, version, uid), but not Ready.
+    /// The node has returned with a new boot ID, version or UID, but is not Ready.
     Back,
     Ready,
-    /// Had its turn: it is as the roll wants it, Ready and schedulable.
+    /// The node has reached the target and is Ready and schedulable.
     Done,
-    /// Did not come back in time, or its driver says that it failed.
+    /// The node did not return in time, or the driver marked it as failed.
     Failed,
 }
 
 impl TurnPhase {
+    /// All phases, in order.
     pub const ALL: [Self; 8] = [
         Self::Waiting,
         Self::Cordoned,
@@ -35,6 +36,7 @@ impl TurnPhase {
         Self::Failed,
     ];
 
+    /// Returns the phase's display name.
     pub fn word(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -48,11 +50,12 @@ impl TurnPhase {
         }
     }
 
+    /// Returns whether the node is being updated and has not failed.
     pub fn is_at_work(self) -> bool {
         matches!(self, Self::Cordoned | Self::Draining | Self::Away | Self::Back | Self::Ready)
     }
 
-    /// Whether a turn is open: at work, or failed on the way.
+    /// Returns whether the node's update has started but not completed, including if it failed.
     pub fn is_in_turn(self) -> bool {
         self.is_at_work() || self == Self::Failed
     }
@@ -64,7 +67,7 @@ impl fmt::Display for TurnPhase {
     }
 }
 
-/// The role by which progress is counted.
+/// The node role by which progress is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -74,9 +77,10 @@ pub enum Role {
 }
 
 impl Role {
-    /// All, in the order in which tools take them.
+    /// All roles, in the order in which tools update them.
     pub const ALL: [Self; 3] = [Self::ControlPlane, Self::Etcd, Self::Worker];
 
+    /// Returns the role of a node.
     pub fn of(row: &crate::node::NodeRow) -> Self {
         if row.is_control_plane() {
             Self::ControlPlane
@@ -87,7 +91,7 @@ impl Role {
         }
     }
 
-    /// The word for several: `control plane 2/3, workers 4/9`.
+    /// Returns the group name for display, as in `control plane 2/3, workers 4/9`.
     pub fn word(self) -> &'static str {
         match self {
             Self::ControlPlane => "control plane",

@@ -1,23 +1,25 @@
-//! What was seen, and what was not: time in which nothing could be seen is no time in which nothing happened.
+//! Records the periods without cluster data, so that they do not count toward timeouts.
 
 use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// When the API answers again, the tables are those of before until they are listed anew: so long they are not judged by.
+/// How long cached tables are distrusted after the API server recovers, to allow for a relist.
 const SETTLED: Duration = Duration::from_secs(10);
 const KEPT: usize = 64;
 
-/// The spans in which nothing was seen.
+/// The periods in which the cluster could not be observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlindSpans {
+    /// When the API server became reachable again.
     regained: Option<Stamp>,
-    /// In order, without overlaps.
+    /// The gaps, sorted and without overlaps.
     blind: Vec<(Stamp, Stamp)>,
 }
 
 impl BlindSpans {
-    /// Whether what is there may be judged by now: the API answers, and has done so for long enough when it was away.
+    /// Records whether the API server is reachable and returns whether the data can be trusted. After an outage, that
+    /// takes `RELIST_DELAY`.
     pub(super) fn settles(&mut self, answers: bool, was_live: bool, now: Stamp) -> bool {
         if !answers || was_live {
             self.regained = None;
@@ -26,6 +28,7 @@ impl BlindSpans {
         now.since(*self.regained.get_or_insert(now)) >= SETTLED
     }
 
+    /// Records a gap, merging it with the previous one if they overlap. Only the latest `MAX_GAPS` are kept.
     pub(super) fn miss(&mut self, from: Stamp, to: Stamp) {
         match self.blind.last_mut().filter(|(_, end)| *end >= from) {
             Some((_, end)) => *end = to.max(*end),
@@ -35,6 +38,7 @@ impl BlindSpans {
         self.blind.drain(..old);
     }
 
+    /// Returns the time between `from` and `to`, excluding gaps.
     pub(super) fn seen(&self, from: Stamp, to: Stamp) -> Duration {
         let missed: Duration =
             self.blind.iter().map(|(begin, end)| (*end).min(to).since((*begin).max(from))).sum();

@@ -1,4 +1,4 @@
-//! Pods of the whole cluster by state: what a roll left behind is seen by comparing before and now.
+//! Counts the cluster's pods by state, to compare them before and after a rolling update.
 
 use crate::pod::{PodPhase, PodRow};
 use crate::table::Table;
@@ -6,22 +6,24 @@ use serde::{Deserialize, Serialize};
 
 const NAMED: usize = 5;
 
+/// The number of pods in each state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodTally {
     pub running: u64,
     pub not_ready: u64,
-    /// Pending: not placed, or not started.
+    /// Pods that are not scheduled or not started.
     pub pending: u64,
     pub failed: u64,
     pub unknown: u64,
-    /// Being deleted (they are counted in no other state).
+    /// Terminating pods, which are not counted in any other state.
     pub leaving: u64,
     pub restarts: u64,
-    /// Pods that are Pending, failed, or wait for a reason (`CrashLoopBackOff`): the first few, with the reason.
+    /// The first few pods that failed or have a waiting reason such as `CrashLoopBackOff`, each with its reason.
     pub troubled: Vec<String>,
 }
 
 impl PodTally {
+    /// Counts `pods` by state.
     pub fn of(pods: &Table<PodRow>) -> Self {
         let mut tally = Self::default();
         for pod in pods.values() {
@@ -48,7 +50,8 @@ impl PodTally {
         tally
     }
 
-    /// `Running 40 → 38, Pending 0 → 2, restarts 3 → 5`: what differs, and always these three.
+    /// Formats the changes, such as `Running 40 → 38, Pending 0 → 2, restarts 3 → 5`. These three counts always appear;
+    /// the others only if they differ.
     pub fn words(&self, now: &Self) -> String {
         let all = [
             ("Running", self.running, now.running, true),

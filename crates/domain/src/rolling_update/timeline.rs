@@ -1,14 +1,14 @@
-//! What happened since the roll began, as lines with a time; bounded.
+//! A bounded, timestamped log of the events in a rolling update.
 
 use crate::ids::NodeName;
 use crate::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// So many lines are kept; of older ones only the number is.
+/// The maximum number of entries to keep. Older entries are only counted.
 const MOST: usize = 1_000;
 
-/// What kind of thing happened. The names are those of the JSON output.
+/// The kind of a timeline entry. The serialized names appear in the JSON output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
@@ -22,10 +22,11 @@ pub enum Event {
     Back,
     Ready,
     Done,
-    /// It did not come back, or its driver says that it failed.
+    /// The node did not return, or the driver marked it as failed.
     Failed,
+    /// The node returned to service without reaching the target.
     GivenUp,
-    /// It was not Ready for a moment outside of a turn.
+    /// The node was briefly not Ready.
     Flapped,
     Added,
     Removed,
@@ -33,13 +34,15 @@ pub enum Event {
     Unblocked,
     Stuck,
     Moving,
+    /// No cluster data was available for a while.
     Unwatched,
     Ended,
 }
 
+/// One event in the timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimelineEntry {
-    /// When it was seen (a stamp of the object where it says so).
+    /// The time of the event, taken from the object if it has a timestamp and from the observation otherwise.
     pub at: Stamp,
     pub event: Event,
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -47,14 +50,16 @@ pub struct TimelineEntry {
     pub text: String,
 }
 
-/// The lines, oldest first, each with a number that it keeps.
+/// Timeline entries, oldest first. Each has a stable sequence number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
     lines: VecDeque<TimelineEntry>,
+    /// The sequence number of the oldest retained entry.
     first: u64,
 }
 
 impl Timeline {
+    /// Appends an entry, dropping the oldest one if the timeline is full.
     pub fn push(&mut self, line: TimelineEntry) {
         if self.lines.len() >= MOST {
             self.lines.pop_front();
@@ -63,25 +68,28 @@ impl Timeline {
         self.lines.push_back(line);
     }
 
+    /// Returns the retained entries, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &TimelineEntry> + ExactSizeIterator {
         self.lines.iter()
     }
 
+    /// Returns the retained entries from sequence number `number` onward.
     pub fn since(&self, number: u64) -> impl Iterator<Item = &TimelineEntry> {
         let skip = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         self.lines.iter().skip(skip)
     }
 
-    /// The number of the next line.
+    /// Returns the sequence number of the next entry.
     pub fn end(&self) -> u64 {
         self.first + self.lines.len() as u64
     }
 
-    /// How many older ones are not kept any more.
+    /// Returns the number of entries that were dropped.
     pub fn dropped(&self) -> u64 {
         self.first
     }
 
+    /// Returns the time of the latest entry.
     pub fn last(&self) -> Option<Stamp> {
         self.lines.back().map(|line| line.at)
     }

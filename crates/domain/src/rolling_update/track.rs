@@ -1,4 +1,4 @@
-//! One node on its way: what it was, what it is, how far its turn has come, and what of it took how long.
+//! Tracks the identity, phase and timings of one node during a rolling update.
 
 use super::Limits;
 use super::identity::{Identity, IdentityChange};
@@ -16,46 +16,65 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A cordon that is found at the first look, older than this and with nothing else going on, is not of a roll.
+/// At the first observation, an older cordon is considered unrelated unless there is other evidence of an update.
 const OLD_CORDON: Duration = Duration::from_hours(1);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
+/// The observed state of one node in a rolling update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Track {
     pub name: NodeName,
     pub role: Role,
     pub zone: Option<String>,
     pub created: Option<Stamp>,
+    /// The node's identity at the start of the rolling update.
     pub start: Identity,
-    /// What it was when its present turn began; outside of a turn what it was last.
+    /// The node's identity at the start of its current update, or its last known identity between updates.
     pub turn: Identity,
+    /// The node's current identity.
     pub now: Identity,
     pub phase: TurnPhase,
+    /// When the current phase began.
     pub since: Stamp,
+    /// When the node's current or last update began.
     pub entered: Option<Stamp>,
+    /// The time spent in each completed phase.
     pub spent: BTreeMap<TurnPhase, Duration>,
+    /// The total duration of the PDB blocks that have ended.
     pub blocked: Duration,
+    /// The number of completed updates.
     pub turns: u32,
+    /// The duration of the last completed update.
     pub took: Option<Duration>,
     pub done_at: Option<Stamp>,
+    /// The properties that the last update changed.
     pub changed: Vec<IdentityChange>,
-    /// How often it was not Ready for a moment outside of a turn.
+    /// How many times the node was briefly not Ready outside an update.
     pub flaps: u32,
     pub load: DrainLoad,
+    /// When the node last made progress.
     pub moved: Stamp,
     pub marks: Marks,
+    /// Who cordoned the node.
     pub holder: Option<String>,
+    /// The node that this one replaced.
     pub replaces: Option<NodeName>,
-    /// More than were there before: no node has gone for it.
+    /// Whether this is a surge node that has not replaced a node yet.
     pub is_extra: bool,
+    /// Whether the Node object was deleted.
     pub is_gone: bool,
     pub readiness: Readiness,
+    /// Whether the node was cordoned before the rolling update began.
     pub was_cordoned: bool,
-    /// It was not Ready before the roll began.
+    /// Whether the node was not Ready before the rolling update began.
     pub was_ill: bool,
+    /// Whether the node was created or became Ready after the start time that the user specified.
     pub had_turn: bool,
+    /// Whether a pitstop roll has marked the node.
     pub was_listed: bool,
+    /// Whether the node was already being updated at the first observation.
     pub midway: bool,
+    /// Whether the update is a single-node pitstop run.
     #[serde(default)]
     pub is_single: bool,
     pub(super) had_cordon: bool,
@@ -63,15 +82,16 @@ pub struct Track {
     pub(super) is_block_told: bool,
     pub(super) down_since: Option<Stamp>,
     pub(super) just_ended: bool,
-    /// How often it stopped being Ready after its return in the present turn, and when first.
+    /// How many times the node lost readiness after returning during its current update.
     #[serde(default)]
     pub lapses: u32,
+    /// When the node first lost readiness after returning.
     #[serde(default)]
     pub(super) lapsed: Option<Stamp>,
 }
 
 impl Track {
-    /// A node that is seen for the first time.
+    /// Starts tracking a node.
     pub(super) fn new(row: &NodeRow, now: Stamp) -> Self {
         let identity = Identity::of(row);
         Self {
@@ -116,7 +136,7 @@ impl Track {
         }
     }
 
-    /// What was there before the first look: an old cordon and an old failure are none of the roll's.
+    /// Determines at the first observation whether the node's cordon or unreadiness predates the rolling update.
     pub(super) fn set_apart(&mut self, row: &NodeRow, now: Stamp, is_evident: bool) {
         let note = row.cordon.as_ref();
         let is_ours = note.is_some_and(|note| note.run.is_some());
@@ -128,6 +148,7 @@ impl Track {
         self.was_ill = !row.is_ready() && !self.midway;
     }
 
+    /// Continues tracking under the name of the replacement node.
     pub(super) fn rename(&mut self, row: &NodeRow) {
         if self.name != row.name {
             self.replaces = self.replaces.take().or_else(|| Some(self.name.clone()));
@@ -137,10 +158,12 @@ impl Track {
         self.is_extra = false;
     }
 
+    /// Returns how long the node has been in its current phase.
     pub fn in_phase(&self, now: Stamp) -> Duration {
         now.since(self.since)
     }
 
+    /// Returns the duration of the current update so far, or that of the last completed one.
     pub fn turn_span(&self, now: Stamp) -> Option<Duration> {
         match (self.phase.is_in_turn(), self.entered) {
             (true, Some(entered)) => Some(now.since(entered)),
@@ -148,12 +171,13 @@ impl Track {
         }
     }
 
+    /// Returns the time blocked by PDBs, including an ongoing block that has been reported.
     pub fn blocked_span(&self, now: Stamp) -> Duration {
         let open = self.load.blocking().filter(|_| self.is_block_told);
         self.blocked + open.map_or(Duration::ZERO, |block| now.since(block.since))
     }
 
-    /// Takes a row (none = the Node object is removed) and goes to the next phase.
+    /// Updates the state from the node's row and advances its phase. `row` is `None` if the Node object was deleted.
     pub(super) fn see(
         &mut self,
         row: Option<&NodeRow>,
@@ -176,7 +200,7 @@ impl Track {
             self.unload(row, now, seen, out);
         }
         let next = self.next(row, now, limits);
-        // what the object says counts when it speaks of the time since the last look
+        // Prefer the object's own timestamp if it is later than the previous observation.
         let stamp = stamp_of(row, next).filter(|stamp| *stamp > last).map_or(now, |stamp| stamp.min(now));
         if next != self.phase {
             self.go(next, stamp, row, out);
@@ -199,7 +223,7 @@ impl Track {
         if before != (load.left, load.leaving) {
             self.moved = now;
         }
-        // somebody empties a node that had been cordoned long before
+        // Someone has started to drain a node that was cordoned long ago.
         self.was_cordoned &= load.leaving == 0;
         if self.is_block_told && load.blocking().is_none() {
             self.is_block_told = false;
@@ -224,7 +248,7 @@ impl Track {
         use TurnPhase as P;
         let in_turn = self.phase.is_in_turn();
         let lost = |at: TurnPhase| {
-            // nobody knows how long it was away while nothing could be seen
+            // Time without cluster data does not count toward the timeout.
             let is_late = at == P::Away
                 && self.phase == P::Away
                 && limits.is_live
@@ -242,23 +266,23 @@ impl Track {
             (false, _) if in_turn || (is_out && !self.was_ill) => lost(P::Away),
             (false, false) if limits.is_rolling && !self.was_ill => P::Away,
             (true, true) => self.out_of_scheduling(is_anew),
-            // the turn is not over while its driver says so
+            // The update is not finished while the driver marks it as in progress.
             (true, false) if in_turn && self.marks.at_work.is_some() && self.has_turned(is_anew) => P::Ready,
-            // pitstop takes its mark away when it has looked at the node once more
+            // pitstop removes its taint after the final check of the node.
             (true, false) if in_turn && self.marks.is_listed && self.is_serviced(is_anew) => P::Ready,
             (true, false) if in_turn => P::Done,
             _ => self.phase,
         }
     }
 
-    /// Ready and cordoned: before it was serviced, or after.
+    /// Returns the phase of a node that is Ready and cordoned, which is the case both before and after it is serviced.
     fn out_of_scheduling(&self, is_anew: bool) -> TurnPhase {
         use TurnPhase as P;
         let is_emptying = self.load.gone() > 0 || self.load.leaving > 0;
         match self.phase {
             P::Back | P::Ready | P::Failed => P::Ready,
             _ if is_anew && self.phase.is_in_turn() => P::Ready,
-            // a node whose API server or kubelet restarts is silent for a moment: nothing was done to it yet
+            // A restart of the API server or kubelet makes the node briefly unreachable. It has not been serviced yet.
             P::Away | P::Draining => P::Draining,
             _ if is_emptying => P::Draining,
             _ => P::Cordoned,
@@ -269,14 +293,15 @@ impl Track {
         is_anew || self.had_cordon
     }
 
-    /// Changed, or emptied: a turn may change nothing that the API shows. One that was put off still has its pods.
+    /// Returns whether the node has changed or was drained. An update may change nothing visible in the API, whereas a
+    /// postponed node still has its pods.
     fn is_serviced(&self, is_anew: bool) -> bool {
         let is_empty = self.load.is_known && self.load.left == 0;
         is_anew || self.phase == TurnPhase::Ready || (self.had_cordon && (self.has_drained || is_empty))
     }
 
-    /// Whether its last turn was none: it went down and came back the same, and neither a cordon nor a tool's mark says that
-    /// somebody meant it to.
+    /// Returns whether the node's last update was really a crash: only its boot ID changed, and it had neither a cordon
+    /// nor a tool's marker.
     pub(super) fn has_crashed(&self) -> bool {
         !self.had_cordon && self.changed == [IdentityChange::Boot] && self.marks.tool().is_none()
     }
@@ -325,8 +350,8 @@ impl Track {
         self.load.total = self.load.left;
     }
 
-    /// The node is Ready and schedulable after a turn, or after a moment of silence. Whether it is as the roll wants it is
-    /// judged when the target is known.
+    /// Handles a node that is Ready and schedulable again after an update or a flap. Whether it reached the target is
+    /// evaluated later.
     fn close(&mut self, at: Stamp, out: &mut Vec<TimelineEntry>) {
         let changed = self.turn.changes(&self.now);
         let is_silence = changed.is_empty() && !self.had_cordon;
@@ -347,7 +372,8 @@ impl Track {
         }
     }
 
-    /// Outside of a turn: what changes there was a turn that nobody saw coming.
+    /// Handles a node that is not being updated. Any change of identity is recorded as an update whose start was
+    /// missed.
     fn rest(&mut self, row: Option<&NodeRow>, now: Stamp, is_rolling: bool) {
         if row.is_some_and(NodeRow::is_ready) {
             if self.turn.is_anew(&self.now) {
@@ -364,6 +390,7 @@ impl Track {
         }
     }
 
+    /// Builds a timeline entry for this node.
     pub(super) fn line(&self, at: Stamp, event: Event, text: String) -> TimelineEntry {
         TimelineEntry { at, event, node: Some(self.name.clone()), text }
     }

@@ -1,4 +1,4 @@
-//! A roll in words: one line for a header, one for each node, one for the end.
+//! Formats one-line descriptions of a rolling update, its nodes and its outcome.
 
 use super::fold::FORGET;
 use super::phase::TurnPhase;
@@ -6,14 +6,15 @@ use super::{Aim, RollEnd, RollPace, RollStage, RollingUpdate, Track};
 use crate::text::count;
 use crate::time::{Stamp, brief};
 
-/// Hours and minutes of a stamp, UTC: `14:32`.
+/// Formats the time of day in UTC, such as `14:32`.
 pub fn hour(at: Stamp) -> String {
     let minutes = at.0.div_euclid(60_000).rem_euclid(1440);
     format!("{:02}:{:02}", minutes / 60, minutes % 60)
 }
 
 impl RollingUpdate {
-    /// `rolling 4/12, ends about 14:32`; nothing while none is under way, but for nodes that crashed.
+    /// Returns the header text, such as `rolling 4/12, ends about 14:32`. Without a running update, returns only a
+    /// notice about recent crashes, if any.
     pub fn headline(&self, now: Stamp) -> Option<String> {
         if !self.is_rolling() || !self.is_roll() {
             return self.crashes();
@@ -30,13 +31,13 @@ impl RollingUpdate {
         })
     }
 
-    /// `, ends about 14:32`, where that can be estimated.
+    /// Formats a suffix such as `, ends about 14:32`, or returns an empty string if there is no estimate.
     pub fn ends(&self, now: Stamp) -> String {
         self.estimate(now)
             .map_or_else(|_| String::new(), |estimate| format!(", ends about {}", hour(estimate.ends)))
     }
 
-    /// `2 nodes rebooted by themselves lately`; one is nobody's pattern.
+    /// Describes recent crashes if more than one node was affected.
     fn crashes(&self) -> Option<String> {
         let now = self.seen.unwrap_or_default();
         let is_late = |track: &&Track| track.done_at.is_some_and(|at| now.since(at) < FORGET);
@@ -45,7 +46,7 @@ impl RollingUpdate {
         (number > 1).then(|| format!("{} rebooted by themselves lately", count(number, "node")))
     }
 
-    /// `2 nodes were rebooted lately`.
+    /// Describes the recent updates, such as `2 nodes were rebooted lately`.
     pub fn lately(&self) -> String {
         let number = self.turned().count();
         let were = if number == 1 { "was" } else { "were" };
@@ -58,14 +59,14 @@ impl RollingUpdate {
         format!("{} {were} {what} lately", count(number, "node"))
     }
 
-    /// `control plane 3/3, workers 1/9`.
+    /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
     pub fn counted(&self) -> String {
         let words =
             self.counts().into_iter().map(|one| format!("{} {}/{}", one.role.word(), one.done, one.total));
         words.collect::<Vec<_>>().join(", ")
     }
 
-    /// When it ends, in words: `about 14:32, 15:10 if slow`, or why that is not forecast.
+    /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no estimate.
     pub fn end_words(&self, now: Stamp) -> String {
         if let RollStage::Ended { at, .. } = self.stage {
             return format!("{}: {}", hour(at), self.ending());
@@ -86,7 +87,7 @@ impl RollingUpdate {
         }
     }
 
-    /// How it ended: `complete: 12 of 12 nodes in 42m`.
+    /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m`.
     pub fn ending(&self) -> String {
         let RollStage::Ended { began, at, how } = self.stage else { return "it is not over".to_owned() };
         let (done, total) = self.progress();
@@ -117,6 +118,7 @@ impl RollingUpdate {
         }
     }
 
+    /// Describes the node versions while no update is running.
     pub fn idle_words(&self) -> String {
         let members = self.members();
         let nodes = count(members.len(), "node");
@@ -141,7 +143,7 @@ impl RollingUpdate {
         }
     }
 
-    /// What a node waits for, in one line; empty when there is nothing to say.
+    /// Describes what a node is waiting for or, once it is done, what changed. May be empty.
     pub fn waits_for(&self, track: &Track, now: Stamp) -> String {
         match track.phase {
             TurnPhase::Waiting => waiting(track),
@@ -200,13 +202,14 @@ impl RollingUpdate {
         format!("{for_long}{what}{usual}")
     }
 
-    /// `, usually 45s`.
+    /// Formats a suffix such as `, usually 45s`.
     fn usually(&self, track: &Track) -> String {
         let phase = if track.phase == TurnPhase::Failed { TurnPhase::Away } else { track.phase };
         self.usual(phase).map(|(median, _)| format!(", usually {}", brief(median))).unwrap_or_default()
     }
 }
 
+/// Describes how often the node lost readiness after returning.
 pub(super) fn restless(track: &Track) -> String {
     let is = if track.phase == TurnPhase::Ready { "Ready now, but " } else { "" };
     format!("{is}stopped being Ready {} since its return", times(track.lapses))
@@ -264,6 +267,7 @@ fn moving(track: &Track, now: Stamp) -> String {
     }
 }
 
+/// Formats a count as `once` or `N times`.
 pub(super) fn times(number: u32) -> String {
     if number == 1 { "once".to_owned() } else { format!("{number} times") }
 }

@@ -1,4 +1,4 @@
-//! What a run that is done has come to, in one line: whether its nodes are fit, and whether they take pods.
+//! Summarizes a completed run in one line, including whether its nodes are Ready and schedulable.
 
 use super::{Outcome, RunView, StepState, StepView};
 use crate::ids::NodeName;
@@ -7,9 +7,9 @@ use crate::plan::StepKind;
 use crate::roll::RollAction;
 use crate::text::count;
 
-/// Of a run that is done. `is_cordoned` = how a node is now; `None` = nobody has looked.
+/// Summarizes a completed run. `is_cordoned` returns a node's current cordon state, or `None` if it is unknown.
 pub fn result(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option<bool>) -> String {
-    // its last word says where it lies
+    // The last step's message contains the snapshot's location.
     if run.kind == Kind::Snapshot
         && let Some(StepState::Ended(Outcome::Done(words), _)) = run.steps.last().map(|view| &view.state)
     {
@@ -43,7 +43,7 @@ fn is_drain(run: &RunView) -> bool {
     run.kind == Kind::Drain || action == Some(&RollAction::DrainOnly)
 }
 
-/// What a run that is done leaves to be typed later: its nodes stay cordoned, as they were meant to.
+/// Returns the uncordon command to run later if the run intentionally leaves its nodes cordoned.
 pub fn later(run: &RunView) -> Option<String> {
     let nodes = serviced(run);
     let nodes: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
@@ -51,6 +51,7 @@ pub fn later(run: &RunView) -> Option<String> {
     is_cordon.then(|| format!("when you are done: {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
 }
 
+/// Summarizes a completed run from its own steps, without the current node state.
 pub fn told_result(run: &RunView) -> String {
     result(run, |node| is_uncordoned(run, node).then_some(false))
 }

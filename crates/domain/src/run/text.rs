@@ -1,4 +1,4 @@
-//! What a run tells, in words. The log pane, the command line and the report lay out the same lines.
+//! Formats run events as log entries, which the log pane, the CLI and the report share.
 
 use super::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, later, told_result};
 use crate::change::TemporaryChange;
@@ -17,14 +17,15 @@ use std::time::Duration;
 
 const NAMED: usize = 12;
 
+/// One entry of a run's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
     pub level: Level,
-    /// Index of the step that it is about; `None` = the whole run.
+    /// The index of the related step, or `None` if the entry concerns the whole run.
     pub step: Option<usize>,
     pub text: String,
     pub more: Vec<String>,
-    /// Only a full account needs it: what comes next tells it too.
+    /// Whether the entry belongs only in a full report because a later entry repeats it.
     pub is_detail: bool,
     /// For a step that succeeded or failed: the text without its outcome label, for views that show a symbol instead.
     pub unlabeled: Option<String>,
@@ -60,18 +61,19 @@ impl LogEntry {
         if is_loud { Self { level: Level::Warn, ..self } } else { self }
     }
 
+    /// Joins the text and the extra lines with semicolons.
     pub fn line(&self) -> String {
         std::iter::once(&self.text).chain(&self.more).map(String::as_str).collect::<Vec<_>>().join("; ")
     }
 }
 
-/// What an event says; `run` is the view with the event in it.
+/// Returns the log entries for `event`, which must already have been applied to `run`.
 pub fn tell(run: &RunView, event: &RunEvent) -> Vec<LogEntry> {
     match &event.change {
         RunChange::Probed { probes } => probes.iter().map(|probe| probe_words(Moment::End, probe)).collect(),
         RunChange::Measured { moment, probes } => {
             let told = probes.iter().map(|probe| probe_words(*moment, probe));
-            // why the run is held says it
+            // The `Held` event already reports these readings.
             let is_detail = matches!(moment, Moment::Spent | Moment::Recovered);
             told.map(|told| LogEntry { is_detail, ..told }).collect()
         }
@@ -143,7 +145,7 @@ fn one(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
     })
 }
 
-/// Whether a step of the run, or of the run of a node, has said at its end why the run is held.
+/// Returns whether the outcome of a step in the run, or in one of its node runs, already contains `reason`.
 fn is_known(run: &RunView, why: &str) -> bool {
     let cause = why.split_once(": ").map_or(why, |(_, cause)| cause);
     let nodes = run.roll.iter().flat_map(|roll| &roll.turns).filter_map(|turn| turn.child.as_deref());
@@ -159,7 +161,7 @@ fn is_known(run: &RunView, why: &str) -> bool {
     })
 }
 
-/// `reboot of cp-1, 16 steps`
+/// Formats the title of a run, such as `reboot of cp-1, 16 steps`.
 pub fn title(plan: &Plan) -> String {
     let nodes: Vec<&str> = plan.nodes.iter().map(NodeName::as_str).collect();
     let of = match &plan.resolve {
@@ -172,7 +174,7 @@ pub fn title(plan: &Plan) -> String {
     format!("{what}{of}, {}", count(plan.steps.len(), "step"))
 }
 
-/// What a run does: `reboot`, `upgrade to v1.36.3`.
+/// Returns the name of the operation, such as `reboot` or `upgrade to v1.36.3`.
 pub fn doing(kind: Kind, action: Option<&RollAction>) -> String {
     match action {
         Some(RollAction::Upgrade(upgrade)) => format!("upgrade to {}", upgrade.to),
@@ -180,7 +182,7 @@ pub fn doing(kind: Kind, action: Option<&RollAction>) -> String {
     }
 }
 
-/// A step's name; a turn has its node's.
+/// Returns a step's display name. The step of a node run is named after its node.
 pub fn name(step: &Step) -> String {
     match &step.node {
         Some(node) if step.kind == StepKind::Turn => node.to_string(),
@@ -210,11 +212,12 @@ fn gate_words(step: usize, gate: &Gate) -> LogEntry {
     let is_closed = !gate.verdict.is_open();
     let offenders = gate.offenders.iter().filter(|_| is_closed).map(|one| one.line(gate.at)).collect();
     let told = LogEntry::at(step, text).with(offenders).loud(is_closed);
-    // the end of the step says the same of what it has found
+    // The step's outcome repeats these findings.
     let is_detail = is_closed && (gate.name.group() == GateGroup::Finding || gate.may_just_start());
     if is_detail { told.detail() } else { told }
 }
 
+/// Describes a step's outcome in one line.
 pub fn outcome(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done(words) => format!("done: {words}"),
@@ -246,6 +249,7 @@ fn ended(step: usize, how: &Outcome, took_ms: u64) -> LogEntry {
     LogEntry { unlabeled: Some(text), ..entry.with(causes.chain(hint).collect()) }
 }
 
+/// Describes a command in the past tense, to follow the user's name.
 pub fn decision(order: &RunCommand) -> String {
     match order {
         RunCommand::Confirm(_) => "confirmed".to_owned(),
@@ -280,7 +284,7 @@ fn speaks_for_itself(order: &RunCommand) -> bool {
 }
 
 fn borrowed_words(borrowed: &[TemporaryChange]) -> LogEntry {
-    // the marks of a roll go one by one: the report and the list of runs tell of the ones that are left
+    // A roll removes its node taints one at a time. The report and the run list show any that remain.
     let told = borrowed.iter().filter(|one| !matches!(one, TemporaryChange::NodesMarked { .. }));
     let words: Vec<String> = told.map(TemporaryChange::words).collect();
     match words.as_slice() {
@@ -290,7 +294,7 @@ fn borrowed_words(borrowed: &[TemporaryChange]) -> LogEntry {
     }
 }
 
-/// What the run was not made for is a warning.
+/// Formats the before-and-after comparison. Unexpected differences are logged as a warning.
 fn compared(differences: &[LeftDifference]) -> LogEntry {
     let (expected, others): (Vec<&LeftDifference>, Vec<&LeftDifference>) =
         differences.iter().filter(|one| !one.is_same()).partition(|one| one.is_expected);
@@ -304,7 +308,7 @@ fn compared(differences: &[LeftDifference]) -> LogEntry {
     }
 }
 
-/// What a probe said at a moment; for a baseline its figures.
+/// Describes a probe reading, or its statistics if it is the baseline.
 pub fn probe(moment: Moment, reading: &ProbeReading) -> String {
     match (moment, &reading.baseline) {
         (Moment::Baseline, Some(digest)) => {
@@ -319,7 +323,7 @@ fn probe_words(moment: Moment, reading: &ProbeReading) -> LogEntry {
     LogEntry::info(probe(moment, reading)).loud(is_worse)
 }
 
-/// The checklist: one by one after the maintenance.
+/// Formats the component checklist, listing the components that have degraded.
 fn counted(step: usize, components: &[ExpectedComponent]) -> LogEntry {
     let worse = worse(components);
     if worse.is_empty() {

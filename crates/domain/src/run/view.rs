@@ -1,4 +1,4 @@
-//! What the events of a run add up to.
+//! The state of a run, built by applying its events in order.
 
 use super::{Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, Watched};
 use crate::change::{Change, PatchHistory, PatchState, RecordedChanges, TemporaryChange};
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The execution state of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepState {
@@ -26,16 +27,18 @@ pub enum StepState {
 }
 
 impl StepState {
+    /// Returns whether the step succeeded, with or without a warning.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Ended(Outcome::Done(_) | Outcome::Warned(_), _))
     }
 
-    /// Whether nothing of it remains: it is done, or was left out.
+    /// Returns whether the step succeeded or was skipped.
     pub fn has_passed(&self) -> bool {
         self.is_done() || matches!(self, Self::Ended(Outcome::Skipped(_), _))
     }
 }
 
+/// A planned step and its execution state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepView {
     pub step: Step,
@@ -44,13 +47,14 @@ pub struct StepView {
     pub progress: Option<Progress>,
     pub gates: Vec<Gate>,
     pub is_undo: bool,
+    /// Whether the step's irreversible request may have been sent.
     #[serde(default)]
     pub asked: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deleted: BTreeSet<PodKey>,
 }
 
-/// A run as its events add up.
+/// The state of a run, built from its events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunView {
     pub op: OpId,
@@ -62,10 +66,12 @@ pub struct RunView {
     pub started: Stamp,
     pub ended: Option<Stamp>,
     pub steps: Vec<StepView>,
+    /// Descriptions of the changes that the run left in place.
     pub left: Vec<String>,
+    /// The change behind each entry of `left`, if known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open: Vec<Option<Change>>,
-    /// Why it does not go on by itself, until its next step begins.
+    /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     #[serde(default)]
     pub held: Option<String>,
     #[serde(default)]
@@ -73,7 +79,7 @@ pub struct RunView {
     #[serde(default)]
     #[serde(rename = "debts")]
     pub borrowed: Vec<TemporaryChange>,
-    /// `None` = stored by an earlier version; see [`changes`](Self::changes).
+    /// The recorded changes, or `None` if an older version stored the run. Use `changes` to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recorded: Option<RecordedChanges>,
     /// The executions of the patch command; `None` if none was requested.
@@ -85,6 +91,7 @@ pub struct RunView {
     pub resolve: Option<Resolution>,
     #[serde(default)]
     pub drain: DrainOptions,
+    /// The roll that this run belongs to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<RunId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,11 +101,13 @@ pub struct RunView {
 }
 
 impl RunView {
+    /// Returns the run's node if it has exactly one.
     pub fn only_node(&self) -> Option<&NodeName> {
         if let [node] = &self.nodes[..] { Some(node) } else { None }
     }
 
-    /// The view of a run whose first event is `Planned`, or `Resumed` with the view so far; `None` for any other event.
+    /// Creates a view from a `Planned` event or from a `Resumed` event that carries a view. Returns `None` for any
+    /// other event.
     pub fn begin(event: &RunEvent) -> Option<Self> {
         if let RunChange::Resumed { view: Some(view), .. } = &event.change {
             let mut view = Self { op: event.op, ..(**view).clone() };
@@ -133,12 +142,12 @@ impl RunView {
         })
     }
 
-    /// What it has changed and not put back.
+    /// Returns the changes that the run has made and not undone.
     pub fn changes(&self) -> RecordedChanges {
         self.recorded.clone().unwrap_or_else(|| RecordedChanges::of_steps(&self.steps))
     }
 
-    /// A step announces a change, or has made it.
+    /// Records that a step is about to make `change` or, if `is_made` is set, has made it.
     pub fn record(&mut self, step: usize, change: &Change, is_made: bool) {
         if let Some(view) = self.steps.get(step).filter(|view| view.step.kind == StepKind::Patch) {
             let state = match (is_made, view.asked) {
@@ -178,8 +187,8 @@ impl RunView {
         self.patch_state().is_some_and(PatchState::is_in_flight)
     }
 
-    /// What was under way when its process ended is open again. Parts of an abort that did not end are planned anew, so that
-    /// they are over here.
+    /// Resets the steps that were running when the previous process ended. Unfinished undo steps are marked as skipped
+    /// because they will be planned again.
     fn reopen(&mut self) {
         self.state = RunState::Running;
         self.automatic = false;
@@ -212,6 +221,7 @@ impl RunView {
         }
     }
 
+    /// Updates the view with an event.
     pub fn apply(&mut self, event: &RunEvent) {
         if let Some(roll) = &mut self.roll {
             roll.apply(event);
@@ -223,7 +233,7 @@ impl RunView {
             | RunChange::TurnBegan { .. }
             | RunChange::Child { .. }
             | RunChange::Paced { .. } => {}
-            // a node that was put off begins anew
+            // A postponed node starts over.
             RunChange::Queued { postponed, .. } => {
                 if let Some(step) = postponed {
                     self.at(*step, |view| view.state = StepState::Pending);
@@ -292,8 +302,8 @@ impl RunView {
         }
     }
 
-    /// The step that is under way; else the first that did not end well (it waits for a confirmation, or failed).
-    /// While an abort puts things back, only its steps count.
+    /// Returns the index of the running step, or else of the first step that is neither done nor skipped. During an
+    /// abort, only undo steps are considered.
     pub fn current(&self) -> Option<usize> {
         if let Some(step) = self.roll.as_ref().and_then(|roll| roll.current(self)) {
             return Some(step);
@@ -306,14 +316,14 @@ impl RunView {
             .or_else(|| self.steps.iter().position(|view| view.is_undo == is_undoing && is_open(view)))
     }
 
-    /// Its id, and those of the runs of its nodes: what they change in the cluster bears these names.
+    /// Returns the IDs of this run and its node runs, which label their changes in the cluster.
     pub fn runs(&self) -> Vec<RunId> {
         let turns = self.roll.iter().flat_map(|roll| &roll.turns).filter_map(|turn| turn.run.clone());
         std::iter::once(self.id.clone()).chain(turns).collect()
     }
 
-    /// The run whose gates keep it from going on, and the step that reads them: in a roll also that of a node whose run is not
-    /// stuck yet, but waits for them to pass.
+    /// Returns the run and step whose failed checks block progress. In a roll, this can be a node run that is still
+    /// waiting for its checks and is not stuck yet.
     pub fn at_gates(&self) -> (&Self, Option<usize>) {
         let has_closed = |run: &&Self| {
             let step = run.current().and_then(|at| run.steps.get(at));
@@ -327,7 +337,7 @@ impl RunView {
         }
     }
 
-    /// The run that a decision is about, and its step: that of the node that is stuck, in a roll; else this run itself.
+    /// Returns the run and step that a decision applies to: the stuck node run in a roll, otherwise this run.
     pub fn at_stake(&self) -> (&Self, Option<usize>) {
         let current = self.current();
         let turn = self.roll.as_ref().zip(current).and_then(|(roll, step)| roll.turn(step));
@@ -337,8 +347,8 @@ impl RunView {
         }
     }
 
-    /// What is not passed at the present step, or was found by the last one that ended with a warning when the run stopped over
-    /// that: index, and gates.
+    /// Returns the index and failed checks of the current step or, if the run stopped before starting it, of the last
+    /// step that ended with a warning.
     pub fn findings(&self) -> Option<(usize, Vec<&Gate>)> {
         let current = self.current()?;
         let closed = |at: usize| -> Vec<&Gate> {
@@ -354,23 +364,25 @@ impl RunView {
             .find(|(_, gates)| !gates.is_empty())
     }
 
-    /// What it does: `reboot`, `upgrade to v1.36.3`.
+    /// Returns the name of the operation, such as `reboot` or `upgrade to v1.36.3`.
     pub fn doing(&self) -> String {
         super::text::doing(self.kind, self.roll.as_ref().map(|roll| &roll.options.action))
     }
 
+    /// Returns the changes that the run left in place, with their descriptions.
     pub fn left(&self) -> Vec<LeftChange> {
         let open = self.open.iter().cloned().chain(std::iter::repeat(None));
         let stored = self.left.iter().cloned().zip(open).map(|(words, change)| LeftChange { words, change });
         crate::undo::defrag::refresh(self, stored.collect())
     }
 
+    /// Returns whether a step of this kind has succeeded.
     pub fn has_done(&self, kind: StepKind) -> bool {
         self.steps.iter().any(|view| view.step.kind == kind && view.state.is_done())
     }
 }
 
-/// A run of `cp-1` of which only the steps are known, for tests.
+/// Builds a test run on `cp-1` with the given steps.
 #[cfg(test)]
 pub(crate) fn sample(kind: Kind, steps: Vec<StepView>) -> RunView {
     let known = serde_json::json!({

@@ -1,14 +1,16 @@
-//! What is watched beside the steps of a run: probes, and the checklist of components.
+//! The probe readings and component checklist collected during a run.
 
 use super::RunChange;
 use crate::checklist::ExpectedComponent;
 use crate::probe::{self, Moment, ProbeReading, ProbeShown};
 use serde::{Deserialize, Serialize};
 
+/// The latest probe readings and component counts of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watched {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub probes: Vec<ProbeShown>,
+    /// The final readings, which cover the whole run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended: Vec<ProbeReading>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -16,7 +18,7 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// Adds one event; others than those of probes and components say nothing here.
+    /// Applies a probe or checklist event. Other events are ignored.
     pub(super) fn apply(&mut self, change: &RunChange) {
         match change {
             RunChange::Probed { probes } => {

@@ -1,11 +1,12 @@
-//! Selectors as people type them (`app=web,tier!=db,zone in (a,b),!legacy`), with the grammar of apimachinery's `labels.Parse`.
+//! Parses selectors such as `app=web,tier!=db,zone in (a,b),!legacy`, following the grammar of apimachinery's
+//! `labels.Parse`.
 //!
-//! Keys and values are held against the rules of labels. No label can have a value that breaks them, so a condition with
-//! such a value would be true of every object as soon as it is negated: `pool!='gpu'` would take the gpu nodes too.
+//! Keys and values are validated against the label syntax. No label can have an invalid value, so a negated requirement
+//! with one would match every object. For example, `pool!='gpu'` would select the gpu nodes too.
 
 use super::{Requirement, Selector, SelectorOperator};
 
-/// Reads a selector. An empty one matches everything.
+/// Parses a selector. An empty string matches everything. Returns a message for the user if the syntax is invalid.
 pub fn parse(text: &str) -> Result<Selector, String> {
     let mut tokens = SelectorTokens { words: split(text), at: 0 };
     let mut selector = Selector::default();
@@ -22,7 +23,7 @@ pub fn parse(text: &str) -> Result<Selector, String> {
     }
 }
 
-/// Signs and words; `""` is the end.
+/// A cursor over the tokens of a selector. It yields `""` at the end of the input.
 struct SelectorTokens<'a> {
     words: Vec<&'a str>,
     at: usize,
@@ -100,7 +101,7 @@ fn requirement(tokens: &mut SelectorTokens) -> Result<Requirement, String> {
     Ok(need(operator, values))
 }
 
-/// One value; none is the empty one.
+/// Parses one value. A missing value is the empty string.
 fn value(tokens: &mut SelectorTokens) -> Result<String, String> {
     if matches!(tokens.peek(), "" | ",") {
         return Ok(String::new());
@@ -121,7 +122,7 @@ fn number(tokens: &mut SelectorTokens) -> Result<String, String> {
     }
 }
 
-/// `(a, b)`; where nothing stands, the empty value is meant.
+/// Parses a set such as `(a, b)`. A missing element is the empty string.
 fn set(tokens: &mut SelectorTokens) -> Result<Vec<String>, String> {
     if tokens.next() != "(" {
         return Err("the values after in and notin stand in parentheses: zone in (a,b)".to_owned());
@@ -143,7 +144,7 @@ fn set(tokens: &mut SelectorTokens) -> Result<Vec<String>, String> {
     }
 }
 
-/// At most 63 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends.
+/// Returns whether `text` has at most 63 letters, digits, `-`, `_` and `.`, and starts and ends with a letter or digit.
 fn is_name(text: &str) -> bool {
     let is_end = |letter: Option<char>| letter.is_some_and(|letter| letter.is_ascii_alphanumeric());
     text.len() <= 63

@@ -1,11 +1,11 @@
-//! What a replacement has done that cannot be put back: a member that was removed, a Node object that was deleted.
+//! Describes the irreversible steps of a node replacement: removing the etcd member and deleting the Node object.
 
 use super::{NodeTrace, may_have_acted};
 use crate::plan::StepKind;
 
-/// How far a replacement is, in words; `None` = nothing of the node is gone, or the new one has joined.
+/// Describes a partial replacement, or returns `None` if nothing was removed or the new node has joined.
 pub(super) fn half_way(trace: &NodeTrace<'_>) -> Option<String> {
-    // a step that failed before it asked for anything has changed nothing
+    // A step that failed before sending its request changed nothing.
     let said = |kind: StepKind, done: &str, unsure: &str| {
         let mut steps = trace.steps(kind).filter(|view| may_have_acted(view));
         let step = steps.find(|view| view.asked || view.state.is_done())?;
@@ -25,7 +25,7 @@ pub(super) fn half_way(trace: &NodeTrace<'_>) -> Option<String> {
     Some(format!("{}: {}", trace.node, words.join(", ")))
 }
 
-/// The same with what can be done about it. `is_over` = the run ends with it, and is not gone on with.
+/// Describes a partial replacement and how to finish it. `is_final` is true if the run will not be resumed.
 pub(super) fn stays(trace: &NodeTrace<'_>, is_over: bool) -> Option<String> {
     let words = half_way(trace)?;
     let rest = if trace.steps(StepKind::Provision).any(may_have_acted) {

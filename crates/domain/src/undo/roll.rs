@@ -1,4 +1,4 @@
-//! What an abort of a roll puts back: first what the runs of its nodes left, then what it cordoned on purpose.
+//! Plans the undo of a roll: first the leftovers of its node runs, then the cordons of a drain-only roll.
 
 use super::{LeftChange, NodeTrace, Undo, has_ended_well, uncordon, undo};
 use crate::change::Change;
@@ -7,7 +7,7 @@ use crate::roll::{RollAction, RollView, TurnView};
 use crate::run::{RunState, RunView};
 use std::time::Duration;
 
-/// The run of a node that is not over as it should be.
+/// Returns the node's run unless it has ended as done or aborted.
 pub(super) fn open_child(turn: &TurnView) -> Option<&RunView> {
     let child = turn.child.as_deref()?;
     let is_settled = child.ended.is_some() && matches!(child.state, RunState::Done | RunState::Aborted);
@@ -28,6 +28,7 @@ fn drained<'v>(roll: &'v RollView, view: &'v RunView) -> impl Iterator<Item = &'
     })
 }
 
+/// Adds the undo steps and irreversible changes of a roll's node runs to `plan`.
 pub(super) fn turns(roll: &RollView, view: &RunView, plan: &mut Undo) {
     for turn in &roll.turns {
         let Some(child) = open_child(turn) else { continue };
@@ -74,7 +75,7 @@ pub(super) fn turns(roll: &RollView, view: &RunView, plan: &mut Undo) {
     }
 }
 
-/// Nodes that have the new version in part: nothing takes that back.
+/// Describes the nodes that are partially upgraded, which cannot be undone.
 fn half_upgraded(roll: &RollView) -> Vec<String> {
     let RollAction::Upgrade(upgrade) = &roll.options.action else { return Vec::new() };
     let words = |turn: &TurnView| {
@@ -90,6 +91,7 @@ fn half_upgraded(roll: &RollView) -> Vec<String> {
     roll.turns.iter().filter_map(words).collect()
 }
 
+/// Returns the leftovers of a roll's node runs.
 pub(super) fn left(roll: &RollView, view: &RunView, end: RunState) -> Vec<LeftChange> {
     let mut left = Vec::new();
     for turn in &roll.turns {

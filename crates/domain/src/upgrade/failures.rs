@@ -1,15 +1,17 @@
-//! What it means when kubeadm or a package manager fails: how the node is left, and what is safe to do.
+//! Maps kubeadm and package manager errors to their cause, the resulting node state and a safe next step.
 //!
-//! Repeating `kubeadm upgrade` is safe at every point: parts that are equal are passed over. Nothing is downgraded.
+//! Repeating `kubeadm upgrade` is safe at any point because it skips components that are already upgraded. Nothing is
+//! ever downgraded.
 
-/// What one of its errors says (`+` = also, `|` = or), what went wrong, how the node is left, what to do.
+/// An error pattern (`+` means and, `|` means or), the cause, the resulting node state and the next step.
 type KnownFailure = (&'static str, &'static str, &'static str, &'static str);
 
 const UNTOUCHED: &str = "still runs the old version";
 const ROLLED_BACK: &str = "runs the old manifests again; if its etcd was already new, that stays";
 const AGAIN: &str = "fix that, then retry";
 
-/// The first that fits counts: what went wrong before the phases of kubeadm, and causes before what follows from them.
+/// The first match wins, so specific errors precede kubeadm's generic phase errors, and causes precede their
+/// consequences.
 const KNOWN: &[KnownFailure] = &[
     (
         "backup of etcd database is stored here",
@@ -107,7 +109,7 @@ const KNOWN: &[KnownFailure] = &[
         UNTOUCHED,
         "make room on the disk of the host (df -h), then retry",
     ),
-    // without its list a repository offers nothing
+    // A repository whose index is unavailable offers no versions, so check for this first.
     (
         "EXPKEYSIG|NO_PUBKEY",
         "the repository's key has expired, or is missing",
@@ -128,9 +130,10 @@ const KNOWN: &[KnownFailure] = &[
     ),
 ];
 
-/// Words of lines that speak of errors and are none.
+/// Substrings of lines that mention errors without being one.
 const NOISE: [&str; 4] = ["[WARNING", "stack trace", "Some fatal errors occurred", "non-fatal"];
 
+/// Returns the lines of command output that report an error.
 pub fn errors(lines: &[String]) -> Vec<&str> {
     let words = [
         "error",
@@ -149,7 +152,8 @@ pub fn errors(lines: &[String]) -> Vec<&str> {
     lines.iter().map(String::as_str).filter(is_error).collect()
 }
 
-/// What went wrong, how the node is left, and what to do, by the lines of what failed; `None` = it said nothing that is known.
+/// Returns the cause, the resulting node state and the next step for a failed command's output, or `None` if no known
+/// error matches.
 pub fn page(lines: &[String]) -> Option<(&'static str, &'static str, &'static str)> {
     let errors = errors(lines);
     let says =
@@ -187,7 +191,7 @@ mod tests {
         );
     }
 
-    /// What every `kubeadm upgrade` says before it fails is no cause.
+    /// The routine output of `kubeadm upgrade` must not be taken as the cause.
     #[test]
     fn only_errors_tell_what_went_wrong() {
         let of = |last: &[&str]| {

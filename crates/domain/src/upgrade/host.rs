@@ -1,24 +1,26 @@
-//! What a host says of its packages, and the commands that bring it to a version.
+//! Parses a host's package state and builds the commands that upgrade it.
 //!
-//! Sources: <https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/kubeadm-upgrade/> and `change-package-repository` beside it;
-//! the manuals of apt-get, dnf, yum and zypper.
+//! Based on <https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/kubeadm-upgrade/>, its sibling page
+//! `change-package-repository`, and the manuals of apt-get, dnf, yum and zypper.
 
 use crate::shell;
 use crate::text::bytes;
 use crate::version::Version;
 
+/// A supported package manager.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Manager {
     #[default]
     Apt,
-    /// Fedora from 41 on.
+    /// Used by Fedora 41 and later.
     Dnf5,
-    /// Red Hat's family from 8 on.
+    /// Used by the Red Hat family from version 8.
     Dnf,
     Yum,
     Zypper,
 }
 
+/// The executable of each package manager, in detection order.
 pub const PROGRAMS: [(&str, Manager); 5] = [
     ("/usr/bin/apt-get", Manager::Apt),
     ("/usr/bin/dnf5", Manager::Dnf5),
@@ -28,61 +30,66 @@ pub const PROGRAMS: [(&str, Manager); 5] = [
 ];
 const PACKAGES: [&str; 3] = ["kubeadm", "kubelet", "kubectl"];
 const BESIDE: [&str; 2] = ["kubernetes-cni", "cri-tools"];
-/// From this minor on a kubelet does not run on a host with cgroup v1.
+/// The first minor version whose kubelet does not start on a cgroup v1 host.
 const CGROUP_2: u32 = 35;
-/// In KiB, for packages and manifests; kubeadm copies etcd's data beside them at every run.
+/// The free space in KiB needed for packages and manifests. kubeadm also copies etcd's data there on every run.
 const LEAST_FREE: u64 = 1 << 20;
 const ANY_REPOSITORY: &str = "--setopt=*.skip_if_unavailable=1";
 
+/// An installed Kubernetes package.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Package {
-    /// `kubeadm`
+    /// The package name, such as `kubeadm`.
     pub name: String,
     pub version: Version,
 }
 
-/// A file that names the repository of a minor.
+/// A repository file that points to the packages of one minor version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepositoryFile {
     pub file: String,
     pub minor: u32,
 }
 
+/// A named command to run on a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
     pub name: &'static str,
     pub argv: Vec<String>,
-    /// Exit codes other than 0 that say that it took place.
+    /// Exit codes other than 0 that also indicate success.
     pub also_good: &'static [i32],
 }
 
 impl Task {
-    /// One that ends with 0.
+    /// Creates a task that succeeds only with exit code 0.
     pub fn new<T: ToString>(name: &'static str, argv: impl IntoIterator<Item = T>) -> Self {
         Self { name, argv: argv.into_iter().map(|word| word.to_string()).collect(), also_good: &[] }
     }
 }
 
-/// The software of a host, as far as an upgrade needs it.
+/// The state of a host that is relevant to an upgrade.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Software {
     pub manager: Manager,
     pub packages: Vec<Package>,
+    /// The names of the packages that are on hold.
     pub held: Vec<String>,
     pub sources: Vec<RepositoryFile>,
-    /// Free space where kubeadm keeps its copies, in KiB; `None` = not known.
+    /// The free space in KiB in kubeadm's backup directory, or `None` if unknown.
     pub free: Option<u64>,
-    /// What etcd's data takes, in KiB; `None` = there is none here.
+    /// The size of etcd's data in KiB, or `None` if the host has none.
     pub etcd: Option<u64>,
+    /// The CRI socket to pass to kubeadm, if any.
     pub socket: Option<String>,
-    /// The kind of file system under `/sys/fs/cgroup`.
+    /// The file system type of `/sys/fs/cgroup`.
     pub cgroup: String,
-    /// Files with a flag that a kubelet does not know any more.
+    /// The files that contain a flag that newer kubelets reject.
     pub old_flags: Vec<String>,
 }
 
 impl Manager {
-    /// The host's own of the programs that are there: others may be there too (`zypper-aptitude` brings an `apt-get`).
+    /// Picks the host's native package manager from the `found` executables. There can be several; for example,
+    /// `zypper-aptitude` installs an `apt-get`.
     pub fn of(found: &str, os_release: &str) -> Option<Self> {
         let is_there = |(path, _): &&(&str, Self)| found.lines().any(|line| line.trim() == *path);
         let all: Vec<Self> = PROGRAMS.iter().filter(is_there).map(|(_, manager)| *manager).collect();
@@ -90,7 +97,7 @@ impl Manager {
         all.iter().find(|manager| is_suse && **manager == Self::Zypper).or(all.first()).copied()
     }
 
-    /// Asks for the installed packages, a line each: name, version, state.
+    /// Returns the command that prints the name, version and state of each relevant package.
     pub fn query(self) -> Vec<&'static str> {
         let head: &[&str] = match self {
             Self::Apt => &["dpkg-query", "-W", "-f", r"${Package} ${Version} ${db:Status-Abbrev}\n"],
@@ -99,7 +106,7 @@ impl Manager {
         [head, &PACKAGES, &BESIDE].concat()
     }
 
-    /// Reads that answer: the packages, and the names of those that are held back. What is not installed is left out.
+    /// Parses the output of `query_command` into the installed packages and the names of those on hold.
     pub fn read(text: &str) -> (Vec<Package>, Vec<String>) {
         let lines = text.lines().filter_map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -114,7 +121,8 @@ impl Manager {
         (lines.filter_map(package).collect(), held.map(|(name, ..)| name.to_owned()).collect())
     }
 
-    /// Only the repository of Kubernetes where it has a file of its own.
+    /// Returns the task that refreshes the package index. With apt, only the Kubernetes repository is refreshed if it
+    /// is defined in a single file.
     fn refresh(self, sources: &[RepositoryFile]) -> Option<Task> {
         match self {
             Self::Apt => {
@@ -133,11 +141,11 @@ impl Manager {
                 }
                 Some(Task::new("refresh", update))
             }
-            // these refresh as they install
+            // dnf refreshes as part of the installation.
             Self::Dnf5 | Self::Dnf => None,
             Self::Yum => Some(Task::new("refresh", ["yum", "clean", "expire-cache"])),
             Self::Zypper => Some(Task {
-                // some were passed over: the installation tells whether that matters
+                // Some repositories were skipped. The installation fails if that matters.
                 also_good: &[4, 106],
                 ..Task::new("refresh", ["zypper", "--non-interactive", "--gpg-auto-import-keys", "refresh"])
             }),
@@ -171,18 +179,21 @@ impl Manager {
         };
         let packages = packages.iter().map(|package| format!("{package}{between}{}{after}", to.bare()));
         let argv = head.iter().map(|word| (*word).to_owned()).chain(packages);
-        // installed, and: a reboot is due, zypper itself is new, a repository was passed over, a package's script failed
+        // These zypper codes mean installed, but: a reboot is needed, zypper was updated, a repository was skipped, or
+        // a package script failed.
         let also_good: &[i32] = if self == Self::Zypper { &[102, 103, 106, 107] } else { &[] };
         Task { also_good, ..Task::new(name, argv) }
     }
 }
 
 impl Software {
+    /// Returns the installed version of the package `name`.
     pub fn version(&self, name: &str) -> Option<Version> {
         self.packages.iter().find(|package| package.name == name).map(|package| package.version)
     }
 
-    /// kubeadm of a version, from the repository of its minor. A newer patch of the same minor does the same work.
+    /// Returns the tasks that switch to the target's repository and install kubeadm. There are none if the same or a
+    /// newer patch is installed.
     pub fn fetch(&self, to: Version) -> Vec<Task> {
         if self.version("kubeadm").is_some_and(|has| has.minor == to.minor && has >= to) {
             return Vec::new();
@@ -192,7 +203,7 @@ impl Software {
         files.dedup();
         let mut tasks = Vec::new();
         if !files.is_empty() {
-            // the address may be a mirror's: only the minor in it changes, and not that of a container runtime beside it
+            // The URL may point to a mirror, so change only the minor version. Leave CRI-O repositories alone.
             let change = format!(r"/cri-o/! s#/v1\.[0-9]+/(deb|rpm)#/v1.{}/\1#g", to.minor);
             tasks.push(Task::new("repository", [&["sed", "-E", "-i", &change], &files[..]].concat()));
         }
@@ -201,7 +212,7 @@ impl Software {
         tasks
     }
 
-    /// The kubelet of a version, started anew; kubectl comes along where it is installed.
+    /// Returns the tasks that upgrade and restart the kubelet. They also upgrade kubectl if it is installed.
     pub fn kubelet(&self, to: Version) -> Vec<Task> {
         let is_old = |name: &&str| self.version(name).is_some_and(|has| has < to);
         let names: Vec<&str> = ["kubelet", "kubectl"].into_iter().filter(is_old).collect();
@@ -223,7 +234,8 @@ impl Software {
         Task { argv: vec!["sh".to_owned(), "-c".to_owned(), line], ..task }
     }
 
-    /// What keeps this host from an upgrade, in words. Kubelets may be told to run with cgroup v1 (`failCgroupV1: false`).
+    /// Returns the reasons why the host cannot be upgraded. `allows_cgroup_v1` reflects the kubelet setting
+    /// `failCgroupV1: false`.
     pub fn obstacles(&self, to: Version, may_cgroup_1: bool) -> Vec<String> {
         let mut obstacles = Vec::new();
         for name in ["kubeadm", "kubelet"] {
@@ -231,7 +243,7 @@ impl Software {
                 obstacles.push(format!("{name} does not come from a package: upgrade that host by hand"));
             }
         }
-        // an older package is not put in the place of a newer one; kubeadm's newer patch does the same work
+        // Packages are never downgraded, but a newer kubeadm patch works just as well.
         let is_newer =
             |one: &&Package| one.version > to && !(one.name == "kubeadm" && one.version.minor == to.minor);
         obstacles.extend(self.packages.iter().filter(is_newer).map(|one| {
@@ -243,7 +255,7 @@ impl Software {
                  while (failCgroupV1: false in ConfigMap kube-system/kubelet-config)"
             ));
         }
-        // the copies of earlier runs stay
+        // The backups of earlier runs are not deleted.
         let needed = LEAST_FREE.max(2 * self.etcd.unwrap_or_default());
         if let Some(free) = self.free.filter(|free| *free < needed) {
             obstacles.push(format!(

@@ -1,4 +1,4 @@
-//! Upgrades: which component has which version, what it will have, and by which rules that may be.
+//! Plans kubeadm upgrades: the current and target version of each component, and the rules that must hold.
 
 mod downgrade;
 mod failures;
@@ -23,9 +23,11 @@ use super::version::Version;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The target of an upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
     pub to: Version,
+    /// Whether each node is also rebooted.
     pub reboots: bool,
 }
 
@@ -35,59 +37,63 @@ impl fmt::Display for Upgrade {
     }
 }
 
-/// A part of the cluster and its version.
+/// A cluster component and its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Component {
-    /// As Kubernetes calls it: `kube-apiserver`, `kubelet`, `etcd`.
+    /// The component's Kubernetes name, such as `kube-apiserver`, `kubelet` or `etcd`.
     pub name: String,
-    /// Where it runs; `None` = on every node alike (`kube-proxy`, `coredns`).
+    /// The node that it runs on, or `None` for cluster-wide components such as `kube-proxy` and `coredns`.
     pub node: Option<NodeName>,
     pub version: String,
     pub is_running: bool,
 }
 
 impl Component {
+    /// Parses the version, or returns `None` if it is not a Kubernetes 1.x version.
     pub fn kubernetes(&self) -> Option<Version> {
         Version::read(&self.version)
     }
 }
 
-/// A member of etcd before its upgrade.
+/// The state of an etcd member before the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdMember {
     pub name: String,
     pub version: String,
-    /// What its database says of the members that is not so; an error = why it was not read.
+    /// The differences between the member list in its database and the actual members, or the reason why the database
+    /// was not read.
     pub untrue: Result<Vec<String>, String>,
 }
 
-/// What is known before an upgrade begins.
+/// The cluster state that the upgrade checks evaluate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Versions {
     pub components: Vec<Component>,
-    /// The version that kubeadm keeps for the cluster; `None` = it does not manage it.
+    /// The cluster version in kubeadm's configuration, or `None` if kubeadm does not manage the cluster.
     pub configured: Option<String>,
     pub etcd: Vec<EtcdMember>,
-    /// Webhooks that ask only for the exact versions of resources that they name.
+    /// The webhooks that use `matchPolicy: Exact`.
     pub exact_webhooks: Vec<String>,
-    /// API versions that are deprecated and were asked for, and how many API servers could not be asked; `None` = none could.
+    /// The deprecated API versions that clients requested, and the number of API servers that could not be queried.
+    /// `None` if no server could be queried.
     pub deprecated: Option<(Vec<AskedApi>, usize)>,
     /// The etcd and CoreDNS images that the upgrade would deploy; empty if the installed kubeadm cannot list them.
     pub images: Vec<Image>,
 }
 
-/// What kubeadm keeps for the cluster.
+/// The relevant parts of kubeadm's `ClusterConfiguration`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Configuration {
     pub version: String,
-    /// The registry of its images, where it is not the usual one.
+    /// The image registry, or `None` for the default.
     pub registry: Option<String>,
-    /// Single images have a registry or a tag of their own, which only kubeadm's whole configuration tells.
+    /// Whether individual images override the registry or tag, so that only kubeadm can resolve them from the full
+    /// configuration.
     pub has_own_images: bool,
 }
 
 impl Configuration {
-    /// Reads a `ClusterConfiguration`, of which whole lines are enough; `None` = it names no version.
+    /// Parses a `ClusterConfiguration` line by line. Returns `None` if it has no `kubernetesVersion`.
     pub fn read(text: &str) -> Option<Self> {
         let value = |key: &str| {
             let found = text.lines().find_map(|line| line.strip_prefix(key))?;
@@ -105,8 +111,10 @@ impl Configuration {
         })
     }
 
-    /// The command that pulls the images of a version; `None` = only kubeadm itself knows them, in the turn of a node. Where two
-    /// runtimes have a socket, kubeadm has to be told which one counts.
+    /// Returns the task that pre-pulls the images of version `to`, or `None` if there are overrides, in which case
+    /// kubeadm pulls them during the node's upgrade.
+    ///
+    /// The CRI socket is passed because kubeadm cannot choose between several runtimes.
     pub fn pull(&self, to: Version, software: &Software) -> Option<Task> {
         let mut argv =
             ["kubeadm", "config", "images", "pull", "--kubernetes-version"].map(str::to_owned).to_vec();
@@ -118,7 +126,8 @@ impl Configuration {
         (!self.has_own_images).then(|| Task::new("images", argv))
     }
 
-    /// The command that pulls what a worker needs of them, with what is there for it: hosts installed from 1.32 on have no crictl.
+    /// Returns the task that pre-pulls kube-proxy on a worker. It falls back to `ctr` because hosts installed with 1.32
+    /// or later have no crictl.
     pub fn pull_proxy(&self, to: Version) -> Option<Task> {
         let registry = self.registry.as_deref().unwrap_or("registry.k8s.io");
         let image = shell::line([format!("{registry}/kube-proxy:{to}")]);
@@ -131,16 +140,17 @@ impl Configuration {
     }
 }
 
+/// Returns the task that imports an image archive into containerd.
 pub fn import(archive: &str) -> Task {
     Task::new("images", ["ctr", "--namespace", "k8s.io", "images", "import", archive])
 }
 
-/// A deprecated API version that somebody asked for.
+/// A deprecated API version that a client has requested.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AskedApi {
-    /// `flowschemas.flowcontrol.apiserver.k8s.io/v1beta3`
+    /// The resource, group and version, such as `flowschemas.flowcontrol.apiserver.k8s.io/v1beta3`.
     pub name: String,
-    /// The minor that does not have it any more; `None` = no end is planned.
+    /// The minor version that removes it, or `None` if no removal is planned.
     pub removed_in: Option<u32>,
 }
 
@@ -149,19 +159,19 @@ impl Versions {
         self.components.iter().filter(move |one| one.name == name)
     }
 
-    /// The API servers that are older than a minor, or of a version that cannot be read.
+    /// Returns the API servers whose version is older than `minor` or cannot be parsed.
     pub fn servers_before(&self, minor: u32) -> impl Iterator<Item = &Component> {
         self.of("kube-apiserver").filter(move |one| one.kubernetes().is_none_or(|has| has.minor < minor))
     }
 
-    /// The oldest and the newest of a component; `None` = none could be read.
+    /// Returns the oldest and newest version of a component, or `None` if no version can be parsed.
     pub fn span(&self, name: &str) -> Option<(Version, Version)> {
         let all = || self.of(name).filter_map(Component::kubernetes);
         Some((all().min()?, all().max()?))
     }
 }
 
-/// A line of the plan: what a component has, and will have.
+/// The current and planned version of one component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionChange {
     pub component: String,
@@ -170,10 +180,11 @@ pub struct VersionChange {
     pub then: String,
 }
 
+/// The components whose version follows the Kubernetes version.
 pub const KUBERNETES: [&str; 5] =
     ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet"];
 
-/// What an upgrade changes, component by component. `beside` = what kubeadm names beside its own version.
+/// Returns the planned change for each component. `bundled` lists the etcd and CoreDNS images of the target kubeadm.
 pub fn table(versions: &Versions, to: Version, beside: &[Image]) -> Vec<VersionChange> {
     let line = |one: &Component| {
         let named = beside.iter().find(|image| image.name == one.name);
@@ -192,6 +203,7 @@ pub fn table(versions: &Versions, to: Version, beside: &[Image]) -> Vec<VersionC
     versions.components.iter().map(line).collect()
 }
 
+/// Formats one line for each group of identical changes.
 pub fn summary(lines: &[VersionChange]) -> Vec<String> {
     let mut groups: Vec<(&VersionChange, usize)> = Vec::new();
     for line in lines {
@@ -214,7 +226,7 @@ pub fn summary(lines: &[VersionChange]) -> Vec<String> {
     groups.iter().map(words).collect()
 }
 
-/// The minors on the way, each a run of its own: from 1.34 to 1.36 first 1.35.
+/// Returns the minor versions to pass through, each in a separate run. From 1.34 to 1.36, these are 35 and 36.
 pub fn path(now: Version, to: Version) -> Vec<u32> {
     (now.minor + 1..=to.minor).collect()
 }

@@ -1,4 +1,5 @@
-//! Which versions there are to go to, by the repositories of the cluster's own hosts, and what kubeadm brings beside them.
+//! Finds the available upgrade targets in the package repositories of the cluster's hosts, along with the images that
+//! kubeadm bundles.
 
 use super::host::{Manager, Software, Task};
 use crate::ids::NodeName;
@@ -6,20 +7,21 @@ use crate::text::count;
 use crate::version::Version;
 use serde::Serialize;
 
-/// What the cluster runs, and the newest versions that it can go to.
+/// The cluster's version and the newest versions that it can be upgraded to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Offers {
     pub now: Version,
-    /// The newest patch of the present minor; `None` = the cluster has it.
+    /// The newest patch of the current minor version, or `None` if the cluster already runs it.
     pub patch: Option<Version>,
-    /// The newest version of the next minor; `None` = there is none yet.
+    /// The newest release of the next minor version, if there is one.
     pub next: Option<Version>,
-    /// etcd and `coredns` as kubeadm names them for the patch.
+    /// The etcd and CoreDNS images that kubeadm uses for `patch`.
     pub beside: Vec<Image>,
-    /// Nodes with an older version than the cluster: an upgrade that was not finished.
+    /// The nodes that are older than the cluster, which indicates an unfinished upgrade.
     pub behind: Vec<NodeName>,
 }
 
+/// The name and tag of a container image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Image {
     pub name: String,
@@ -27,7 +29,8 @@ pub struct Image {
 }
 
 impl Image {
-    /// Reads `kubeadm config images list`; only what has a version of its own counts.
+    /// Parses the output of `kubeadm config images list`, keeping only etcd and CoreDNS, which are versioned
+    /// separately.
     pub fn read(text: &str) -> Vec<Self> {
         let image = |line: &str| {
             let (path, version) = line.trim().rsplit_once(':')?;
@@ -37,13 +40,14 @@ impl Image {
         text.lines().filter_map(image).collect()
     }
 
-    /// `etcd 3.6.5-0, coredns v1.12.1`
+    /// Formats a list such as `etcd 3.6.5-0, coredns v1.12.1`.
     pub fn words(all: &[Self]) -> String {
         all.iter().map(|one| format!("{} {}", one.name, one.version)).collect::<Vec<_>>().join(", ")
     }
 }
 
 impl Offers {
+    /// Selects the newest patch and the newest next minor release from `offered`.
     pub fn new(now: Version, offered: &[Version], beside: Vec<Image>) -> Self {
         let newest = |minor| offered.iter().filter(|one| one.minor == minor).max().copied();
         Self {
@@ -55,10 +59,12 @@ impl Offers {
         }
     }
 
+    /// Returns the newest patch if there is one, otherwise the next minor release.
     pub fn advised(&self) -> Option<Version> {
         self.patch.or(self.next)
     }
 
+    /// Formats the available upgrades, each with the command that performs it.
     pub fn lines(&self) -> Vec<String> {
         let line = |to: Version, what: &str| {
             format!("  {:<10} {what:<32} {}", to.to_string(), crate::cmd!("pitstop upgrade --to {}", to))
@@ -83,8 +89,8 @@ impl Offers {
 }
 
 impl Software {
-    /// Lists the versions of kubeadm in the repositories of these minors. Nothing of the host changes: what is read for it goes to a
-    /// directory that is removed again.
+    /// Returns the task that lists the kubeadm versions in the repositories of `minors`. It downloads to a temporary
+    /// directory and leaves the host unchanged.
     pub fn offers(&self, minors: [u32; 2]) -> Task {
         let file = self.sources.first().map_or("", |source| source.file.as_str());
         let [now, next] = minors;
@@ -118,7 +124,7 @@ zypper -q --non-interactive --no-gpg-checks --reposd-dir "$d/$m" --cache-dir "$d
         Task::new("versions", ["sh", "-c", &line, "sh", file])
     }
 
-    /// Reads that answer.
+    /// Parses the output of `list_versions_task`.
     pub fn offered(text: &str) -> Vec<Version> {
         let version = |line: &str| {
             let is_number = |word: &&str| word.starts_with(|first: char| first.is_ascii_digit());

@@ -1,10 +1,10 @@
-//! Whether a version was brought to a cluster before.
+//! Reports whether an upgrade to a version has been performed before.
 
 use crate::time::{Stamp, spoken};
 use crate::version::Version;
 use serde::{Deserialize, Serialize};
 
-/// An upgrade that is over.
+/// An upgrade that has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastUpgrade {
     pub to: Version,
@@ -13,7 +13,8 @@ pub struct PastUpgrade {
     pub ended: Stamp,
 }
 
-/// By `known`, the newest first: one that ended well before one that did not, and another cluster's before this one's.
+/// Describes the most relevant earlier upgrade to `to`. Successful upgrades are preferred, then those of other
+/// clusters. `history` must be sorted newest first.
 pub fn done_before(known: &[PastUpgrade], context: &str, to: Version, now: Stamp) -> String {
     let same = known.iter().filter(|past| past.to == to);
     let Some(past) = same.min_by_key(|past| (!past.is_done, past.context == context)) else {

@@ -1,7 +1,8 @@
-//! The rules of the version skew policy, of kubeadm and of etcd, each as a gate.
+//! Pre-upgrade checks for the version skew policy and the requirements of kubeadm and etcd.
 //!
-//! Sources: <https://kubernetes.io/releases/version-skew-policy/> (V), `cmd/kubeadm/app/phases/upgrade/policy.go` (U),
-//! <https://etcd.io/docs/v3.6/upgrades/> and <https://etcd.io/blog/2025/zombie_members_upgrade/> (E).
+//! The letters in the check IDs refer to these sources: <https://kubernetes.io/releases/version-skew-policy/> (V),
+//! `cmd/kubeadm/app/phases/upgrade/policy.go` (U), and <https://etcd.io/docs/v3.6/upgrades/> with
+//! <https://etcd.io/blog/2025/zombie_members_upgrade/> (E).
 
 use super::{AskedApi, Component, Versions, etcd_downgrade, path};
 use crate::etcd::{parse_version, stored::REPAIRS};
@@ -12,21 +13,23 @@ use crate::time::Stamp;
 use crate::version::{NEWEST_KNOWN, Version};
 use std::collections::BTreeMap;
 
+/// How many minor versions a kubelet or kube-proxy may be behind the API server.
 const BEHIND: u32 = 3;
 
-/// The same for one of a version: before 1.25 it was one less.
+/// Returns the allowed skew for a component of `version`. Before 1.25 it was one minor version less.
 fn behind(version: Version) -> u32 {
     if version.minor < 25 { BEHIND - 1 } else { BEHIND }
 }
 
 struct UpgradeJudge<'a> {
     versions: &'a Versions,
-    /// The oldest and the newest API server.
+    /// The oldest and newest API server versions, if known.
     servers: Option<(Version, Version)>,
     to: Version,
     at: Stamp,
 }
 
+/// Evaluates all checks for upgrading `nodes` to version `to`.
 pub fn judge(versions: &Versions, nodes: &[NodeName], to: Version, at: Stamp) -> Vec<Gate> {
     let judge = UpgradeJudge { versions, servers: versions.span("kube-apiserver"), to, at };
     vec![
@@ -48,6 +51,7 @@ pub fn judge(versions: &Versions, nodes: &[NodeName], to: Version, at: Stamp) ->
     ]
 }
 
+/// Checks that the current component versions comply with the version skew policy.
 pub fn skew(components: &[Component], at: Stamp) -> Gate {
     const NAME: GateId = GateId::VersionSkew;
     let versions = &Versions { components: components.to_vec(), ..Versions::default() };
@@ -69,14 +73,14 @@ pub fn skew(components: &[Component], at: Stamp) -> Gate {
 }
 
 impl UpgradeJudge<'_> {
-    /// The API servers, or the gate that says that they are not known.
+    /// Returns the oldest and newest API server versions, or a check with an unknown result.
     fn servers(&self, name: &GateId) -> Result<(Version, Version), Gate> {
         let why = "the versions of the API servers cannot be read off their pods";
         self.servers.ok_or_else(|| name.gate(Verdict::Unknown, why, self.at))
     }
 
-    /// kubeadm's own word for the cluster is there, without which `upgrade` has nothing to go by, and the kubelets are those that
-    /// the packages of Kubernetes bring.
+    /// Checks that the kubeadm ConfigMap, which `kubeadm upgrade` requires, exists and that the kubelets are upstream
+    /// builds.
     fn managed(&self) -> Gate {
         const HINT: crate::command::LazyText = crate::command::LazyText(|| {
             let roll = crate::cmd!("pitstop roll --all --action command:NAME");
@@ -84,7 +88,7 @@ impl UpgradeJudge<'_> {
                 "other distributions have upgrades of their own: name theirs in [cluster.X.command.NAME] and run {roll}"
             )
         });
-        // v1.34.2+k3s1, v1.34.2+rke2r1
+        // Other distributions add build metadata, as in `v1.34.2+k3s1` or `v1.34.2+rke2r1`.
         let others =
             self.versions.components.iter().filter(|one| one.name == "kubelet" && one.version.contains('+'));
         let others: Vec<Offender> = others
@@ -104,7 +108,7 @@ impl UpgradeJudge<'_> {
         GateId::Kubeadm.failed(vec![offender.hint(HINT)], self.at)
     }
 
-    /// K3: a minor that nobody knew when this was written may have rules that are not here.
+    /// K3: Checks that the target is not newer than the rules implemented here.
     fn known_minor(&self) -> Gate {
         let newest = format!("1.{NEWEST_KNOWN} is the newest that this pitstop knows");
         if self.to.minor <= NEWEST_KNOWN {
@@ -115,7 +119,7 @@ impl UpgradeJudge<'_> {
         GateId::KnownMinor.failed(vec![offender.hint(hint)], self.at)
     }
 
-    /// V7, U1, U8: one minor at a time, any patch.
+    /// V7, U1, U8: Checks that no minor version is skipped. Any patch version is allowed.
     fn step(&self) -> Gate {
         let (oldest, _) = match self.servers(&GateId::OneMinor) {
             Ok(servers) => servers,
@@ -137,7 +141,7 @@ impl UpgradeJudge<'_> {
         GateId::OneMinor.failed(vec![offender], self.at)
     }
 
-    /// U2: kubeadm would go a minor back; nothing is downgraded here.
+    /// U2: Checks that nothing is downgraded, although kubeadm would allow going back one minor version.
     fn no_way_back(&self) -> Gate {
         let is_newer = |one: &&Component| one.kubernetes().is_some_and(|version| version > self.to);
         let parts = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
@@ -152,7 +156,7 @@ impl UpgradeJudge<'_> {
         GateId::NoDowngrade.result(offenders.collect(), "no component is newer than the target", self.at)
     }
 
-    /// V1.
+    /// V1: Checks that the API servers are within one minor version of each other.
     fn servers_together(&self) -> Gate {
         match self.servers(&GateId::ApiServers) {
             Err(gate) => gate,
@@ -166,8 +170,8 @@ impl UpgradeJudge<'_> {
         }
     }
 
-    /// V2, V3: a kubelet or kube-proxy is never newer than the oldest API server, and at most three minors older than the
-    /// newest.
+    /// V2, V3: Checks that no kubelet or kube-proxy has a newer minor version than both the target and the API servers,
+    /// or is too far behind the newest API server.
     fn not_newer(&self, gate: &GateId, name: &str) -> Gate {
         let (_, newest) = match self.servers(gate) {
             Ok(servers) => servers,
@@ -177,7 +181,7 @@ impl UpgradeJudge<'_> {
             let Some(version) = one.kubernetes() else {
                 return Some(about(one, format!("has a version that cannot be read: {}", one.version)));
             };
-            // one that is ahead of the API servers is put right by this upgrade, unless it is ahead of the target too
+            // This upgrade fixes a component that is ahead of the API servers, unless it is also ahead of the target.
             if version.minor > self.to.minor.max(newest.minor) {
                 let what = format!("has {version}, newer than the API server {newest}");
                 return Some(about(one, what).hint("upgrade the control plane to its minor"));
@@ -197,7 +201,8 @@ impl UpgradeJudge<'_> {
         )
     }
 
-    /// V2: a worker comes after every API server, or its kubelet would be newer than one of them.
+    /// V2: Checks that all API servers are upgraded before any worker, whose kubelet would otherwise be newer than one
+    /// of them.
     fn control_plane_first(&self, nodes: &[NodeName]) -> Gate {
         const NAME: GateId = GateId::ControlPlaneFirst;
         if let Err(gate) = self.servers(&NAME) {
@@ -224,7 +229,7 @@ impl UpgradeJudge<'_> {
         NAME.result(offenders, "none stays behind", self.at)
     }
 
-    /// V4: a kube-proxy works with the kubelet of its node.
+    /// V4: Checks that kube-proxy is compatible with the kubelet on each node.
     fn beside(&self) -> Gate {
         const NAME: GateId = GateId::ProxiesBesideKubelets;
         let Some((_, proxy)) = self.versions.span("kube-proxy") else {
@@ -240,7 +245,7 @@ impl UpgradeJudge<'_> {
         NAME.result(apart.map(words).collect(), format!("kube-proxy {proxy}"), self.at)
     }
 
-    /// V5.
+    /// V5: Checks that controller managers and schedulers match the API servers' minor version or are one behind.
     fn controllers(&self) -> Gate {
         let (oldest, newest) = match self.servers(&GateId::Controllers) {
             Ok(servers) => servers,
@@ -256,7 +261,8 @@ impl UpgradeJudge<'_> {
         GateId::Controllers.result(offenders, format!("beside API servers {oldest} to {newest}"), self.at)
     }
 
-    /// V9, U7: kubelets that are too old for the target have to be upgraded before the next control plane.
+    /// V9, U7: Checks that no kubelet is too old for the target. Such kubelets must be upgraded before the control
+    /// plane.
     fn old_kubelets(&self) -> Gate {
         let is_old = |one: &&Component| {
             one.kubernetes().is_none_or(|version| version.minor + behind(version) < self.to.minor)
@@ -279,7 +285,8 @@ impl UpgradeJudge<'_> {
         )
     }
 
-    /// kubeadm waits for all pods of a component, also for those of other nodes, and rolls back when one is not running.
+    /// Checks that all control-plane pods are running. kubeadm waits for a component's pods on all nodes and rolls back
+    /// if one is not running.
     fn running(&self) -> Gate {
         let off = self.versions.components.iter().filter(|one| !one.is_running);
         let hint = "kubeadm waits for it at every node, and rolls back when it does not come";
@@ -287,13 +294,13 @@ impl UpgradeJudge<'_> {
         GateId::ControlPlanePods.result(offenders, "all of them", self.at)
     }
 
-    /// V11.
+    /// V11: Lists the webhooks that use `matchPolicy: Exact`. This check always passes.
     fn webhooks(&self) -> Gate {
         let exact = &self.versions.exact_webhooks;
         let evidence = if exact.is_empty() {
             "all match equivalent versions".to_owned()
         } else {
-            // nothing breaks by it: what is written in a version that they do not name is not shown to them
+            // Nothing breaks, but these webhooks do not see writes that use a version that they do not list.
             format!(
                 "not called for versions that they do not name (matchPolicy: Exact): {}",
                 exact.join(", ")
@@ -325,7 +332,8 @@ impl UpgradeJudge<'_> {
         GateId::RemovedApis.result(offenders, "by the word of every API server, since its start", self.at)
     }
 
-    /// E2: kubeadm 1.34 brings etcd 3.6, and 1.37 brings 3.7.
+    /// E2: Checks that etcd is ready for the version that kubeadm installs: 3.6 from Kubernetes 1.34, and 3.7 from
+    /// 1.37.
     fn etcd(&self) -> Gate {
         const NAME: GateId = GateId::EtcdUpgrade;
         let (next, least) = match self.to.minor {
@@ -371,7 +379,7 @@ impl UpgradeJudge<'_> {
         )
     }
 
-    /// How the databases are put right: a newer patch of etcd does it when it starts.
+    /// Explains how to repair the databases, which a newer etcd patch release does at startup.
     fn repair(&self, wanted: &str) -> String {
         let nodes: Vec<&str> =
             self.versions.of("etcd").filter_map(|one| Some(one.node.as_ref()?.as_str())).collect();

@@ -1,4 +1,4 @@
-//! The rules, each with a cluster that keeps it and one that breaks it.
+//! Tests each upgrade rule against a compliant and a violating cluster.
 
 use super::*;
 use crate::gate::{Gate, GateGroup, GateId, Verdict};
@@ -73,13 +73,13 @@ fn a_worker_comes_after_every_api_server() {
         (&["worker-1"], "v1.36.0", true),
         (&["cp-2"], "v1.36.0", false),
         (&ALL, "v1.36.0", false),
-        // a patch is no newer minor
+        // A patch release does not change the minor version.
         (&["worker-1"], "v1.35.9", false),
     ] {
         let expected = if is_closed { vec!["V2-control-plane-first"] } else { Vec::new() };
         assert_eq!(closed_for(&old, nodes, target), expected, "{nodes:?} to {target}");
     }
-    // those that have it already need no turn
+    // API servers that are already upgraded need not be selected.
     let mut some = versions("v1.35.2");
     for one in
         some.components.iter_mut().filter(|one| one.node.as_ref().is_some_and(|node| node.as_str() != "cp-3"))
@@ -134,7 +134,7 @@ fn each_rule_closes_its_gate() {
     for (versions, target, expected) in cases {
         assert_eq!(closed(&versions, target), expected, "{target}");
     }
-    // before 1.25 a kubelet could be two minors behind, not three
+    // Before 1.25, a kubelet could be only two minor versions behind.
     let old = |kubelet: &str| {
         let mut all = versions("v1.27.3");
         all.components

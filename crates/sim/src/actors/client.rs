@@ -1,4 +1,4 @@
-//! A Kubernetes client of an actor: JSON over the API in memory, patient with a server that is away.
+//! An actor's Kubernetes client, which sends JSON to the in-memory API server and retries while it is unavailable.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use crate::scenario::ActorKind;
 use crate::store::resources::{PODS, Resource};
 use crate::world::Key;
 
-/// Between two tries while nobody answers.
+/// The delay between retries.
 const AGAIN: Duration = Duration::from_secs(1);
 const LARGEST: usize = 64 << 20;
 
-/// Why a request was refused.
+/// A failed API request.
 #[derive(Debug)]
 pub struct Refusal {
-    /// HTTP code; 0 when nobody answered.
+    /// The HTTP status code, or 0 if there was no response.
     pub code: u16,
 }
 
 impl Refusal {
-    /// Nobody could answer: the same request may pass later.
+    /// Returns `true` if a retry may succeed.
     fn passes(&self) -> bool {
         self.code == 0 || self.code == 429 || self.code >= 500
     }
 }
 
-/// The client; it writes under its own user agent.
+/// An API client with the user and user agent of one kind of actor.
 pub struct Client {
     endpoint: Endpoint,
     agent: &'static str,
@@ -68,7 +68,7 @@ impl Client {
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 
-    /// The same request again and again until somebody answers.
+    /// Sends a request, retrying transient errors indefinitely.
     async fn ask(&self, method: Method, path: &str, kind: &str, body: &Value) -> Result<Value, Refusal> {
         loop {
             match self.send(method.clone(), path, kind, body).await {
@@ -78,13 +78,13 @@ impl Client {
         }
     }
 
-    /// An object; none when it is not there.
+    /// Fetches an object, or returns `None` if the request fails.
     pub async fn get(&self, resource: &Resource, key: &Key) -> Option<Value> {
         let path = resource.path(&key.namespace, &key.name);
         self.ask(Method::GET, &path, "application/json", &Value::Null).await.ok()
     }
 
-    /// All objects of a kind that a field selector accepts (all when empty).
+    /// Lists the objects that match `field_selector`. An empty selector matches all.
     pub async fn list(&self, resource: &Resource, field_selector: &str) -> Vec<Value> {
         let root =
             if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
@@ -98,19 +98,21 @@ impl Client {
         answer["items"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Changes an object by a merge patch, as `manager` where that is not the agent's name.
+    /// Applies a merge patch, ignoring errors. An empty `manager` leaves the field manager to default to the user
+    /// agent.
     pub async fn patch(&self, resource: &Resource, key: &Key, patch: &Value, manager: &str) {
         let query = if manager.is_empty() { String::new() } else { format!("?fieldManager={manager}") };
         let path = format!("{}{query}", resource.path(&key.namespace, &key.name));
         let _ = self.ask(Method::PATCH, &path, "application/merge-patch+json", patch).await;
     }
 
+    /// Deletes an object, ignoring errors.
     pub async fn delete(&self, resource: &Resource, key: &Key) {
         let path = resource.path(&key.namespace, &key.name);
         let _ = self.ask(Method::DELETE, &path, "application/json", &Value::Null).await;
     }
 
-    /// Evicts a pod, once. True when it was taken, or is gone.
+    /// Attempts to evict a pod once. Returns `true` if the eviction was accepted or the pod does not exist.
     pub async fn evict(&self, pod: &Key) -> bool {
         let path = format!("{}/eviction", PODS.path(&pod.namespace, &pod.name));
         let body = json!({

@@ -1,5 +1,5 @@
-//! A drain as kubectl's library does it: every pod that is not bound to the node is evicted, what is refused is tried again
-//! after five seconds, and the node is empty when they are gone.
+//! Drains a node as kubectl does: evicts every pod that is not tied to the node, retries refusals after five seconds
+//! and waits for the pods to terminate.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use super::{Crew, GaveUp};
 use crate::store::resources::PODS;
 use crate::world::{Key, read};
 
-/// From a refused eviction to the next try.
+/// The delay before a refused eviction is retried.
 const AGAIN: Duration = Duration::from_secs(5);
-/// Between two looks at pods that are ending.
+/// The interval at which terminating pods are polled.
 const LOOK: Duration = Duration::from_secs(1);
 
 impl Crew {
-    /// Evicts what can be evicted from a node and waits until it is gone.
+    /// Evicts the node's pods and waits until they are gone or the drain times out.
     pub(super) async fn drain(&mut self, node: &str) -> Result<(), GaveUp> {
         let deadline = self.spec.drain_timeout.map(|timeout| Instant::now() + self.pace.of(timeout.0));
         let mut next: HashMap<String, Instant> = HashMap::new();
@@ -48,7 +48,7 @@ impl Crew {
         }
     }
 
-    /// Pods of a node that a drain takes away: not those of DaemonSets, not mirrors of static pods.
+    /// Lists the pods on `node`, except DaemonSet pods and mirror pods.
     async fn evictable(&self, node: &str) -> Vec<Value> {
         let mut pods = self.client.list(&PODS, &format!("spec.nodeName={node}")).await;
         pods.retain(|pod| {
@@ -58,7 +58,7 @@ impl Crew {
         pods
     }
 
-    /// Lets somebody do something about evictions that have been refused for long: once.
+    /// Runs the scenario's relief action, once, if evictions have been refused for long enough.
     async fn relieve(&mut self, since: Option<Instant>) {
         let is_due = |after: Duration| since.is_some_and(|since| since.elapsed() >= self.pace.of(after));
         if self.spec.relief.as_ref().is_some_and(|relief| is_due(relief.after.0))

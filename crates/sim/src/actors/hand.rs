@@ -1,9 +1,10 @@
-//! Somebody with kubectl and a shell: cordon, drain, reboot or upgrade, a look, uncordon, with pauses in between.
+//! Simulates an administrator who uses kubectl and a shell to cordon, drain, reboot or upgrade, and uncordon each node,
+//! with pauses in between.
 
 use super::{Crew, GaveUp};
 use crate::scenario::{Action, Work};
 
-/// Every node in its turn.
+/// Maintains each of the actor's nodes in order.
 pub async fn work(crew: &mut Crew) -> Result<(), GaveUp> {
     for name in crew.turns.clone() {
         turn(crew, &name).await?;

@@ -1,7 +1,7 @@
-//! kured: each node reboots by itself when its sentinel says so, one at a time under a lock on kured's DaemonSet.
+//! Simulates kured, which reboots each node that has a sentinel file, one at a time, under a lock on its DaemonSet.
 //!
-//! Source: kured `cmd/kured` and `pkg/daemonsetlock` (annotations, order of cordon, drain, reboot, uncordon, release). The
-//! back-off after a refused eviction is kubectl's, not kured's.
+//! The annotations and the order of cordon, drain, reboot, uncordon and release follow kured's `cmd/kured` and
+//! `pkg/daemonsetlock`. The backoff after a refused eviction is kubectl's, not kured's.
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ const LOCK: &str = "weave.works/kured-node-lock";
 const NEEDED: &str = "weave.works/kured-most-recent-reboot-needed";
 const UNDER_WAY: &str = "weave.works/kured-reboot-in-progress";
 
-/// Every node in its turn.
+/// Marks the actor's nodes as requiring a reboot, then reboots them in order.
 pub async fn reboot_all(crew: &mut Crew) -> Result<(), GaveUp> {
     let turns = crew.turns.clone();
     for name in &turns {
@@ -48,7 +48,7 @@ async fn reboot(crew: &mut Crew, name: &str) -> Result<(), GaveUp> {
     crew.yard.reboot(name);
     crew.returned(name, &boot_id).await?;
     crew.yard.mark_host(name, false, kernel.as_deref());
-    // the agent on the node starts again, finds its own lock and undoes what it did
+    // The kured pod restarts, finds its own lock and reverts its changes.
     crew.pass(std::time::Duration::from_secs(5)).await;
     if !was_cordoned {
         crew.uncordon(name, "").await;
@@ -58,7 +58,7 @@ async fn reboot(crew: &mut Crew, name: &str) -> Result<(), GaveUp> {
     Ok(())
 }
 
-/// Takes the lock, or releases it (null).
+/// Sets the lock annotation to `holder`. A null value releases the lock.
 async fn lock(crew: &Crew, holder: &Value) {
     let sets = crew.client.list(&DAEMON_SETS, "").await;
     if let Some(agent) = sets.iter().find(|set| read::name(set) == "kured") {

@@ -1,8 +1,8 @@
-//! Others who maintain the nodes by themselves, as a scenario's `[[actor]]` says.
+//! Simulated third parties that maintain nodes on their own, as configured by a scenario's `[[actor]]` tables.
 //!
-//! Each is a task of its own that knows nothing of the simulation but the API, as a client with its own user agent and
-//! field manager, and its levers on machines ([`Yard`]): the cloud, or a console at the rack. So evictions are answered by
-//! budgets, and what it does stands in the history of requests.
+//! Each actor is a task that interacts with the simulation only through the API, with its own user agent and field
+//! manager, and through `Infrastructure`. Its evictions are therefore subject to PDBs, and its requests appear in the
+//! history.
 
 mod client;
 mod drain;
@@ -25,12 +25,12 @@ use super::api::Endpoint;
 use super::pace::Pace;
 use super::scenario::{ActorKind, ActorSpec, NodeSpec, Scenario, Span};
 
-/// Why an actor stopped before its end.
+/// The reason why an actor stopped early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GaveUp {
-    /// A node could not be drained in time.
+    /// Draining the node timed out.
     Drain(String),
-    /// The cluster was not well in time after the turn of a node.
+    /// The cluster did not become healthy in time after the node was updated.
     Validation(String),
 }
 
@@ -43,12 +43,12 @@ impl fmt::Display for GaveUp {
     }
 }
 
-/// What every actor works with.
+/// The state shared by all kinds of actor.
 struct Crew {
     spec: ActorSpec,
-    /// Its nodes, in the order of their turns.
+    /// The names of the nodes to maintain, in order.
     turns: Vec<String>,
-    /// Every machine, with those that are to stand in the place of others.
+    /// All machines, including future replacements.
     nodes: Vec<NodeSpec>,
     client: Client,
     yard: Yard,
@@ -69,12 +69,12 @@ impl Crew {
         }
     }
 
-    /// Lets time of this world pass.
+    /// Sleeps for a duration of simulated time.
     async fn pass(&self, time: impl Into<Duration>) {
         tokio::time::sleep(self.pace.of(time.into())).await;
     }
 
-    /// From one turn to the next, where the tool waits so long by default.
+    /// Sleeps for the configured interval between nodes, or for `default_secs` if there is none.
     async fn rest(&self, default: u64) {
         self.pass(self.spec.interval.unwrap_or(Span(Duration::from_secs(default)))).await;
     }
@@ -83,13 +83,13 @@ impl Crew {
         self.nodes.iter().find(|node| node.name == name).cloned().unwrap_or_default()
     }
 
-    /// The machine for the place of a node.
+    /// Returns the machine that replaces the node `name`.
     fn successor(&self, name: &str) -> NodeSpec {
         self.nodes.iter().find(|node| node.replaces == name).cloned().unwrap_or_default()
     }
 }
 
-/// Lets every actor of a scenario do its work over `endpoint`, until `stop` is cancelled.
+/// Spawns a task for each of the scenario's actors. The tasks use `endpoint` and run until `stop` is canceled.
 pub fn start(scenario: &Scenario, endpoint: &Endpoint, yard: &Yard, pace: Pace, stop: &CancellationToken) {
     let nodes = scenario.node_specs();
     for spec in &scenario.actors {

@@ -1,4 +1,4 @@
-//! What actors do to Node objects, and how they see that a cluster is well.
+//! Node operations and health checks shared by all actors.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use super::{Crew, GaveUp};
 use crate::store::resources::{NODES, PODS};
 use crate::world::{Key, read};
 
-/// Between two looks at what is waited for.
+/// The polling interval while waiting for a node.
 const LOOK: Duration = Duration::from_secs(2);
 
 impl Crew {
+    /// Applies a merge patch to a node as the field manager `manager`.
     pub(super) async fn change_node(&self, name: &str, patch: &Value, manager: &str) {
         self.client.patch(&NODES, &Key::cluster(name), patch, manager).await;
     }
@@ -24,7 +25,7 @@ impl Crew {
         self.change_node(name, &json!({ "spec": { "unschedulable": null } }), manager).await;
     }
 
-    /// Adds a taint to a node, or takes it away.
+    /// Adds `taint` to a node if `present` is set, and otherwise removes it.
     pub(super) async fn taint(&self, name: &str, taint: &Value, is_there: bool) {
         let Some(node) = self.client.get(&NODES, &Key::cluster(name)).await else { return };
         let others = read::items(&node, "/spec/taints").iter().filter(|other| other["key"] != taint["key"]);
@@ -36,7 +37,7 @@ impl Crew {
         self.change_node(name, &json!({ "spec": { "taints": taints } }), "").await;
     }
 
-    /// Waits until a node is Ready after a boot other than `boot_id`; false when that takes longer than the actor waits.
+    /// Waits until a node is Ready with a boot ID other than `boot_id`. Fails if the actor's timeout expires.
     pub(super) async fn returned(&self, name: &str, boot_id: &str) -> Result<(), GaveUp> {
         let back = async {
             loop {
@@ -51,7 +52,7 @@ impl Crew {
         self.within(back).await.ok_or_else(|| GaveUp::Validation(name.to_owned()))
     }
 
-    /// What comes of `wait`; none when it takes longer than the actor waits.
+    /// Awaits `wait`, or returns `None` if the actor's timeout expires first.
     pub(super) async fn within<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         match self.spec.patience {
             Some(patience) => tokio::time::timeout(self.pace.of(patience.0), wait).await.ok(),
@@ -59,7 +60,7 @@ impl Crew {
         }
     }
 
-    /// Whether there are so many nodes, every one of them Ready, and every system-critical pod with them.
+    /// Returns `true` if there are at least `count` nodes and all nodes and system-critical pods are Ready.
     pub(super) async fn is_well(&self, count: usize) -> bool {
         let nodes = self.client.list(&NODES, "").await;
         if nodes.len() < count || !nodes.iter().all(read::is_ready) {

@@ -1,8 +1,8 @@
-//! Tools that put a new machine in the place of each old one: `kops rolling-update cluster` and Cluster API.
+//! Simulates tools that replace each machine with a new one: `kops rolling-update cluster` and Cluster API.
 //!
-//! Sources: kops `pkg/instancegroups` (taint, cordon, label, drain, termination, interval, validation twice) and Cluster API's
-//! machine deployments (the new machine first, a taint of outdated ones, then the drain of the old one). A new control plane
-//! takes over the volume with the etcd member of the old one, as etcd-manager does.
+//! The kops sequence (taint, cordon, label, drain, terminate, wait, validate twice) follows its `pkg/instancegroups`.
+//! Cluster API's machine deployments taint the outdated nodes and start a new machine before draining the old one. A
+//! new control-plane node inherits the old one's etcd volume, as with etcd-manager.
 
 use std::time::Duration;
 
@@ -13,26 +13,29 @@ use crate::scenario::Reboot;
 use crate::store::resources::NODES;
 use crate::world::Key;
 
-/// After a drain, until the machine is ended.
+/// The delay between draining a node and terminating its machine.
 const POST_DRAIN: Duration = Duration::from_secs(5);
-/// Between two validations that must both succeed.
+/// The delay between the two validations that must both succeed.
 const VALIDATE_AGAIN: Duration = Duration::from_secs(10);
 const VALIDATE_LATER: Duration = Duration::from_secs(30);
 
+/// The behavior that distinguishes one replacement tool from another.
 pub struct Style {
-    /// Taint of the nodes to come.
+    /// The key and effect of the taint on nodes that await replacement.
     taint: (&'static str, &'static str),
-    /// Annotation of the nodes to come.
+    /// The annotation on nodes that await replacement, or empty if there is none.
     annotation: &'static str,
-    /// Workers get their successor before they go.
+    /// Whether a worker's replacement starts before the worker is drained.
     surges: bool,
 }
 
+/// The behavior of `kops rolling-update cluster`.
 pub const KOPS: Style = Style {
     taint: ("kops.k8s.io/scheduled-for-update", "PreferNoSchedule"),
     annotation: "kops.k8s.io/needs-update",
     surges: false,
 };
+/// The behavior of a Cluster API rollout.
 pub const CLUSTER_API: Style = Style {
     taint: ("node.cluster.x-k8s.io/outdated-revision", "PreferNoSchedule"),
     annotation: "",
@@ -45,7 +48,7 @@ impl Style {
     }
 }
 
-/// Every node in its turn, control planes as a group of their own.
+/// Replaces the actor's nodes in order, control-plane nodes first.
 pub async fn roll(crew: &mut Crew, style: &Style) -> Result<(), GaveUp> {
     let turns = crew.turns.clone();
     let count = crew.client.list(&NODES, "").await.len();
@@ -70,9 +73,9 @@ pub async fn roll(crew: &mut Crew, style: &Style) -> Result<(), GaveUp> {
 
 async fn replace(crew: &mut Crew, style: &Style, old: &str, count: usize) -> Result<(), GaveUp> {
     let (spec, new) = (crew.node(old), crew.successor(old));
-    // a control plane never has company: the member is carried over
+    // Control-plane nodes never surge, because their etcd member moves to the new machine.
     let surges = style.surges && !spec.control_plane;
-    // a machine that does not return from a reboot does not come up at all
+    // If the node is set to never return from a reboot, its replacement never starts.
     let comes = spec.reboot != Reboot::NeverReturns;
     if surges && comes {
         crew.pass(crew.spec.launch).await;
@@ -97,7 +100,7 @@ async fn replace(crew: &mut Crew, style: &Style, old: &str, count: usize) -> Res
     validate(crew, old, count).await
 }
 
-/// Waits until the cluster is well, twice in a row.
+/// Waits until the cluster is healthy twice in a row.
 async fn validate(crew: &Crew, node: &str, count: usize) -> Result<(), GaveUp> {
     let well = async {
         loop {

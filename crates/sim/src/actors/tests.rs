@@ -1,4 +1,4 @@
-//! What each actor leaves in the history: every node once, in order, budgets obeyed.
+//! Tests that each actor updates every node once, in order, and respects PDBs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,14 +29,15 @@ fn is_cordoned(node: &Value) -> bool {
     node["spec"]["unschedulable"] == true
 }
 
-/// What was away at most at one time, while something was waited for.
+/// The largest number of nodes that were not Ready at the same time.
 #[derive(Debug, Default)]
 struct Worst {
     control_planes: usize,
     workers: usize,
 }
 
-/// Waits until the nodes are so; how long that took, and what was away meanwhile.
+/// Waits until the nodes satisfy `predicate`, asserting quorum and PDBs throughout. Returns the elapsed time and the
+/// peak unavailability.
 async fn until(cluster: &Cluster, what: &str, holds: impl Fn(&[Value]) -> bool) -> (Duration, Worst) {
     let began = Instant::now();
     let mut worst = Worst::default();
@@ -68,8 +69,10 @@ fn is_control_plane(node: &Value) -> bool {
     !node["metadata"]["labels"]["node-role.kubernetes.io/control-plane"].is_null()
 }
 
-/// Deployments of which more pods are away than their budget lets go. (Losses of a node itself do not count here: in these
-/// scenarios no application pod is on a node when it goes down.)
+/// Lists the Deployments with more unavailable pods than their PDB allows.
+///
+/// Node failures need no special handling, because no application pod is on a node when it goes down in these
+/// scenarios.
 fn broken_budgets(cluster: &Cluster) -> Vec<String> {
     let mut broken = Vec::new();
     for (name, most) in [("web", 0), ("frontend", 1), ("checkout", 2)] {
@@ -85,7 +88,7 @@ fn broken_budgets(cluster: &Cluster) -> Vec<String> {
     broken
 }
 
-/// Names of the nodes that were cordoned through the API, in order.
+/// Returns the names of the nodes that were cordoned through the API, in order.
 fn cordoned(history: &[Audit]) -> Vec<String> {
     let is_cordon = |entry: &&Audit| entry.verb == "patch" && entry.body["spec"]["unschedulable"] == true;
     let name = |entry: &Audit| entry.path.rsplit('/').next().unwrap_or_default().to_owned();
@@ -173,7 +176,7 @@ async fn a_block_that_nobody_resolves_stays() {
     assert!(refusals(&cluster.store().history()) > 300);
 }
 
-/// Who holds kured's lock.
+/// Returns the node that holds kured's lock.
 fn holder(cluster: &Cluster) -> Option<String> {
     let agent = cluster.store().get(&DAEMON_SETS, "kube-system", "kured")?;
     let lock: Value = serde_json::from_str(annotation(&agent, "weave.works/kured-node-lock")).ok()?;

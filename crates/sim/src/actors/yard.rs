@@ -1,4 +1,4 @@
-//! An actor's levers on machines: what a cloud, or somebody at the rack, can do and the API server cannot.
+//! Machine-level operations that a cloud provider or physical access allows but the API server does not.
 
 use crate::etcd::Ensemble;
 use crate::host::HostFaults;
@@ -9,10 +9,10 @@ use crate::store::resources::{CONFIG_MAPS, NODES};
 use crate::trouble::Trouble;
 use crate::world::World;
 
-/// What names the version in kubeadm's configuration.
+/// The key of the version in kubeadm's `ClusterConfiguration`.
 const VERSION: &str = "kubernetesVersion:";
 
-/// The levers; clones are the same.
+/// A handle for controlling the simulated machines. Clones share state.
 #[derive(Clone)]
 pub struct Yard {
     machines: Vec<Machine>,
@@ -34,7 +34,7 @@ impl Yard {
         Self { machines: machines.to_vec(), ensemble, world, trouble, store: store.clone() }
     }
 
-    /// The levers of its hosts and members.
+    /// Returns the fault injector for hosts and etcd members.
     pub fn trouble(&self) -> &Trouble {
         &self.trouble
     }
@@ -47,7 +47,7 @@ impl Yard {
         self.machines.iter().find(|machine| machine.name() == name)
     }
 
-    /// The version that kubeadm keeps for the cluster.
+    /// Returns the cluster version recorded in the `kubeadm-config` ConfigMap.
     pub fn configured_version(&self) -> String {
         let map = self.store.get(&CONFIG_MAPS, "kube-system", "kubeadm-config");
         let text = map.and_then(|map| map["data"]["ClusterConfiguration"].as_str().map(str::to_owned));
@@ -55,35 +55,36 @@ impl Yard {
         text.lines().find_map(|line| line.strip_prefix(VERSION)).unwrap_or_default().trim().to_owned()
     }
 
-    /// Has kubeadm keep another one.
+    /// Sets the cluster version in the `kubeadm-config` ConfigMap.
     pub fn configure_version(&self, version: &str) {
         let old = format!("{VERSION} {}", self.configured_version());
-        // a cluster without that ConfigMap is not kubeadm's, and the upgrade ends before this
+        // Without this ConfigMap the cluster is not managed by kubeadm, and an upgrade fails earlier.
         let _ = self.store.modify(&CONFIG_MAPS, "kube-system", "kubeadm-config", |map| {
             let text = map["data"]["ClusterConfiguration"].as_str().unwrap_or_default();
             map["data"]["ClusterConfiguration"] = text.replace(&old, &format!("{VERSION} {version}")).into();
         });
     }
 
-    /// Lets something happen, as an event of a scenario would.
+    /// Performs `action` as if it were a scenario event.
     pub async fn act(&self, action: Action) {
         if !self.trouble.act(&action) {
             self.world.act(action).await;
         }
     }
 
-    /// The kernel's id of a machine's present boot.
+    /// Returns a machine's current boot ID, or an empty string if there is no such machine.
     pub fn boot_id(&self, name: &str) -> String {
         self.machine(name).map(Machine::boot_id).unwrap_or_default()
     }
 
+    /// Reboots a machine, if it exists.
     pub fn reboot(&self, name: &str) {
         if let Some(machine) = self.machine(name) {
             machine.reboot();
         }
     }
 
-    /// Ends a machine for good, with an orderly shutdown; returns when it is off.
+    /// Shuts a machine down gracefully and permanently, and waits until it is off.
     pub async fn terminate(&self, name: &str) {
         let Some(machine) = self.machine(name) else { return };
         machine.set_reboot_outcome(RebootOutcome::NeverReturns);
@@ -91,17 +92,19 @@ impl Yard {
         let _ = machine.power().wait_for(|power| !power.on).await;
     }
 
+    /// Powers on a machine, if it exists.
     pub fn launch(&self, name: &str) {
         if let Some(machine) = self.machine(name) {
             machine.power_on();
         }
     }
 
-    /// Puts a new machine under the name and address of a lost one, as a provisioner does: with a fresh disk and the host
-    /// key that is known. It joins by itself.
+    /// Replaces a failed machine as a provisioner would. The new one has a fresh disk, keeps the name, address and host
+    /// key, and joins the cluster automatically.
     ///
     /// # Errors
-    /// In a sentence: there is no such machine, or the cluster still counts on the old one, and `kubeadm join` would fail.
+    /// Fails if the machine does not exist, or if its Node or etcd member still does, which would make `kubeadm join`
+    /// fail.
     pub fn replace(&self, name: &str) -> Result<(), String> {
         let machine = self.machine(name).ok_or_else(|| format!("there is no machine {name:?}"))?;
         if self.store.get(&NODES, "", name).is_some() {
@@ -119,22 +122,22 @@ impl Yard {
         Ok(())
     }
 
-    /// Stops the etcd member of a node, or starts it again; nothing happens where no quorum would be left.
+    /// Starts or stops a node's etcd member. Does nothing if there are fewer than three members, since stopping one
+    /// would lose quorum.
     pub fn set_member(&self, node: &str, runs: bool) {
         if self.ensemble.nodes().len() > 2 {
             self.ensemble.change_faults(node, |faults| faults.stopped = !runs);
         }
     }
 
-    /// Hands the volume with the etcd member of `old` to `new`.
+    /// Moves the etcd member and its volume from the machine `old` to `new`.
     pub fn carry_member_over(&self, old: &str, new: &str) {
         if let Some(machine) = self.machine(new) {
             self.ensemble.carry_over(old, machine);
         }
     }
 
-    /// Whether a reboot is asked for on a host (`/run/reboot-required`), and which kernel runs there when that is not the
-    /// one that it had at first.
+    /// Sets whether a host requires a reboot (`/run/reboot-required`) and, if `kernel` is given, its running kernel.
     pub fn mark_host(&self, name: &str, reboot_required: bool, kernel: Option<&str>) {
         self.trouble.change_host(name, |host| {
             host.reboot_required = reboot_required;

@@ -1,4 +1,4 @@
-//! Who may do what: the attributes of a request, refusals in the server's words, self access reviews.
+//! Authorization: request attributes, Forbidden errors and self-subject reviews.
 
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use super::request::{Call, Place};
 use super::{Api, answer, roles};
 use crate::store::Status;
 
-/// What access rules look at.
+/// The request attributes that authorization rules match against.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Attributes {
     pub(super) verb: String,
@@ -17,11 +17,12 @@ pub(super) struct Attributes {
     pub(super) namespace: String,
     pub(super) name: String,
     pub(super) user: String,
-    /// Path, when it does not lead to objects.
+    /// The path of a non-resource request.
     pub(super) path: String,
 }
 
 impl Attributes {
+    /// Extracts the attributes of `call`.
     pub(super) fn of(call: &Call) -> Attributes {
         let user = call.user.name.clone();
         if let Place::Proxy(to) = &call.place {
@@ -55,7 +56,7 @@ impl Attributes {
         }
     }
 
-    /// `pods`, `pods/eviction`.
+    /// Returns the resource and any subresource, such as `pods` or `pods/eviction`.
     pub(super) fn resource(&self) -> String {
         if self.subresource.is_empty() {
             self.plural.clone()
@@ -64,7 +65,7 @@ impl Attributes {
         }
     }
 
-    /// 403 as the authorizer words it (`responsewriters/errors.go`).
+    /// Builds a 403 error with the authorizer's message (`responsewriters/errors.go`).
     pub(super) fn forbidden(&self) -> Status {
         let qualified = if self.group.is_empty() {
             self.plural.clone()
@@ -99,7 +100,7 @@ impl Attributes {
     }
 }
 
-/// Answers `selfsubjectaccessreviews`, `selfsubjectrulesreviews` and `selfsubjectreviews`.
+/// Handles `selfsubjectaccessreviews`, `selfsubjectrulesreviews` and `selfsubjectreviews`.
 pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Status> {
     if call.method != http::Method::POST {
         return Err(super::method_not_allowed());

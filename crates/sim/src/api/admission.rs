@@ -1,4 +1,4 @@
-//! What the server adds to new objects (defaults, admission plugins) and where it lets them be created.
+//! Defaulting and admission of new objects.
 
 use serde_json::{Map, Value, json};
 
@@ -7,7 +7,7 @@ use super::request::Target;
 use crate::store::resources::{NAMESPACES, PRIORITY_CLASSES};
 use crate::store::{Resource, Status, Store, meta};
 
-/// Refuses a creation in a namespace that is absent (404) or terminating (403 with its cause).
+/// Rejects creation in a namespace that does not exist (404) or is terminating (403).
 pub(super) fn check_namespace(api: &Api, target: &Target, namespace: &str, name: &str) -> Result<(), Status> {
     let found = api.store.get(&NAMESPACES, "", namespace);
     let found = found.ok_or_else(|| Status::not_found(&NAMESPACES, namespace))?;
@@ -22,7 +22,7 @@ pub(super) fn check_namespace(api: &Api, target: &Target, namespace: &str, name:
     ))
 }
 
-/// Fills in what the server fills in for a new object.
+/// Applies the API server's defaults and mutating admission plugins to a new object.
 pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Result<(), Status> {
     if r.is_custom() {
         return Ok(());
@@ -78,7 +78,7 @@ pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Resul
     Ok(())
 }
 
-/// Leaves out what the server's types leave out when it is empty.
+/// Removes the empty fields that the API server's `omitempty` types would drop.
 pub(super) fn omit_empty(object: &mut Value) {
     let is_empty = |value: &Value| match value {
         Value::Null | Value::Bool(false) => true,
@@ -96,7 +96,7 @@ pub(super) fn omit_empty(object: &mut Value) {
     }
 }
 
-/// Sets the fields of `defaults` that are absent below `field` (or at the root).
+/// Copies each missing field from `defaults` into `object[field]`, or into `object` if `field` is empty.
 fn fill(object: &mut Value, field: &str, defaults: &Value) {
     let map = if field.is_empty() {
         match object.as_object_mut() {
@@ -185,7 +185,7 @@ fn image_is_latest(image: &str) -> bool {
     !image.contains('@') && last.split_once(':').is_none_or(|(_, tag)| tag == "latest")
 }
 
-/// Defaults of a pod, then the plugins `ServiceAccount`, `Priority` and `DefaultTolerationSeconds`.
+/// Applies pod defaults and the `ServiceAccount`, `Priority` and `DefaultTolerationSeconds` plugins.
 fn pod(store: &Store, object: &mut Value) -> Result<(), Status> {
     let name = meta::name(object).to_owned();
     meta::child_mut(object, "spec");
@@ -212,7 +212,7 @@ fn priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Status> {
             "preemptionPolicy": class["preemptionPolicy"].as_str().unwrap_or("PreemptLowerPriority"),
         })),
         (None, "") => Ok(json!({ "priority": 0, "preemptionPolicy": "PreemptLowerPriority" })),
-        // Every real cluster has these two.
+        // These two classes are built into every real cluster.
         (None, "system-cluster-critical") => Ok(json!({ "priority": 2_000_000_000 })),
         (None, "system-node-critical") => Ok(json!({ "priority": 2_000_001_000 })),
         (None, missing) => {
@@ -239,7 +239,7 @@ fn tolerate(spec: &mut Value) {
     spec["tolerations"] = Value::Array(tolerations);
 }
 
-/// `qosClass` (`qos.ComputePodQOS`).
+/// Computes a pod's `qosClass`, like `qos.ComputePodQOS`.
 pub(super) fn quality(spec: &Value) -> &'static str {
     let all: Vec<&Value> = ["containers", "initContainers"]
         .iter()

@@ -1,4 +1,4 @@
-//! Responses: objects, lists, `Status`, text; and what the client asked for in `Accept`.
+//! Response builders and content negotiation.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::request::Call;
 use crate::store::{Resource, Status, meta};
 
-/// The form in which a client wants objects.
+/// The representation that a client requests in its `Accept` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     Object,
@@ -16,7 +16,7 @@ pub(super) enum Form {
     Partial,
 }
 
-/// Picks the first form in `Accept` that the server has. What it does not know, protobuf among it, gets JSON.
+/// Picks the first supported representation in `Accept`. Anything else, including protobuf, falls back to JSON objects.
 pub(super) fn form(call: &Call) -> Form {
     let accept = call.header(header::ACCEPT.as_str()).unwrap_or_default();
     for choice in accept.split(',') {
@@ -43,15 +43,17 @@ pub(super) fn form(call: &Call) -> Form {
     Form::Object
 }
 
+/// Builds a JSON response.
 pub(super) fn json(code: u16, value: &Value) -> Response {
     build(code, "application/json", Body::from(value.to_string()))
 }
 
+/// Builds a plain-text response.
 pub(super) fn text(code: u16, text: impl Into<String>) -> Response {
     build(code, "text/plain; charset=utf-8", Body::from(text.into()))
 }
 
-/// An answer of some content type.
+/// Builds a response with the given content type and the API server's standard headers.
 pub(super) fn build(code: u16, kind: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -66,7 +68,7 @@ fn audit_id() -> HeaderValue {
     HeaderValue::from_str(&meta::new_uid()).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-/// A refusal. `Retry-After` is sent only when it is above zero (`responsewriters/writers.go`).
+/// Builds an error response. `Retry-After` is set only if it is positive (`responsewriters/writers.go`).
 pub(super) fn failure(status: &Status) -> Response {
     let mut response = json(status.code, &status.to_value());
     let headers = response.headers_mut();
@@ -81,7 +83,7 @@ pub(super) fn failure(status: &Status) -> Response {
     response
 }
 
-/// A `Status` of success.
+/// Builds a response with a successful `Status`.
 pub(super) fn success(code: u16, details: Option<Value>) -> Response {
     let mut body = json!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success" });
     match details {
@@ -91,12 +93,12 @@ pub(super) fn success(code: u16, details: Option<Value>) -> Response {
     json(code, &body)
 }
 
-/// An object cut down to its metadata.
+/// Reduces an object to its `PartialObjectMetadata`.
 pub(super) fn partial(object: &Value) -> Value {
     json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"] })
 }
 
-/// Kind and version of a list of `r` in the given form.
+/// Returns the kind and API version of a list of `resource` in the given representation.
 pub(super) fn list_kind(r: &Resource, form: Form) -> (String, String) {
     match form {
         Form::Partial => ("PartialObjectMetadataList".to_owned(), "meta.k8s.io/v1".to_owned()),

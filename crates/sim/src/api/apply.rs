@@ -1,7 +1,7 @@
-//! Server-side apply: the client's object merged into the live one, with ownership of fields and conflicts.
+//! Server-side apply: merges the client's object into the live one, tracking field ownership and conflicts.
 //!
-//! Lists merge as in a strategic merge patch; the composite keys of the real schema (`containerPort` with `protocol`)
-//! are reduced to their first field.
+//! Lists merge as in a strategic merge patch. Composite keys of the real schema, such as `containerPort` with
+//! `protocol`, are reduced to their first field.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,9 @@ use super::fields::{self, Writer};
 use super::strategic;
 use crate::store::{Resource, Status, meta};
 
-/// The live object after an apply by `writer`, with its `managedFields`.
+/// Returns `live` with `intent` applied by `writer`, including the updated `managedFields`.
+///
+/// Fails with a 409 if another manager owns a changed field, unless `force` is set.
 pub(super) fn applied(
     r: &Resource,
     live: &Value,
@@ -42,7 +44,7 @@ pub(super) fn applied(
         return Err(conflict(&causes));
     }
 
-    // What this manager applied before and leaves out now goes, unless another manager holds it.
+    // Remove the fields that this manager no longer applies, unless another manager owns them.
     let mut dropped = fields::minus(&before, &mine);
     for entry in entries.iter().filter(|entry| !writer.owns(entry)) {
         dropped = fields::minus(&dropped, &entry["fieldsV1"]);
@@ -52,7 +54,7 @@ pub(super) fn applied(
     Ok(next)
 }
 
-/// The object that an apply creates.
+/// Returns the object that an apply creates if none exists.
 pub(super) fn created(r: &Resource, intent: &Value, writer: &Writer) -> Value {
     let mut object = intent.clone();
     meta::metadata_mut(&mut object).remove("managedFields");
@@ -104,7 +106,7 @@ fn conflict(causes: &[Value]) -> Status {
     Status { details: Some(json!({ "causes": causes })), ..Status::new(409, "Conflict", message) }
 }
 
-/// Paths of the leaves of a field set: `.spec.replicas`, `.spec.containers[name="a"].image`.
+/// Returns the paths of a field set's leaves, such as `.spec.replicas` or `.spec.containers[name="a"].image`.
 fn leaves(set: &Value, path: &str) -> Vec<String> {
     let Some(map) = set.as_object() else { return Vec::new() };
     if map.is_empty() {
@@ -131,7 +133,7 @@ fn key_text(key: &str) -> String {
     format!("[{}]", parts.join(","))
 }
 
-/// Takes the leaves of a field set out of a value.
+/// Removes the leaves of the field set `set` from `value`.
 fn remove(value: &mut Value, set: &Value) {
     for (name, inner) in set.as_object().into_iter().flatten() {
         let is_leaf = inner.as_object().is_none_or(|map| map.is_empty() || map.contains_key("."));

@@ -1,7 +1,10 @@
-//! `/sim/…`: the simulated cluster's own switches, outside the Kubernetes API but usable with `kubectl --raw`.
+//! The simulator's control endpoints under `/sim/`, which are outside the Kubernetes API but work with `kubectl --raw`.
 //!
-//! `POST /sim/faults` sets a fault, `GET /sim/history` shows what was asked to change, `GET /sim/requests` counts every
-//! request, reads and watches too (what is below `/sim/` is not counted), `POST /sim/replace` orders a new machine.
+//! - `POST /sim/faults` injects a fault.
+//! - `GET /sim/history` lists the mutating requests.
+//! - `GET /sim/requests` counts all requests outside `/sim/`, including reads and watches.
+//! - `POST /sim/replace` provisions a replacement machine.
+//! - `POST /sim/compact` compacts the store.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,31 +31,31 @@ enum Mode {
     Slow,
 }
 
-/// Body of `POST /sim/faults`.
+/// The body of `POST /sim/faults`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Order {
-    /// The server as a whole: `up down hang throttle fail slow`.
+    /// The API server's behavior: `up`, `down`, `hang`, `throttle`, `fail` or `slow`.
     api: Option<Mode>,
-    /// For how long; needed for `down` and `hang`, or nobody could end them from outside.
+    /// The duration of the fault. Required for `down` and `hang`, which could not otherwise be ended remotely.
     seconds: Option<f64>,
-    /// Seconds of `Retry-After` for `throttle`.
+    /// The `Retry-After` value for `throttle`, in seconds.
     retry_after: Option<u32>,
-    /// Code for `fail`.
+    /// The HTTP status code for `fail`.
     code: Option<u16>,
-    /// Delay for `slow`.
+    /// The delay for `slow`, in milliseconds.
     millis: Option<u64>,
     times: Option<u32>,
     #[serde(default)]
     matching: Matching,
     webhook: Option<Webhook>,
     forbid: Option<Matching>,
-    /// Ends everything scripted before.
+    /// Whether to clear all existing faults first.
     #[serde(default)]
     clear: bool,
 }
 
-/// Body of `POST /sim/replace`.
+/// The body of `POST /sim/replace`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Replacement {
@@ -61,7 +64,7 @@ struct Replacement {
 
 type Replace = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
-/// Puts a new machine in the place of a lost one, or says why not.
+/// A callback that replaces a node's machine or returns an error message.
 #[derive(Clone)]
 pub struct Provisioner(Arc<Replace>);
 
@@ -78,13 +81,13 @@ impl Default for Provisioner {
 }
 
 impl Provisioner {
-    /// One that does it by `replace`.
+    /// Wraps the `replace` callback.
     pub fn new(replace: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) -> Self {
         Self(Arc::new(replace))
     }
 }
 
-/// Answers a request below `/sim/`.
+/// Handles a request whose path is `/sim/` followed by `rest`.
 pub(super) fn answer(api: &Api, call: &Call, rest: &str) -> Response {
     let result = match (call.method.as_str(), rest) {
         ("GET", "history") => history(api),

@@ -1,4 +1,4 @@
-//! `create`.
+//! The `create` verb.
 
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::store::kinds::established;
 use crate::store::resources::NODES;
 use crate::store::{Object, Status, meta};
 
-/// `create` of an object from the request's body.
+/// Creates an object from the request body.
 pub(super) fn create(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     if target.served.namespaced && target.namespace.is_none() {
         return Err(super::method_not_allowed());
@@ -21,7 +21,7 @@ pub(super) fn create(api: &Api, call: &Call, target: &Target) -> Result<Response
     Ok(read::object_answer(api, call, target, 201, &made))
 }
 
-/// Checks that a body is an object of the kind its URL names, and gives it the stored shape.
+/// Checks that `body` has the kind named in the URL and converts it to its storage form.
 pub(super) fn decode(call: &Call, target: &Target, body: Value) -> Result<Value, Status> {
     let r = target.served;
     if !body.is_object() {
@@ -46,7 +46,7 @@ pub(super) fn decode(call: &Call, target: &Target, body: Value) -> Result<Value,
     Ok(object)
 }
 
-/// Completes, checks and stores a new object; `writer` is noted in `managedFields`.
+/// Defaults, validates and stores a new object, recording `writer` in its `managedFields`.
 pub(super) fn make(
     api: &Api,
     call: &Call,
@@ -63,7 +63,7 @@ pub(super) fn make(
         admission::check_namespace(api, target, meta::namespace(&object), meta::name(&object))?;
     }
     clear_system_fields(&mut object);
-    // The status of a new object is the server's, except a node's, which its kubelet brings.
+    // The server sets the initial status, except for a Node, whose status comes from its kubelet.
     if r.status
         && *r != NODES
         && let Some(map) = object.as_object_mut()
@@ -107,7 +107,7 @@ fn initial_status(kind: &str, object: &Value) -> Value {
     }
 }
 
-/// Gives the object its namespace; 400 when it names another than the URL.
+/// Sets the object's namespace from the URL. Fails with a 400 if the body names a different one.
 fn place(target: &Target, object: &mut Value) -> Result<(), Status> {
     let Some(namespace) = &target.namespace else {
         meta::metadata_mut(object).remove("namespace");

@@ -1,4 +1,4 @@
-//! `delete` and `deletecollection`.
+//! The `delete` and `deletecollection` verbs.
 
 use axum::response::Response;
 use serde::Deserialize;
@@ -59,7 +59,7 @@ impl Options {
         }
     }
 
-    /// As the options of a delete request, where `dryRun` can only be `All`.
+    /// Validates and converts the options of a delete request, whose `dryRun` may only be `All`.
     fn into_deletion(self) -> Result<Deletion, Status> {
         if let Some(other) = self.dry_run.iter().flatten().find(|value| *value != "All") {
             return Err(unsupported_dry_run("DeleteOptions", other));
@@ -102,7 +102,7 @@ fn bad_policy(given: &str) -> Status {
     }
 }
 
-/// The `deleteOptions` of an eviction, with the values of its `dryRun`, which the server does not check there.
+/// Parses an eviction's `deleteOptions`. Also returns the `dryRun` values, which the server does not validate here.
 pub(super) fn from_eviction(options: &Value) -> Result<(Deletion, Vec<String>), Status> {
     if options.is_null() {
         return Ok((Deletion::default(), Vec::new()));
@@ -112,7 +112,7 @@ pub(super) fn from_eviction(options: &Value) -> Result<(Deletion, Vec<String>), 
     Ok((options.unchecked()?, dry_run))
 }
 
-/// `delete` of one object.
+/// Deletes one object.
 pub(super) fn delete(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let how = Options::of(call)?.into_deletion()?;
     if *target.stored == NAMESPACES && matches!(target.name(), "default" | "kube-system" | "kube-public") {
@@ -139,7 +139,7 @@ pub(super) fn delete(api: &Api, call: &Call, target: &Target) -> Result<Response
     Ok(answer::success(200, Some(details)))
 }
 
-/// `deletecollection`: everything the selectors take.
+/// Deletes every object that matches the selectors.
 pub(super) fn delete_collection(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     if target.served.namespaced && target.namespace.is_none() {
         return Err(super::method_not_allowed());

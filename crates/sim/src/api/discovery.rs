@@ -1,4 +1,4 @@
-//! Discovery: `/version`, `/api`, `/apis` and the lists below them, also in the aggregated form.
+//! API discovery: `/version`, `/api`, `/apis` and the resource lists under them, including aggregated discovery.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -13,18 +13,18 @@ use crate::store::{Kinds, Resource, Status};
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// Kinds that are answered without being stored.
+/// The group, plural and kind of the review resources, which are served but not stored.
 const REVIEWS: &[(&str, &str, &str)] = &[
     ("authentication.k8s.io", "selfsubjectreviews", "SelfSubjectReview"),
     ("authorization.k8s.io", "selfsubjectaccessreviews", "SelfSubjectAccessReview"),
     ("authorization.k8s.io", "selfsubjectrulesreviews", "SelfSubjectRulesReview"),
 ];
 
-/// A subresource: its name, kind, group and version of the kind, verbs.
+/// The discovery information for a subresource.
 struct Sub {
     name: &'static str,
     kind: &'static str,
-    /// Group and version when they differ from the resource's.
+    /// The group and version, if they differ from the parent resource's.
     of: Option<(&'static str, &'static str)>,
     verbs: &'static [&'static str],
 }
@@ -45,6 +45,7 @@ fn subresources(r: &'static Resource) -> Vec<Sub> {
     all
 }
 
+/// Handles a discovery request.
 pub(super) fn answer(api: &Api, call: &Call) -> Result<Response, Status> {
     let accept = call.header(header::ACCEPT.as_str()).unwrap_or_default();
     let aggregated = accept.split(',').any(|choice| {
@@ -79,7 +80,7 @@ pub(super) fn answer(api: &Api, call: &Call) -> Result<Response, Status> {
     Ok(answer::json(200, &body))
 }
 
-/// The version of the API servers: the oldest of them while they are upgraded one by one, by the images of their static pods.
+/// Returns the oldest API server version, based on the static pods' images, which differ during an upgrade.
 fn running(api: &Api) -> String {
     let number = |tag: &str| -> Option<Vec<u32>> {
         tag.strip_prefix('v')?.split('.').map(|part| part.parse().ok()).collect()
@@ -100,7 +101,7 @@ fn version(git: &str) -> Value {
     })
 }
 
-/// Named groups in the order of the kinds.
+/// Returns the named API groups, in the order of their kinds.
 fn groups(kinds: &Kinds) -> Vec<&'static str> {
     let stored = kinds.all().map(|r| r.group).filter(|group| !group.is_empty());
     let mut all: Vec<&str> = Vec::new();

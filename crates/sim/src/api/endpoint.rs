@@ -1,4 +1,4 @@
-//! The API server as a client in memory meets it: a service whose calls fail as connections do.
+//! The API server as an in-memory service whose calls fail the way real connections do.
 
 use std::future::Future;
 use std::io;
@@ -16,14 +16,15 @@ use super::faults::{Connection, Dropped};
 use super::request::UserInfo;
 use crate::apiserver::Line;
 
-/// A tower service over the router: `kube::Client::new(endpoint, "default")`. While the server is down calls fail with
-/// [`io::ErrorKind::ConnectionRefused`]; a dropped request fails with [`io::ErrorKind::ConnectionReset`].
+/// A tower service that wraps the router, for use with `kube::Client::new(endpoint, "default")`.
+///
+/// Calls fail with `ConnectionRefused` while the server is down, and with `ConnectionReset` if the request is dropped.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     router: Router,
     faults: Faults,
     user: Option<UserInfo>,
-    /// The API server behind it; `None` = one that always answers.
+    /// The connection to the API servers. If `None`, a server is always available.
     line: Option<Line>,
 }
 
@@ -32,14 +33,14 @@ impl Endpoint {
         Endpoint { router, faults, user: None, line: None }
     }
 
-    /// The same as one connection to the API servers.
+    /// Routes requests through the connection `line`.
     #[must_use]
     pub(crate) fn through(mut self, line: Line) -> Endpoint {
         self.line = Some(line);
         self
     }
 
-    /// The same for another user, as if by a certificate of that name.
+    /// Authenticates requests as the user `name`, as a client certificate would.
     #[must_use]
     pub fn as_user(mut self, name: &str) -> Endpoint {
         self.user = Some(UserInfo { name: name.to_owned(), groups: vec!["system:authenticated".to_owned()] });

@@ -1,4 +1,4 @@
-//! Events in their two shapes: the core group's, which is stored, and `events.k8s.io/v1`.
+//! Converts Events between the core group's form, which is stored, and `events.k8s.io/v1`.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::request::Target;
 use crate::store::resources::EVENTS_V1;
 
-/// Core field, `events.k8s.io` field.
+/// Pairs of a core field name and its `events.k8s.io` equivalent.
 const NAMES: &[(&str, &str)] = &[
     ("involvedObject", "regarding"),
     ("message", "note"),
@@ -32,7 +32,7 @@ fn renamed(object: &Value, api_version: &str, to_new: bool) -> Value {
     out
 }
 
-/// The stored object as the client of `target` sees it.
+/// Converts a stored object to the API version that `target` requests.
 pub(super) fn shown<'a>(target: &Target, object: &'a Value) -> Cow<'a, Value> {
     if *target.served == EVENTS_V1 {
         Cow::Owned(renamed(object, "events.k8s.io/v1", true))
@@ -41,6 +41,7 @@ pub(super) fn shown<'a>(target: &Target, object: &'a Value) -> Cow<'a, Value> {
     }
 }
 
+/// Converts an object from the API version of `target` to its storage form.
 pub(super) fn stored(target: &Target, object: Value) -> Value {
     if *target.served == EVENTS_V1 { renamed(&object, "v1", false) } else { object }
 }

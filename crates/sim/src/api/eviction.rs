@@ -1,4 +1,5 @@
-//! `pods/eviction`, in the order of decisions of the API server (`pkg/registry/core/pod/storage/eviction.go`).
+//! The `pods/eviction` subresource, which follows the API server's order of checks
+//! (`pkg/registry/core/pod/storage/eviction.go`).
 
 use std::time::Duration;
 
@@ -11,15 +12,15 @@ use super::{Api, admission, answer, deletion, webhook};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
 use crate::store::{Deletion, Object, Status, Store, meta};
 
-/// Most pods that may wait in a budget's `disruptedPods`.
+/// The maximum number of entries in a PDB's `disruptedPods`.
 const MOST_DISRUPTED: usize = 2000;
-/// How often a conflict is tried again, and how far apart (`EvictionsRetry`).
+/// The maximum number of attempts after a conflict (`EvictionsRetry`).
 const TRIES: u32 = 20;
 const BETWEEN: Duration = Duration::from_millis(500);
-/// `Retry-After` while the disruption controller has not seen the budget's spec.
+/// The `Retry-After` value while the disruption controller has not observed the PDB's spec.
 const RETRY_SECONDS: u32 = 10;
 
-/// `create` of an eviction.
+/// Handles an eviction request.
 pub(super) async fn create(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let body = call.json()?;
     let how = read_body(call, target, &body)?;
@@ -31,7 +32,7 @@ pub(super) async fn create(api: &Api, call: &Call, target: &Target) -> Result<Re
     Ok(answer::success(201, None))
 }
 
-/// Point 1: the body is an Eviction of this pod, and its dry run agrees with the query's.
+/// Checks that the body is an Eviction for this pod and that its dry-run option matches the query's.
 fn read_body(call: &Call, target: &Target, body: &Value) -> Result<Deletion, Status> {
     let version = body["apiVersion"].as_str().unwrap_or("policy/v1");
     let kind = body["kind"].as_str().unwrap_or("Eviction");
@@ -59,13 +60,13 @@ fn read_body(call: &Call, target: &Target, body: &Value) -> Result<Deletion, Sta
     Ok(how)
 }
 
-/// Whether no budget is asked: the pod runs nothing, not yet or no longer (`canIgnorePDB`).
+/// Returns `true` if the pod is pending, finished or terminating, so that PDBs do not apply (`canIgnorePDB`).
 fn can_ignore_budgets(pod: &Value) -> bool {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     matches!(phase, "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod)
 }
 
-/// Points 3 and 4: reads the pod; deletes it at once when budgets do not matter. Says whether that was done.
+/// Deletes the pod immediately if PDBs do not apply to it. Returns whether it was deleted.
 async fn deleted_without_budget(api: &Api, target: &Target, how: &Deletion) -> Result<bool, Status> {
     let mut tries = 0;
     loop {
@@ -93,7 +94,7 @@ fn read_pod(store: &Store, target: &Target) -> Result<Object, Status> {
     store.get(&PODS, target.namespace(), target.name()).ok_or_else(|| Status::not_found(&PODS, target.name()))
 }
 
-/// Points 5 to 8 for a pod whose budgets matter.
+/// Evicts a pod that is subject to PDBs.
 fn evict(store: &Store, target: &Target, how: &Deletion) -> Result<(), Status> {
     let pod = read_pod(store, target)?;
     let budgets = budgets_of(store, &pod);
@@ -114,7 +115,7 @@ fn evict(store: &Store, target: &Target, how: &Deletion) -> Result<(), Status> {
             ..how.clone()
         };
         return delete_marked(store, target, guarded).map_err(|status| {
-            // A conflict of the server's own precondition is answered as "try again".
+            // Report a conflict on the server's own precondition as retryable.
             let own = status.code == 409 && how.resource_version.is_none();
             if own { still_processed(meta::name(budget)) } else { status }
         });
@@ -137,7 +138,7 @@ fn is_ready(pod: &Value) -> bool {
     conditions.iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// Point 6: whether a pod that is not ready may go without taking from the budget.
+/// Returns `true` if an unready pod may be evicted without consuming a disruption.
 fn unready_may_go(budget: &Value) -> bool {
     let (current, desired) = (count(budget, "currentHealthy"), count(budget, "desiredHealthy"));
     let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
@@ -148,7 +149,7 @@ fn count(budget: &Value, field: &str) -> i64 {
     budget["status"][field].as_i64().unwrap_or(0)
 }
 
-/// Point 7: takes one disruption from the budget (`checkAndDecrement`).
+/// Consumes one of the PDB's allowed disruptions (`checkAndDecrement`).
 fn take_from(store: &Store, budget: &Object, pod: &str, dry_run: bool) -> Result<(), Status> {
     let (namespace, name) = (meta::namespace(budget), meta::name(budget));
     let now = store.now();
@@ -246,7 +247,7 @@ fn mark_insufficient(budget: &mut Value, now: &str) {
     );
 }
 
-/// Sets a condition; its transition time moves only when its status does.
+/// Sets a condition, keeping its transition time if its status is unchanged.
 fn set_condition(status: &mut Value, mut condition: Value) {
     let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
     match conditions.iter_mut().find(|c| c["type"] == condition["type"]) {
@@ -261,8 +262,9 @@ fn set_condition(status: &mut Value, mut condition: Value) {
     status["conditions"] = Value::Array(conditions);
 }
 
-/// Point 8: marks the pod `DisruptionTarget` and deletes it. The client's preconditions are checked only here, after
-/// the budget was taken from (`addConditionAndDeletePod`).
+/// Adds the `DisruptionTarget` condition to the pod and deletes it (`addConditionAndDeletePod`).
+///
+/// The client's preconditions are checked only here, after the disruption has been consumed.
 fn delete_marked(store: &Store, target: &Target, mut how: Deletion) -> Result<(), Status> {
     let (namespace, name) = (target.namespace(), target.name());
     if !how.dry_run {

@@ -1,8 +1,8 @@
-//! Scripted trouble: a server that is down or hangs, throttling, errors, delays, missing rights, denying webhooks.
+//! Fault injection for the API server: outages, hangs, throttling, errors, delays, missing permissions and denying
+//! webhooks.
 //!
-//! [`Faults`] is shared by the scenario that sets them and the server that meets them. A [`Rule`] applies to the
-//! requests it matches, a number of times or for a while; [`Connection`] concerns the whole server and is also read by
-//! whoever accepts its connections.
+//! The scenario and the server share one `Faults`. A `Rule` applies to matching requests a number of times or for a
+//! duration. `Connection` affects the whole server and is also read by its listeners.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -22,37 +22,39 @@ use super::webhook::Webhook;
 use super::{Refusal, answer};
 use crate::store::{Status, meta};
 
-/// What happens to connections with the server.
+/// The state of connections to the server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Connection {
     #[default]
     Open,
-    /// New ones are refused, open ones break.
+    /// New connections are refused and open ones are reset.
     Down,
-    /// They are accepted and nothing comes back.
+    /// Connections are accepted but receive no response.
     Hanging,
 }
 
-/// Put into a response's extensions: the connection is to be closed without it.
+/// A response extension that makes the server close the connection instead of responding.
 #[derive(Debug, Clone, Copy)]
 pub struct Dropped;
 
-/// Which requests a rule concerns; what is not given matches everything. `*` in texts matches any run of characters.
+/// Selects the requests that a rule applies to. Unset fields match everything, and `*` matches any sequence of
+/// characters.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Matching {
-    /// Verbs, for example `get`, `list`, `watch`, `create`, `patch`, `delete`.
+    /// The verbs to match, such as `get`, `list`, `watch`, `create`, `patch` or `delete`.
     pub verbs: Vec<String>,
-    /// Plural of the kind, with a subresource after a slash: `nodes`, `pods/eviction`.
+    /// The plural resource name and any subresource, such as `nodes` or `pods/eviction`.
     pub resource: Option<String>,
     pub namespace: Option<String>,
     pub name: Option<String>,
     pub user: Option<String>,
-    /// Of a request that asks for no object: `/readyz`.
+    /// The path of a non-resource request, such as `/readyz`.
     pub path: Option<String>,
 }
 
 impl Matching {
+    /// Returns `true` if the request matches every field that is set.
     pub(super) fn accepts(&self, what: &Attributes) -> bool {
         let fits = |pattern: &Option<String>, text: &str| pattern.as_deref().is_none_or(|p| glob(p, text));
         (self.verbs.is_empty() || self.verbs.iter().any(|verb| verb == "*" || *verb == what.verb))
@@ -64,42 +66,46 @@ impl Matching {
     }
 }
 
+/// The fault that a rule injects.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Effect {
-    /// 429 of priority and fairness, with `Retry-After` in seconds and its headers.
+    /// Responds with a 429 from API Priority and Fairness, with this `Retry-After` in seconds.
     Throttle(u32),
+    /// Responds with this HTTP status code.
     Fail(u16),
-    /// The answer comes this many milliseconds later.
+    /// Delays the response by this many milliseconds.
     DelayMs(u64),
     Hang,
     Drop,
-    /// 403: the right is missing. Access reviews say so too.
+    /// Responds with a 403. Access reviews also report the permission as denied.
     Forbid,
 }
 
+/// A fault and the requests that it applies to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
     pub matching: Matching,
     pub effect: Effect,
-    /// How often; none is always.
+    /// How many times the rule applies, or `None` for no limit.
     pub times: Option<u32>,
-    /// For how long; none is for ever.
+    /// How long the rule applies, or `None` for no limit.
     pub lasts: Option<Duration>,
 }
 
 impl Rule {
+    /// Creates a rule that never expires.
     pub fn always(matching: Matching, effect: Effect) -> Rule {
         Rule { matching, effect, times: None, lasts: None }
     }
 }
 
-/// What is wrong with a Service that answers through the API server's proxy.
+/// Degraded behavior of a Service that is reached through the API server's proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ailment {
-    /// How long an answer takes longer.
+    /// The latency added to each response.
     pub latency: Duration,
-    /// How many of a hundred requests fail.
+    /// The percentage of requests that fail.
     pub failing: u32,
     pub code: u16,
 }
@@ -115,13 +121,13 @@ struct Active {
 struct Script {
     rules: Vec<Active>,
     webhooks: Vec<Webhook>,
-    /// By namespace and name of a Service, with the end.
+    /// Service faults and their expiry, keyed by namespace and name.
     ailments: BTreeMap<(String, String), (Ailment, Option<Instant>)>,
-    /// Counts connection changes, so that an old timer does not undo a newer one.
+    /// Incremented on each connection change, so that an old timer cannot undo a newer change.
     turn: u64,
 }
 
-/// The shared script of faults; clones are the same.
+/// A handle to the active faults. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Faults {
     script: Arc<Mutex<Script>>,
@@ -143,18 +149,18 @@ impl Faults {
         self.script.lock()
     }
 
-    /// The state of connections, for listeners.
+    /// Subscribes to the connection state.
     pub fn connection(&self) -> watch::Receiver<Connection> {
         self.connection.subscribe()
     }
 
-    /// Sets the state of connections until further notice.
+    /// Sets the connection state until it is changed again.
     pub fn set_connection(&self, state: Connection) {
         self.script().turn += 1;
         self.connection.send_replace(state);
     }
 
-    /// Sets the state of connections for a while; needs a tokio runtime.
+    /// Sets the connection state for `duration`. Must be called within a Tokio runtime.
     pub fn set_connection_for(&self, state: Connection, lasts: Duration) {
         self.set_connection(state);
         let turn = self.script().turn;
@@ -167,30 +173,30 @@ impl Faults {
         });
     }
 
-    /// Adds a rule. The first effect of the rules that match a request decides; delays add up.
+    /// Adds a rule. If several rules match a request, their delays add up and the first other effect wins.
     pub fn add(&self, rule: Rule) {
         let ends = rule.lasts.map(|lasts| Instant::now() + lasts);
         let left = rule.times;
         self.script().rules.push(Active { rule, left, ends });
     }
 
-    /// Takes a right away from everyone (or from the user of `matching`).
+    /// Denies the matching requests with a 403.
     pub fn forbid(&self, matching: Matching) {
         self.add(Rule::always(matching, Effect::Forbid));
     }
 
-    /// Adds a webhook or a policy.
+    /// Adds an admission webhook or policy.
     pub fn deny(&self, webhook: Webhook) {
         self.script().webhooks.push(webhook);
     }
 
-    /// From now on, or for a while, something is wrong with a Service.
+    /// Degrades a Service for `duration`, or indefinitely if it is `None`.
     pub fn ail(&self, namespace: &str, name: &str, ailment: Ailment, lasts: Option<Duration>) {
         let ends = lasts.map(|lasts| Instant::now() + lasts);
         self.script().ailments.insert((namespace.to_owned(), name.to_owned()), (ailment, ends));
     }
 
-    /// What is wrong with a Service now.
+    /// Returns a Service's current fault, or the default if it has none.
     pub(super) fn ailment(&self, namespace: &str, name: &str) -> Ailment {
         let script = self.script();
         let found = script.ailments.get(&(namespace.to_owned(), name.to_owned()));
@@ -198,7 +204,7 @@ impl Faults {
         lasting.map(|(ailment, _)| ailment.clone()).unwrap_or_default()
     }
 
-    /// Ends all rules, webhooks, ailments of Services and connection faults.
+    /// Removes all rules, webhooks, Service faults and connection faults.
     pub fn clear(&self) {
         {
             let mut script = self.script();
@@ -209,11 +215,12 @@ impl Faults {
         self.set_connection(Connection::Open);
     }
 
+    /// Returns `true` if a `Forbid` rule matches, consuming one of its uses.
     pub(super) fn forbids(&self, what: &Attributes) -> bool {
         self.take(what, |effect| *effect == Effect::Forbid).is_some()
     }
 
-    /// The first live rule that matches and whose effect is wanted; counts its use.
+    /// Returns the effect of the first active, matching rule that `predicate` accepts, consuming one of its uses.
     fn take(&self, what: &Attributes, wanted: impl Fn(&Effect) -> bool) -> Option<Effect> {
         let now = Instant::now();
         let mut script = self.script();
@@ -245,7 +252,7 @@ impl Faults {
         Duration::from_millis(sum)
     }
 
-    /// What a request meets before the server looks at it.
+    /// Applies connection faults, delays and injected errors before the request is handled.
     pub(super) async fn meet(&self, call: &Call) -> Result<(), Refusal> {
         let mut connection = self.connection();
         let hung = *connection.borrow() == Connection::Hanging;
@@ -272,13 +279,13 @@ impl Faults {
         }
     }
 
-    /// 403 when a rule takes the right away.
+    /// Fails with a 403 if the user's role or a rule forbids the request.
     pub(super) fn authorize(&self, call: &Call) -> Result<(), Status> {
         let what = Attributes::of(call);
         if super::roles::forbid(&what) || self.forbids(&what) { Err(what.forbidden()) } else { Ok(()) }
     }
 
-    /// Who is asked about a change, in order, up to the first that denies.
+    /// Returns the webhooks that review a change, in order, up to the first that denies it. Consumes one use of each.
     pub(super) fn asked(&self, what: &Attributes, labels: &Value) -> Vec<Webhook> {
         let mut script = self.script();
         let mut asked = Vec::new();
@@ -295,7 +302,7 @@ impl Faults {
     }
 }
 
-/// 429 as priority and fairness gives it: plain text, not a Status.
+/// Builds the 429 response of API Priority and Fairness, which is plain text rather than a `Status`.
 fn throttled(seconds: u32) -> Response {
     let mut response = answer::text(429, "Too many requests, please try again later.\n");
     let headers = response.headers_mut();
@@ -335,7 +342,7 @@ fn failure(code: u16, what: &Attributes) -> Status {
     }
 }
 
-/// Whether a text fits a pattern in which `*` is any run of characters.
+/// Returns `true` if `text` matches `pattern`, in which `*` matches any sequence of characters.
 pub(super) fn glob(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut text) = text.strip_prefix(first) else { return false };

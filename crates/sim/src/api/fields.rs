@@ -1,4 +1,5 @@
-//! `managedFields`: which client last set which field. Field sets are the tree form of `FieldsV1` itself.
+//! Tracks `managedFields`, which record the manager that last set each field. Field sets use the `FieldsV1` tree
+//! format.
 
 use serde_json::{Map, Value, json};
 
@@ -6,6 +7,7 @@ use super::request::Call;
 use super::strategic::{ListKind, list_kind};
 use crate::store::{Resource, meta};
 
+/// Metadata fields that no manager owns.
 const SYSTEM: &[&str] = &[
     "name",
     "namespace",
@@ -19,7 +21,7 @@ const SYSTEM: &[&str] = &[
     "selfLink",
 ];
 
-/// Who writes: one entry of `managedFields`.
+/// The field manager of a write, corresponding to one `managedFields` entry.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Writer {
     pub(super) manager: String,
@@ -30,12 +32,13 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// The writer of a request that is not an apply.
+    /// Creates the writer for a request other than an apply.
     pub(super) fn of(call: &Call, subresource: Option<&str>, time: String) -> Writer {
         let subresource = subresource.unwrap_or_default().to_owned();
         Writer { manager: call.manager(), operation: "Update", subresource, time }
     }
 
+    /// Returns `true` if the `managedFields` entry belongs to this writer.
     pub(super) fn owns(&self, entry: &Value) -> bool {
         entry["manager"] == self.manager.as_str()
             && entry["operation"] == self.operation
@@ -63,7 +66,7 @@ fn element_name(key: &str, element: &Value) -> String {
     format!("k:{}", json!({ key: element.get(key).cloned().unwrap_or_default() }))
 }
 
-/// All fields of a value. `depth` counts from the object's root.
+/// Returns the set of all fields in `value`, which is `depth` levels below the object's root.
 fn set_at(value: &Value, depth: usize, parent: &str, name: &str) -> Value {
     match value {
         Value::Object(map) => map
@@ -87,6 +90,7 @@ fn set_at(value: &Value, depth: usize, parent: &str, name: &str) -> Value {
     }
 }
 
+/// Returns the set of all fields in `object`, except system fields.
 pub(super) fn all_of(object: &Value) -> Value {
     without_empty_metadata(set_at(object, 0, "", ""))
 }
@@ -98,7 +102,7 @@ fn without_empty_metadata(mut set: Value) -> Value {
     set
 }
 
-/// The fields of `new` that `old` has not, or has otherwise.
+/// Returns the fields of `new` that are absent from `old` or have a different value.
 fn changed_at(old: &Value, new: &Value, depth: usize, parent: &str, name: &str) -> Map<String, Value> {
     let mut set = Map::new();
     let mut compare = |label: String, before: Option<&Value>, after: &Value, parent: &str, field: &str| {
@@ -140,7 +144,7 @@ fn changed_at(old: &Value, new: &Value, depth: usize, parent: &str, name: &str) 
     set
 }
 
-/// Whether a difference between two values is looked for inside them.
+/// Returns `true` if the values are compared field by field rather than as a whole.
 fn splits(before: &Value, after: &Value, parent: &str, field: &str) -> bool {
     match (before, after) {
         (Value::Object(_), Value::Object(_)) => true,
@@ -149,11 +153,12 @@ fn splits(before: &Value, after: &Value, parent: &str, field: &str) -> bool {
     }
 }
 
+/// Returns the set of fields that were added or changed between `old` and `new`.
 pub(super) fn changed(old: &Value, new: &Value) -> Value {
     Value::Object(changed_at(old, new, 0, "", ""))
 }
 
-/// Both sets together.
+/// Returns the union of two field sets.
 pub(super) fn union(a: &Value, b: &Value) -> Value {
     let (Some(left), Some(right)) = (a.as_object(), b.as_object()) else { return json!({}) };
     let mut all = left.clone();
@@ -164,7 +169,7 @@ pub(super) fn union(a: &Value, b: &Value) -> Value {
     Value::Object(all)
 }
 
-/// The fields of `a` that are not in `b`; what is in both with deeper fields loses only those.
+/// Returns the fields of `a` that are not in `b`. A shared parent keeps its remaining children.
 pub(super) fn minus(a: &Value, b: &Value) -> Value {
     let (Some(left), Some(right)) = (a.as_object(), b.as_object()) else { return a.clone() };
     left.iter()
@@ -177,7 +182,7 @@ pub(super) fn minus(a: &Value, b: &Value) -> Value {
         .collect()
 }
 
-/// The fields in both sets.
+/// Returns the intersection of two field sets.
 pub(super) fn common(a: &Value, b: &Value) -> Value {
     let (Some(left), Some(right)) = (a.as_object(), b.as_object()) else { return json!({}) };
     left.iter()
@@ -195,7 +200,8 @@ fn is_leaf(set: &Value) -> bool {
     set.as_object().is_none_or(Map::is_empty)
 }
 
-/// Writes `managedFields` of `new` after a write that is not an apply: the writer owns what it changed.
+/// Updates the `managedFields` of `new` after a write other than an apply. The writer takes ownership of the fields it
+/// changed.
 pub(super) fn track(r: &Resource, old: &Value, new: &mut Value, writer: &Writer) {
     let kept = old["metadata"]["managedFields"].clone();
     let reset = new["metadata"]["managedFields"].as_array().is_some_and(|all| {
@@ -207,7 +213,7 @@ pub(super) fn track(r: &Resource, old: &Value, new: &mut Value, writer: &Writer)
         && writer.subresource.is_empty()
         && let Some(fields) = mine.as_object_mut()
     {
-        // Status belongs to who writes `/status`, also when the server gave the first one.
+        // The status belongs to whoever writes `/status`, even if the server set its initial value.
         fields.remove("f:status");
     }
     if !is_leaf(&mine) && !reset {
@@ -222,7 +228,7 @@ pub(super) fn track(r: &Resource, old: &Value, new: &mut Value, writer: &Writer)
     store(new, entries);
 }
 
-/// Sets the entries, without fields that are gone and without empty entries.
+/// Sets `managedFields`, dropping removed fields and empty entries.
 fn store(object: &mut Value, mut entries: Vec<Value>) {
     let existing = all_of(object);
     for entry in &mut entries {
@@ -238,7 +244,8 @@ fn store(object: &mut Value, mut entries: Vec<Value>) {
     }
 }
 
-/// Writes `managedFields` after an apply: the writer owns exactly `applied`, and what was forced from others.
+/// Updates `managedFields` after an apply. The writer owns exactly `applied`, and other managers lose the `forced`
+/// fields.
 pub(super) fn track_apply(
     r: &Resource,
     old: &Value,

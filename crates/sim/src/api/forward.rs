@@ -1,8 +1,8 @@
-//! `pods/NAME/portforward` over a WebSocket: two channels for each port, data and error.
+//! `pods/NAME/portforward` over WebSocket, with a data channel and an error channel per port.
 //!
-//! Sources: kubelet `pkg/kubelet/cri/streaming/portforward/websocket.go` (channels, their first frames), apimachinery's
-//! `pkg/util/proxy/upgradeaware.go` and containerd's `internal/cri/server/podsandbox_portforward_linux.go` (errors). The
-//! SPDY form, which kubectl asks for, is not spoken here.
+//! The channels and their first frames follow the kubelet's `pkg/kubelet/cri/streaming/portforward/websocket.go`.
+//! Errors follow apimachinery's `pkg/util/proxy/upgradeaware.go` and containerd's
+//! `internal/cri/server/podsandbox_portforward_linux.go`. SPDY, which kubectl requests, is not supported.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -31,10 +31,10 @@ use crate::store::resources::PODS;
 use crate::wire::{Dial, refused};
 
 const PROTOCOL: &str = "v4.channel.k8s.io";
-/// Bytes read from a port at once.
+/// The maximum number of bytes read from a port at a time.
 const CHUNK: usize = 16 * 1024;
 
-/// What listens on the loopback interfaces of nodes, by node and port; clones are the same.
+/// The listeners on each node's loopback interface, keyed by node and port. Clones share state.
 #[derive(Clone, Default)]
 pub struct Loopbacks(Arc<Mutex<BTreeMap<(String, u16), Dial>>>);
 
@@ -45,7 +45,7 @@ impl fmt::Debug for Loopbacks {
 }
 
 impl Loopbacks {
-    /// Lets something listen on a node.
+    /// Registers listeners for `ports` on `node`.
     pub fn listen(&self, node: &str, ports: &BTreeMap<u16, Dial>) {
         let mut known = self.0.lock();
         known.extend(ports.iter().map(|(port, dial)| ((node.to_owned(), *port), Arc::clone(dial))));
@@ -58,20 +58,21 @@ impl Loopbacks {
     }
 }
 
-/// Kept by whoever still uses a connection that was handed over.
+/// A guard held by each user of an upgraded connection.
 #[derive(Clone, Debug)]
 pub struct Held {
     _end: mpsc::Sender<()>,
 }
 
 impl Held {
-    /// Something to hand on, and what ends when nobody holds it any more.
+    /// Returns a guard and a receiver that closes once every clone of the guard is dropped.
     pub fn new() -> (Self, mpsc::Receiver<()>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self { _end: sender }, receiver)
     }
 }
 
+/// Upgrades the request to a WebSocket and forwards the requested ports. Only host-network pods are reachable.
 pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let pod = api
         .store
@@ -123,7 +124,7 @@ pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response
     Ok(response)
 }
 
-/// Carries bytes until the client goes away, or nothing more can come from any port.
+/// Relays data until the client disconnects or every port has closed.
 async fn carry(
     socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>,
     streams: Vec<(u16, io::Result<DuplexStream>)>,
@@ -133,7 +134,7 @@ async fn carry(
     let mut writers: Vec<Option<WriteHalf<DuplexStream>>> = Vec::new();
     for (channel, (port, stream)) in (0_u8..).step_by(2).zip(streams) {
         for channel in [channel, channel + 1] {
-            // fails only when nobody is there any more
+            // The send fails only if the receiver is gone.
             let _ = sender.send(frame(channel, &port.to_le_bytes())).await;
         }
         match stream {
@@ -163,7 +164,7 @@ async fn carry(
                     let Some((channel, data)) = bytes.split_first() else { continue };
                     let writer = writers.get_mut(usize::from(channel / 2)).and_then(Option::as_mut);
                     if let Some(writer) = writer.filter(|_| channel % 2 == 0) {
-                        // who does not read any more is noticed by the reader
+                        // The read task notices a closed port.
                         let _ = writer.write_all(data).await;
                     }
                 }
@@ -172,7 +173,7 @@ async fn carry(
             },
         }
     }
-    // the client may be gone
+    // The client may already have disconnected.
     let _ = sink.send(Message::Close(None)).await;
 }
 

@@ -1,4 +1,4 @@
-//! `/healthz`, `/livez`, `/readyz`, with `?verbose`, `?exclude=CHECK` and single checks as paths.
+//! The `/healthz`, `/livez` and `/readyz` endpoints, including `?verbose`, `?exclude=CHECK` and individual check paths.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use axum::response::Response;
 use super::request::Call;
 use super::{Api, answer};
 
-/// The checks a v1.33 server lists, in its order; `readyz` adds the last two and the readiness of etcd.
+/// The checks that a v1.33 server lists, in order. `readyz` adds `etcd-readiness`, `informer-sync` and `shutdown`.
 const CHECKS: &[&str] = &[
     "ping",
     "log",
@@ -41,7 +41,7 @@ const CHECKS: &[&str] = &[
     "poststarthook/apiservice-openapiv3-controller",
 ];
 
-/// Answers a health path such as `readyz` or `livez/ping`.
+/// Handles a health path such as `readyz` or `livez/ping`.
 pub(super) fn answer(api: &Api, path: &str, call: &Call) -> Response {
     let (kind, single) = path.split_once('/').unwrap_or((path, ""));
     let works = |check: &str| api.has_quorum() || !matches!(check, "etcd" | "etcd-readiness");
@@ -70,7 +70,7 @@ pub(super) fn answer(api: &Api, path: &str, call: &Call) -> Response {
             healthy = false;
             writeln!(lines, "[-]{check} failed: reason withheld")
         };
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = line;
     }
     match (healthy, call.flag("verbose")) {

@@ -1,8 +1,8 @@
-//! `pods/NAME/log`: what a container has written.
+//! The `pods/NAME/log` subresource.
 //!
-//! Nothing is kept: each line is made up from the container's name and the moment at which it was written, so that every
-//! reader sees the same. Refusals are worded as kubelet and API server word them (`validateContainerLogStatus`,
-//! `registry/core/pod/strategy.go` `LogLocation`).
+//! Logs are not stored. Each line is derived from the container's name and the line's time, so every reader sees the
+//! same log. Error messages match those of the kubelet (`validateContainerLogStatus`) and the API server (`LogLocation`
+//! in `registry/core/pod/strategy.go`).
 
 use std::io;
 use std::time::Duration;
@@ -22,11 +22,11 @@ use crate::store::{Object, Status, clock};
 use crate::world::fingerprint;
 use crate::world::pods::LOG;
 
-/// Seconds from one line to the next.
+/// The time between log lines, in seconds.
 const EVERY: i64 = 2;
-/// How many lines are left of those before the last rotation.
+/// The number of lines that survive log rotation.
 const KEPT: i64 = 5000;
-/// What containers say that a scenario gives no words.
+/// The log lines of containers for which the scenario specifies none.
 const USUAL: [&str; 5] = [
     "level=info msg=\"request served\" path=/healthz status=200",
     "level=info msg=\"request served\" path=/api/items status=200",
@@ -35,10 +35,12 @@ const USUAL: [&str; 5] = [
     "level=info msg=\"request served\" path=/metrics status=200",
 ];
 
+/// One execution of a container.
 #[derive(Clone, Debug, PartialEq)]
 struct Run {
     container: String,
     started: Timestamp,
+    /// The finish time and exit code, or `None` if the container is still running.
     ended: Option<(Timestamp, i64)>,
     words: Vec<String>,
 }
@@ -51,7 +53,7 @@ struct Wanted {
     limit: Option<usize>,
 }
 
-/// Answers with the log, and with what follows when that is asked for.
+/// Responds with a container's log, streaming new lines if `follow` is set.
 pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let pod = read_pod(api, target)?;
     let container = container_of(&pod, target.name(), call.param("container"))?;
@@ -95,7 +97,7 @@ fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The container that is asked for; the only one when none is.
+/// Returns the requested container's name, defaulting to the pod's only container.
 fn container_of(pod: &Value, name: &str, asked: Option<&str>) -> Result<String, Status> {
     let names = |list: &str| -> Vec<String> {
         let all = pod["spec"][list].as_array().into_iter().flatten();
@@ -121,7 +123,7 @@ fn container_of(pod: &Value, name: &str, asked: Option<&str>) -> Result<String, 
     }
 }
 
-/// The run whose log is asked for: the one before the present one, or the last that has begun.
+/// Returns the container's most recent run, or the one before it if `previous` is set.
 fn run_of(pod: &Value, container: &str, previous: bool) -> Result<Run, Status> {
     let name = text(pod, "/metadata/name");
     let statuses = ["containerStatuses", "initContainerStatuses"];
@@ -178,7 +180,7 @@ impl Run {
         clock::shifted(self.started, line * EVERY)
     }
 
-    /// The lines that are there now, and the number of the next one.
+    /// Returns the log as of `now` and the number of the next line.
     fn written(&self, now: Timestamp, wanted: &Wanted) -> (String, i64) {
         let until = self.ended.map_or(now, |(at, _)| at);
         let next = until.duration_since(self.started).as_secs().max(0) / EVERY + 1;
@@ -218,7 +220,7 @@ impl Run {
     }
 }
 
-/// Somebody who waits for further lines.
+/// The state of a `follow` request.
 struct Follower {
     api: Api,
     target: Target,
@@ -228,7 +230,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// The next line; none when the container has ended or the pod is gone.
+    /// Waits for the next line. Returns `None` if the container has ended, the pod is gone or its node is unreachable.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
         let due = self.run.moment(self.next).duration_since(self.api.store.clock().timestamp());
         let mut connection = self.api.faults.connection();

@@ -1,8 +1,8 @@
-//! The simulated cluster's Kubernetes API: an axum router over the store.
+//! The simulated Kubernetes API server, implemented as an axum router over the store.
 //!
-//! A request becomes a [`request::Call`]; scripted faults and the state of etcd come first, then access rules, then the
-//! verb. Every answer that is not an object is a `Status` of the API server's wording. Requests that change something
-//! are noted in the store's audit.
+//! Each request is parsed into a `Call` and passes through injected faults, authorization and the etcd quorum check
+//! before it reaches its verb's handler. Errors are `Status` objects with the real API server's messages. Mutating
+//! requests are recorded in the store's audit log.
 
 mod access;
 mod admission;
@@ -59,28 +59,28 @@ use request::{Call, Place};
 pub use request::{Server, UserInfo};
 pub use tally::Counted;
 
-/// The metrics that somebody asks for: which deprecated APIs were asked for. Every `kubectl get endpoints` leaves this one.
+/// The `/metrics` output, which reports requests to deprecated APIs. Any `kubectl get endpoints` produces this series.
 const METRICS: &str = "# TYPE apiserver_requested_deprecated_apis gauge\n\
     apiserver_requested_deprecated_apis{group=\"\",removed_release=\"\",resource=\"endpoints\",subresource=\"\",version=\"v1\"} 1\n";
 
-/// What the API server is like.
+/// The API server's configuration.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// `gitVersion` of `/version`, for example `v1.33.4`.
+    /// The `gitVersion` in `/version`, such as `v1.33.4`.
     pub version: String,
-    /// Whether etcd has quorum; none means always.
+    /// Whether etcd has quorum. If `None`, it always does.
     pub quorum: Option<signal::Receiver<bool>>,
     /// Whether etcd accepts writes; none means always.
     pub writable: Option<signal::Receiver<bool>>,
     /// How long a request waits for etcd before it fails.
     pub etcd_timeout: Duration,
-    /// How often a watch that allows bookmarks gets one.
+    /// The interval between bookmarks on watches that allow them.
     pub bookmark_every: Duration,
-    /// What lies between the server and the pods behind Services.
+    /// The network between the API server and the pods behind Services.
     pub network: Network,
-    /// Where port-forwards to pods of the host's network end.
+    /// The targets of port-forwards to host-network pods.
     pub loopbacks: Loopbacks,
-    /// Who makes new machines.
+    /// Provisions replacement machines.
     pub provisioner: Provisioner,
 }
 
@@ -99,7 +99,7 @@ impl Default for Options {
     }
 }
 
-/// The API server; clones are the same server.
+/// The simulated API server. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Api {
     store: Store,
@@ -120,7 +120,7 @@ impl Api {
         }
     }
 
-    /// Where port-forwards to pods of the host's network end.
+    /// Returns the targets of port-forwards to host-network pods.
     pub fn loopbacks(&self) -> &Loopbacks {
         &self.options.loopbacks
     }
@@ -129,7 +129,7 @@ impl Api {
         &self.store
     }
 
-    /// Every request so far, counted by who asked what and how it was answered.
+    /// Returns the request counts so far, grouped by client, request and status code.
     pub fn tally(&self) -> Vec<Counted> {
         self.tally.all()
     }
@@ -138,12 +138,13 @@ impl Api {
         &self.faults
     }
 
-    /// The server as a router. A request extension [`UserInfo`] says who asks; without it that is `kubernetes-admin`.
+    /// Returns the server as a router. The `UserInfo` request extension identifies the caller, who defaults to
+    /// `kubernetes-admin`.
     pub fn router(&self) -> Router {
         Router::new().fallback(answer_request).with_state(self.clone())
     }
 
-    /// The server as a service whose connections can fail (see [`Endpoint`]), for clients in memory.
+    /// Returns the server as an in-memory service whose connections can fail.
     pub fn endpoint(&self) -> Endpoint {
         Endpoint::new(self.router(), self.faults.clone())
     }
@@ -152,7 +153,7 @@ impl Api {
         self.options.quorum.as_ref().is_none_or(|quorum| *quorum.borrow())
     }
 
-    /// Waits for etcd as a request does: until it answers, or fails.
+    /// Waits for etcd to have quorum, failing after `etcd_timeout`.
     async fn reach_etcd(&self) -> Result<(), Status> {
         let Some(mut quorum) = self.options.quorum.clone() else { return Ok(()) };
         let reached = tokio::time::timeout(self.options.etcd_timeout, quorum.wait_for(|has| *has)).await;
@@ -176,7 +177,7 @@ async fn answer_request(State(api): State<Api>, request: Request) -> Response {
     api.tally.count(&call, code);
     note(&api, &call, &result, code);
     let mut response = result.unwrap_or_else(Refusal::into_response);
-    // the simulation's own clock, which a test may have moved
+    // Use the simulation's clock, which a test may have advanced.
     let date = api.store.clock().timestamp().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     if let Ok(date) = date.parse() {
         response.headers_mut().insert(http::header::DATE, date);
@@ -184,10 +185,10 @@ async fn answer_request(State(api): State<Api>, request: Request) -> Response {
     response
 }
 
-/// Why a request got no object.
+/// An error response.
 enum Refusal {
     Status(Box<Status>),
-    /// An answer that is not a Status, as priority and fairness gives.
+    /// A response that is not a `Status`, such as the 429 from API Priority and Fairness.
     Raw(Response),
 }
 

@@ -1,5 +1,5 @@
-//! Just enough of `/openapi/v3` for kubectl to learn that `dryRun` and `fieldValidation` are supported. There are no
-//! schemas in it; `/openapi/v2` is absent.
+//! A minimal `/openapi/v3` that lets kubectl detect support for `dryRun` and `fieldValidation`. It has no schemas, and
+//! `/openapi/v2` is not served.
 
 use axum::response::Response;
 use serde_json::{Map, Value, json};
@@ -12,10 +12,10 @@ fn document_of(r: &Resource) -> String {
     if r.group.is_empty() { format!("api/{}", r.version) } else { format!("apis/{}/{}", r.group, r.version) }
 }
 
-/// Answers a path below `/openapi/`.
+/// Handles a path under `/openapi/`.
 pub(super) fn answer(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response, Status> {
     let accept = call.header("accept").unwrap_or_default();
-    // A client that takes only protobuf gets the real server's answer for a form it lacks.
+    // A client that accepts only protobuf gets the real server's error for an unsupported media type.
     if accept.contains("protobuf") && !accept.contains("json") && !accept.contains("*/*") {
         return Err(Status::new(
             406,

@@ -1,4 +1,4 @@
-//! Lists at a revision, whole or in chunks (`limit`, `continue`, `resourceVersion`, `resourceVersionMatch`).
+//! List pagination and revisions: `limit`, `continue`, `resourceVersion` and `resourceVersionMatch`.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -16,13 +16,15 @@ use super::request::{Call, Target};
 use super::selector::Selection;
 use crate::store::{FieldError, Object, Status, meta};
 
-/// How long a list can be continued, as etcd's compaction interval.
+/// How long a continue token stays valid, matching etcd's compaction interval.
 const LASTS: Duration = Duration::from_mins(5);
-/// How many unfinished lists are kept.
+/// The maximum number of paginated lists that are retained.
 const KEPT: usize = 64;
 
+/// Snapshots of the lists that clients are still paging through.
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
+    /// The last assigned ID and the snapshots, oldest first.
     open: Mutex<(u64, VecDeque<Snapshot>)>,
 }
 
@@ -34,10 +36,12 @@ struct Snapshot {
     ends: Instant,
 }
 
+/// One page of a list.
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) revision: u64,
     pub(super) items: Vec<Object>,
+    /// The token for the next page, or `None` on the last page.
     pub(super) more: Option<String>,
     pub(super) remaining: Option<usize>,
 }
@@ -45,9 +49,9 @@ pub(super) struct Page {
 #[derive(Debug, Serialize, Deserialize)]
 struct Token {
     v: String,
-    /// Revision of the list; -1 to go on with whatever is there now.
+    /// The list's revision, or -1 to continue from the current state.
     rv: i64,
-    /// Last key already given, `namespace/name`.
+    /// The last key returned, as `namespace/name`.
     start: String,
     #[serde(default)]
     id: u64,
@@ -86,7 +90,7 @@ impl Chunks {
     }
 }
 
-/// The revision in a query parameter, when it is one.
+/// Parses a `resourceVersion` query parameter.
 pub(super) fn revision_of(text: &str) -> Result<u64, Status> {
     text.parse().map_err(|_| {
         Status::bad_request(format!(
@@ -95,14 +99,14 @@ pub(super) fn revision_of(text: &str) -> Result<u64, Status> {
     })
 }
 
-/// 504 for a revision that is not there yet.
+/// Builds the 504 error for a revision in the future.
 pub(super) fn too_large(asked: u64, current: u64) -> Status {
     Status::new(504, "Timeout", format!("Timeout: Too large resource version: {asked}, current: {current}"))
         .cause("ResourceVersionTooLarge", "Too large resource version", None)
         .retry_after(1)
 }
 
-/// 422 about list options.
+/// Builds the 422 error for invalid list options.
 pub(super) fn invalid_options(error: &FieldError) -> Status {
     let message = format!("ListOptions.meta.k8s.io \"\" is invalid: {}: {}", error.field, error.message);
     let details = json!({
@@ -136,7 +140,7 @@ fn check_match(call: &Call) -> Result<(), Status> {
     }
 }
 
-/// The part of the list that a request asks for.
+/// Returns the page of the list that the request selects.
 pub(super) fn page(api: &Api, call: &Call, target: &Target, selection: &Selection) -> Result<Page, Status> {
     check_match(call)?;
     let limit = match call.param("limit") {
@@ -153,7 +157,7 @@ pub(super) fn page(api: &Api, call: &Call, target: &Target, selection: &Selectio
     }
     let (revision, items) = at_revision(api, call, target)?;
     let items = select(items, target, selection);
-    // The watch cache, which answers for "0", knows no chunks.
+    // Revision "0" is served from the watch cache, which does not paginate.
     let limit = if call.param("resourceVersion") == Some("0") { 0 } else { limit };
     Ok(cut(api, revision, &Arc::new(items), 0, 0, limit, selection))
 }
@@ -228,7 +232,8 @@ fn resume(
     }
 }
 
-/// 410 with a token to go on inconsistently (`storage/continue.go`, `handleErrorInconsistent`).
+/// Builds the 410 error, with a token for continuing inconsistently (`handleErrorInconsistent` in
+/// `storage/continue.go`).
 fn expired(token: &Token) -> Status {
     let fresh = Token { v: token.v.clone(), rv: -1, start: token.start.clone(), id: 0, offset: 0 };
     let mut status = Status::expired(

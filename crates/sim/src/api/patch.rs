@@ -1,4 +1,4 @@
-//! The kinds of patch, told apart by content type, applied to an object.
+//! Applies JSON, merge and strategic merge patches, selected by content type.
 
 use serde_json::{Value, json};
 
@@ -7,6 +7,7 @@ use super::strategic;
 use crate::store::resources::POD_DISRUPTION_BUDGETS;
 use crate::store::{Resource, Status};
 
+/// The patch format of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PatchKind {
     Json,
@@ -16,7 +17,7 @@ pub(super) enum PatchKind {
 }
 
 impl PatchKind {
-    /// The kind a request's content type names; 415 for another.
+    /// Determines the format from the request's content type. Fails with a 415 if it is unsupported.
     pub(super) fn of(call: &Call) -> Result<PatchKind, Status> {
         match call.content_type() {
             "application/json-patch+json" => Ok(PatchKind::Json),
@@ -27,7 +28,7 @@ impl PatchKind {
         }
     }
 
-    /// 415.
+    /// Builds the 415 error for an unsupported patch format.
     pub(super) fn unsupported() -> Status {
         Status::new(
             415,
@@ -39,7 +40,7 @@ impl PatchKind {
     }
 }
 
-/// The object after a patch (not for server-side apply).
+/// Returns `current` with the patch in `body` applied. Server-side apply is handled separately.
 pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8]) -> Result<Value, Status> {
     let bad = |error: &dyn std::fmt::Display| Status::bad_request(format!("error decoding patch: {error}"));
     let patch: Value = serde_json::from_slice(body).map_err(|error| bad(&error))?;
@@ -58,7 +59,7 @@ pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8
         }
         PatchKind::Strategic => {
             strategic::merge(&mut next, &patch).map_err(Status::bad_request)?;
-            // The only map with `patchStrategy: replace`.
+            // This is the only map with `patchStrategy: replace`.
             if *r == POD_DISRUPTION_BUDGETS && patch["spec"]["selector"].is_object() {
                 next["spec"]["selector"] = strategic::plain(&patch["spec"]["selector"]);
             }
@@ -67,7 +68,8 @@ pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8
     if next.is_object() { Ok(next) } else { Err(Status::bad_request("the patched object is not an object")) }
 }
 
-/// 422 for a JSON patch that does not fit, a failed `test` among them (`patch.go`, `NewGenericServerResponse`).
+/// Builds the 422 error for a JSON patch that cannot be applied, including a failed `test` (`NewGenericServerResponse`
+/// in `patch.go`).
 fn rejected(r: &Resource, current: &Value, why: &str) -> Status {
     let details = json!({
         "group": r.group, "kind": r.plural, "name": current["metadata"]["name"],

@@ -1,31 +1,31 @@
-//! Request bodies in protobuf: `kubectl create …` and `kubectl auth …` send them.
+//! Decodes the protobuf request bodies that `kubectl create` and `kubectl auth` send.
 //!
-//! A body is the four bytes `k8s\0` and a `runtime.Unknown` with kind and raw message. The tables below name the
-//! fields of the messages that kubectl's subcommands build (numbers from the API's `generated.proto` files). Other
-//! kinds, and fields that are not in a table, are refused rather than lost. Empty texts and zero counts are how Go
-//! writes "not set" and are left out.
+//! A body is the four bytes `k8s\0` followed by a `runtime.Unknown` with the kind and the raw message. The tables below
+//! cover the messages that kubectl's subcommands build, with field numbers from the API's `generated.proto` files.
+//! Unknown kinds and fields are rejected rather than dropped. Empty strings and zero counts are how Go encodes unset
+//! fields, so they are omitted.
 
 use serde_json::{Map, Value, json};
 
-/// How a field is written and what it means.
+/// The encoding and meaning of a field.
 #[derive(Clone, Copy)]
 enum Type {
     Text,
     Bool,
-    /// A number that counts when it is there.
+    /// An integer that is kept even if it is zero.
     Int,
-    /// A number whose zero means "not set".
+    /// An integer for which zero means unset.
     Count,
     Texts,
     TextMap,
     IntOrString,
     One(&'static Message),
     Many(&'static Message),
-    /// What the server does not take from clients: times, status.
+    /// A field that the server does not accept from clients, such as a timestamp or the status.
     Ignored,
 }
 
-/// A message: number, JSON name and type of each field.
+/// A message schema: the number, JSON name and type of each field.
 struct Message(&'static [(u64, &'static str, Type)]);
 
 use Type::{Bool, Count, Ignored, Int, IntOrString, Many, One, Text, TextMap, Texts};
@@ -190,7 +190,7 @@ fn message_of(kind: &str) -> Option<&'static Message> {
     })
 }
 
-/// The object of a protobuf body; an error says what the server cannot read.
+/// Decodes a protobuf body to JSON. The error describes what could not be decoded.
 pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
     let unknown =
         body.strip_prefix(b"k8s\0").ok_or("provided data does not appear to be a protobuf message")?;
@@ -218,7 +218,7 @@ pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
     Ok(object)
 }
 
-/// A field's content as it stands on the wire.
+/// A field's raw value on the wire.
 enum Wire<'a> {
     Number(u64),
     Bytes(&'a [u8]),
@@ -268,7 +268,7 @@ fn read(message: &Message, data: &[u8], place: &str) -> Result<Map<String, Value
     let mut object = Map::new();
     for (tag, content) in fields(data)? {
         let Some((_, name, kind)) = message.0.iter().find(|(number, ..)| *number == tag) else {
-            // Go writes empty messages for fields that are not set.
+            // Go encodes unset fields as empty messages.
             if matches!(content, Wire::Bytes([]) | Wire::Number(0)) {
                 continue;
             }

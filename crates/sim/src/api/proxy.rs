@@ -1,6 +1,6 @@
-//! `services/NAME/proxy`: an HTTP service behind the API server, answered by the pods that are ready.
+//! `services/NAME/proxy`: simulates an HTTP service behind the API server, served by its ready pods.
 //!
-//! Errors are worded as the API server words them (`pkg/registry/core/service/storage/storage.go`, `ResourceLocation`, and
+//! Error messages match the API server's (`ResourceLocation` in `pkg/registry/core/service/storage/storage.go`, and
 //! apimachinery's `pkg/util/proxy/transport.go`).
 
 use std::fmt;
@@ -16,24 +16,24 @@ use super::{Api, answer};
 use crate::store::resources::{ENDPOINT_SLICES, SERVICES};
 use crate::store::{Object, Status};
 
-/// How long a pod takes to answer when nothing is wrong: this, and up to as much again from one request to the next.
+/// A healthy pod's minimum latency. Jitter adds up to the same amount again.
 const USUAL: Duration = Duration::from_millis(4);
-/// How long it takes until the network gives up looking for a node that is off.
+/// How long it takes to fail a connection to a node that is off.
 const NO_ROUTE: Duration = Duration::from_secs(3);
 
-/// A Service as a proxy path names it: `NAME`, `NAME:PORT`, `SCHEME:NAME:PORT`.
+/// The Service in a proxy path, written as `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Proxied {
     pub(super) namespace: String,
     pub(super) service: String,
-    /// Name or number of the port; empty when the Service has only one.
+    /// The port's name or number. May be empty if the Service has only one port.
     pub(super) port: String,
-    /// What follows `/proxy`.
+    /// The path after `/proxy`.
     pub(super) path: String,
 }
 
 impl Proxied {
-    /// Reads the name of a proxy path; none when it is not one (`SplitSchemeNamePort`).
+    /// Parses the Service segment of a proxy path, or returns `None` if it is invalid (`SplitSchemeNamePort`).
     pub(super) fn read(namespace: &str, name: &str, path: &[&str]) -> Option<Proxied> {
         let parts: Vec<&str> = name.split(':').collect();
         let (scheme, service, port) = match parts.as_slice() {
@@ -52,11 +52,12 @@ impl Proxied {
     }
 }
 
-/// Whether a node is reached over the network; and how fast this world goes.
+/// The simulated network: which nodes are reachable, and the speed of simulated time.
 #[derive(Clone)]
 pub struct Network {
     reaches: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     pace: crate::pace::Pace,
+    /// Counts proxied requests, for round-robin balancing and deterministic jitter.
     turn: Arc<AtomicUsize>,
 }
 
@@ -73,17 +74,18 @@ impl Default for Network {
 }
 
 impl Network {
-    /// A network that leads to the nodes of which `reaches` is true.
+    /// Creates a network in which a node is reachable if `is_reachable` returns `true` for it.
     pub fn new(reaches: impl Fn(&str) -> bool + Send + Sync + 'static, pace: crate::pace::Pace) -> Self {
         Self { reaches: Arc::new(reaches), pace, turn: Arc::default() }
     }
 
+    /// Returns `true` if the API server can reach `node`.
     pub(super) fn reaches(&self, node: &str) -> bool {
         (self.reaches)(node)
     }
 }
 
-/// Answers as one of the ready pods does.
+/// Responds as one of the Service's ready pods, chosen round-robin.
 pub(super) async fn answer(api: &Api, call: &Call, to: &Proxied) -> Result<Response, Status> {
     let service = api
         .store
@@ -107,7 +109,7 @@ pub(super) async fn answer(api: &Api, call: &Call, to: &Proxied) -> Result<Respo
         )));
     }
     let ailment = api.faults.ailment(&to.namespace, &to.service);
-    // a spread that looks like a network's and is the same in every run
+    // The jitter looks random but is the same in every run.
     let spread = u32::try_from(turn.wrapping_mul(7919) % 100).unwrap_or_default();
     let latency = network.pace.of(USUAL + USUAL * spread / 100) + ailment.latency;
     tokio::time::sleep(latency).await;

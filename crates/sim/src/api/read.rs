@@ -1,4 +1,4 @@
-//! `get` and `list`, as objects, tables or metadata only.
+//! The `get` and `list` verbs, returning objects, tables or metadata only.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -12,7 +12,7 @@ use super::selector::Selection;
 use super::{Api, events, table};
 use crate::store::{Object, Status};
 
-/// `get` of one object.
+/// Handles a `get` of one object.
 pub(super) fn get(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let object = api
         .store
@@ -21,7 +21,7 @@ pub(super) fn get(api: &Api, call: &Call, target: &Target) -> Result<Response, S
     Ok(object_answer(api, call, target, 200, &object))
 }
 
-/// An object in the form the client asked for.
+/// Builds a response with `object` in the representation that the client requested.
 pub(super) fn object_answer(api: &Api, call: &Call, target: &Target, code: u16, object: &Value) -> Response {
     let shown = events::shown(target, object);
     match answer::form(call) {
@@ -42,14 +42,14 @@ pub(super) fn object_answer(api: &Api, call: &Call, target: &Target, code: u16, 
     }
 }
 
-/// `list` of a kind.
+/// Handles a `list` request.
 pub(super) fn list(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
     let page = paging::page(api, call, target, &selection)?;
     Ok(list_answer(api, call, target, &page))
 }
 
-/// A list in the form the client asked for.
+/// Builds a response with `page` in the representation that the client requested.
 pub(super) fn list_answer(api: &Api, call: &Call, target: &Target, page: &Page) -> Response {
     let mut metadata = json!({ "resourceVersion": page.revision.to_string() });
     if let Some(more) = &page.more {
@@ -83,7 +83,7 @@ struct List<'a> {
     items: Vec<Item<'a>>,
 }
 
-/// An object in a list: the server leaves out its kind and apiVersion.
+/// A list item, which is serialized without its `kind` and `apiVersion`.
 struct Item<'a> {
     object: &'a Object,
     target: &'a Target,

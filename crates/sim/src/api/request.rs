@@ -1,4 +1,4 @@
-//! A request as the API understands it: who, which verb, which object, with which options.
+//! Parses an HTTP request into its user, verb, target and options.
 
 use axum::extract::Request;
 use bytes::Bytes;
@@ -13,15 +13,15 @@ use super::proxy::Proxied;
 use crate::store::resources::{self, EVENTS, EVENTS_V1};
 use crate::store::{Kinds, Resource, Status};
 
-/// Content type of protobuf bodies.
+/// The content type of protobuf bodies.
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-/// Largest body the server reads, as the real one.
+/// The request body limit, matching the real API server's.
 const LARGEST_BODY: usize = 3 * 1024 * 1024;
 
-/// Who asks; put into the request's extensions by a listener that has seen a client certificate.
+/// The authenticated user. A listener adds it to the request's extensions after verifying a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserInfo {
-    /// User name (a certificate's common name).
+    /// The user name, from the certificate's common name.
     pub name: String,
     pub groups: Vec<String>,
 }
@@ -35,39 +35,40 @@ impl Default for UserInfo {
     }
 }
 
-/// The API server that answers; put into a request's extensions.
+/// A request extension that identifies the API server instance handling the request.
 #[derive(Debug, Clone, Default)]
 pub struct Server {
     pub node: String,
-    /// It has just started, and allows nobody anything.
+    /// Whether the server has just started and still denies every request.
     pub is_early: bool,
 }
 
-/// The object or collection a path names.
+/// The object or collection that a path refers to.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
-    /// The kind as the client sees it.
+    /// The resource as the client sees it.
     pub(super) served: &'static Resource,
-    /// The kind as it is stored (differs for `events.k8s.io`).
+    /// The resource as it is stored, which differs for `events.k8s.io`.
     pub(super) stored: &'static Resource,
-    /// Namespace of the path; none when cluster-scoped or across namespaces.
+    /// The namespace in the path, or `None` for cluster-scoped and all-namespace requests.
     pub(super) namespace: Option<String>,
     pub(super) name: Option<String>,
     pub(super) subresource: Option<String>,
 }
 
 impl Target {
-    /// Name of the path, empty for collections.
+    /// Returns the object name, or an empty string for a collection.
     pub(super) fn name(&self) -> &str {
         self.name.as_deref().unwrap_or_default()
     }
 
-    /// Namespace of the path, empty when there is none.
+    /// Returns the namespace, or an empty string if there is none.
     pub(super) fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or_default()
     }
 }
 
+/// The handler that a request path maps to.
 #[derive(Debug, Clone)]
 pub(super) enum Place {
     Objects(Target),
@@ -75,15 +76,15 @@ pub(super) enum Place {
     OpenApi(String),
     Health(String),
     Review(String),
-    /// A Service behind the server.
+    /// A Service reached through the API server's proxy.
     Proxy(Proxied),
     Control(String),
-    /// A group or version that exists without such a kind.
+    /// The group and version exist but have no such resource.
     NoResource,
     Unknown,
 }
 
-/// A request, read completely.
+/// A parsed API request, including its body.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) verb: &'static str,
@@ -100,6 +101,7 @@ pub(super) struct Call {
 }
 
 impl Call {
+    /// Reads and parses `request`, honoring impersonation headers.
     pub(super) async fn read(request: Request, kinds: &Kinds) -> Result<Call, Status> {
         let (mut parts, body) = request.into_parts();
         let held = parts.extensions.remove::<Held>();
@@ -140,7 +142,7 @@ impl Call {
         Ok(call)
     }
 
-    /// The connection under the request, once; none when it cannot be taken over.
+    /// Takes the pending connection upgrade. Returns `None` if there is none or it was already taken.
     pub(super) fn take_upgrade(&self) -> Option<(OnUpgrade, Option<Held>)> {
         self.upgrade.lock().take()
     }
@@ -170,7 +172,7 @@ impl Call {
         })
     }
 
-    /// The last value of a query parameter, if it is not empty.
+    /// Returns the last value of a query parameter, unless it is empty.
     pub(super) fn param(&self, name: &str) -> Option<&str> {
         self.query
             .iter()
@@ -180,12 +182,12 @@ impl Call {
             .filter(|v| !v.is_empty())
     }
 
-    /// Whether a query parameter is there at all.
+    /// Returns `true` if the query parameter is present, even if empty.
     pub(super) fn has_param(&self, name: &str) -> bool {
         self.query.iter().any(|(key, _)| key == name)
     }
 
-    /// A query parameter as a boolean: `watch=1`, `watch=true` and a bare `watch` are true.
+    /// Reads a query parameter as a boolean. `watch=1`, `watch=true` and a bare `watch` are all true.
     pub(super) fn flag(&self, name: &str) -> bool {
         let found = self.query.iter().rev().find(|(key, _)| key == name);
         found.is_some_and(|(_, value)| {
@@ -197,34 +199,35 @@ impl Call {
         self.verb == "watch"
     }
 
-    /// Whether the watch cache answers, so that etcd is not asked.
+    /// Returns `true` if the request is served from the watch cache without contacting etcd.
     pub(super) fn reads_from_cache(&self) -> bool {
         matches!(self.verb, "get" | "list") && self.param("resourceVersion") == Some("0")
     }
 
-    /// Whether the request wants to change an object.
+    /// Returns `true` if the request modifies objects.
     pub(super) fn changes_something(&self) -> bool {
         matches!(self.place, Place::Objects(_))
             && matches!(self.verb, "create" | "update" | "patch" | "delete" | "deletecollection")
     }
 
+    /// Returns a header's value, or `None` if it is missing or not visible ASCII.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         header(&self.headers, name)
     }
 
-    /// `User-Agent`, empty when absent.
+    /// Returns the `User-Agent`, or an empty string if there is none.
     pub(super) fn agent(&self) -> &str {
         self.header("user-agent").unwrap_or_default()
     }
 
-    /// Field manager: the parameter, else the agent's name before the slash.
+    /// Returns the `fieldManager` parameter, defaulting to the user agent up to its first slash.
     pub(super) fn manager(&self) -> String {
         let agent = self.agent().split('/').next().unwrap_or_default();
         let manager = self.param("fieldManager").unwrap_or(agent);
         if manager.is_empty() { "unknown".to_owned() } else { manager.chars().take(128).collect() }
     }
 
-    /// Whether the query asks for a dry run; any value but `All` is refused.
+    /// Returns whether the query requests a dry run. Any value other than `All` is an error.
     pub(super) fn dry_run(&self, options: &str) -> Result<bool, Status> {
         match self.param("dryRun") {
             None => Ok(false),
@@ -233,7 +236,7 @@ impl Call {
         }
     }
 
-    /// Content type of the body without parameters; JSON when not given.
+    /// Returns the body's content type without parameters, defaulting to JSON.
     pub(super) fn content_type(&self) -> &str {
         let given = self.header(header::CONTENT_TYPE.as_str()).unwrap_or_default();
         match given.split(';').next().map(str::trim) {
@@ -242,13 +245,13 @@ impl Call {
         }
     }
 
-    /// The body for the audit, null when it cannot be read.
+    /// Returns the body for the audit log, or null if it cannot be parsed.
     pub(super) fn logged_body(&self) -> Value {
         let read = if self.content_type() == PROTOBUF { self.json().ok() } else { parse(&self.body).ok() };
         read.unwrap_or_default()
     }
 
-    /// The body as an object, sent as JSON or as protobuf; 415 for another form, 400 for malformed text.
+    /// Decodes a JSON or protobuf body. Fails with a 415 for other formats and a 400 for malformed JSON.
     pub(super) fn json(&self) -> Result<Value, Status> {
         if self.content_type() == PROTOBUF {
             return protobuf::decode(&self.body).map_err(|why| {
@@ -262,7 +265,7 @@ impl Call {
     }
 }
 
-/// Reads JSON; 400 otherwise.
+/// Parses JSON, failing with a 400 if it is malformed.
 pub(super) fn parse(body: &[u8]) -> Result<Value, Status> {
     serde_json::from_slice(body).map_err(|error| {
         Status::bad_request(format!(
@@ -283,7 +286,7 @@ fn unsupported_media(given: &str) -> Status {
     )
 }
 
-/// 422 for a `dryRun` that is not `All`.
+/// Builds the 422 error for a `dryRun` value other than `All`.
 pub(super) fn unsupported_dry_run(options: &str, value: &str) -> Status {
     Status {
         details: Some(serde_json::json!({

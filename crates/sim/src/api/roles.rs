@@ -1,7 +1,7 @@
-//! The shipped roles, enforced for two users that have nothing else: `viewer` and `operator`.
+//! Enforces pitstop's shipped RBAC roles for the users `viewer` and `operator`.
 //!
-//! `--as viewer` (or the header `Impersonate-User`) shows what a console may do under the roles of `assets/rbac.yaml`, with
-//! the refusals of a real API server.
+//! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under `assets/rbac.yaml`, with a
+//! real API server's error messages.
 
 use std::sync::OnceLock;
 
@@ -11,7 +11,7 @@ use super::access::Attributes;
 
 const MANIFEST: &str = include_str!("../../assets/rbac.yaml");
 
-/// One document of the manifest, as far as it grants something.
+/// The parts of a manifest document that grant permissions.
 #[derive(Debug, Clone, Deserialize)]
 struct Role {
     kind: String,
@@ -36,7 +36,7 @@ struct Rule {
     resource_names: Vec<String>,
 }
 
-/// The roles of the manifest; none when it cannot be read (its test says why).
+/// Returns the manifest's roles, or none if it cannot be parsed. A unit test reports the parse error.
 fn roles() -> &'static [Role] {
     static ROLES: OnceLock<Vec<Role>> = OnceLock::new();
     ROLES.get_or_init(|| read().unwrap_or_default())
@@ -47,14 +47,15 @@ fn read() -> Result<Vec<Role>, String> {
     Ok(all.into_iter().filter(|role| matches!(role.kind.as_str(), "ClusterRole" | "Role")).collect())
 }
 
-/// Whether the roles keep a user from something. Users other than the two may do everything.
+/// Returns `true` if the user's roles do not allow the request. All users other than `viewer` and `operator` are
+/// unrestricted.
 pub(super) fn forbid(what: &Attributes) -> bool {
     let bound: &[&str] = match what.user.as_str() {
         "viewer" => &["pitstop-viewer"],
         "operator" => &["pitstop-viewer", "pitstop-operator"],
         _ => return false,
     };
-    // paths that are no objects are open to every user that is known (`system:discovery`, `system:public-info-viewer`)
+    // Non-resource paths are open to all authenticated users (`system:discovery`, `system:public-info-viewer`).
     if what.plural.is_empty() {
         return false;
     }
@@ -70,10 +71,10 @@ impl Role {
 }
 
 impl Rule {
-    /// As the RBAC authorizer matches (`rbac/v1/evaluation_helpers.go`).
+    /// Matches a request as the RBAC authorizer does (`rbac/v1/evaluation_helpers.go`).
     fn allows(&self, what: &Attributes) -> bool {
         let has = |list: &[String], wanted: &str| list.iter().any(|item| item == "*" || item == wanted);
-        // a review that names no object asks for any
+        // A request without a name applies to all objects, so a rule limited to names does not match it.
         let is_named = self.resource_names.is_empty() || self.resource_names.contains(&what.name);
         has(&self.verbs, &what.verb)
             && has(&self.api_groups, &what.group)

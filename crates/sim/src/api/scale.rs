@@ -1,4 +1,4 @@
-//! The `scale` subresource: `autoscaling/v1` Scale over `spec.replicas`.
+//! The `scale` subresource, which exposes `spec.replicas` as an `autoscaling/v1` Scale.
 
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use super::request::{Call, Target};
 use super::{Api, answer, selector, webhook, write};
 use crate::store::{FieldError, Object, Status, meta};
 
-/// `get`, `update` or `patch` of a scale.
+/// Handles a `get`, `update` or `patch` of a Scale.
 pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let read = || {
         api.store
@@ -66,7 +66,7 @@ fn change(
 
 fn scale_of(object: &Value) -> Value {
     let selector = &object["spec"]["selector"];
-    // A replication controller's selector is the map itself.
+    // A ReplicationController's selector is a plain label map.
     let selector = if selector["matchLabels"].is_null() && selector["matchExpressions"].is_null() {
         selector::object_text(&json!({ "matchLabels": selector }))
     } else {

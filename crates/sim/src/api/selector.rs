@@ -1,4 +1,4 @@
-//! Label selectors in text and as objects, and field selectors with the fields each kind supports.
+//! Label selectors, in string and object form, and field selectors.
 
 use serde_json::Value;
 
@@ -36,12 +36,12 @@ impl Requirement {
     }
 }
 
-/// A label selector as it stands in a query.
+/// A label selector parsed from a query string.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LabelSelector(Vec<Requirement>);
 
 impl LabelSelector {
-    /// Reads `a=b,c in (d,e),!f`; an error is the server's text.
+    /// Parses a selector such as `a=b,c in (d,e),!f`. Errors use the API server's messages.
     pub fn parse(text: &str) -> Result<LabelSelector, String> {
         let mut requirements = Vec::new();
         for part in split_outside_parentheses(text) {
@@ -53,7 +53,7 @@ impl LabelSelector {
         Ok(LabelSelector(requirements))
     }
 
-    /// Whether the labels (an object or null) meet every requirement.
+    /// Returns `true` if `labels`, a JSON object or null, satisfies every requirement.
     pub fn accepts(&self, labels: &Value) -> bool {
         self.0.iter().all(|requirement| requirement.accepts(labels))
     }
@@ -139,7 +139,8 @@ fn label_value(text: &str) -> Result<String, String> {
     ))
 }
 
-/// Whether labels meet a `LabelSelector` object. Null selects nothing, `{}` everything; a malformed one is an error.
+/// Returns whether `labels` match a `LabelSelector` object. Null matches nothing and `{}` matches everything. Fails if
+/// the selector is malformed.
 pub fn object_accepts(selector: &Value, labels: &Value) -> Result<bool, String> {
     let Some(selector) = selector.as_object() else { return Ok(false) };
     let wanted = selector.get("matchLabels").and_then(Value::as_object);
@@ -163,7 +164,7 @@ pub fn object_accepts(selector: &Value, labels: &Value) -> Result<bool, String> 
     Ok(fits)
 }
 
-/// A label selector object as text, as `/scale` and tables show it.
+/// Formats a `LabelSelector` object as a string, as shown by `/scale` and in tables.
 pub(super) fn object_text(selector: &Value) -> String {
     let mut parts: Vec<String> = Vec::new();
     for (key, value) in selector["matchLabels"].as_object().into_iter().flatten() {
@@ -182,7 +183,7 @@ pub(super) fn object_text(selector: &Value) -> String {
     parts.join(",")
 }
 
-/// A field selector: `field=value` or `field!=value`, all of which must hold.
+/// A field selector: `field=value` and `field!=value` terms that must all hold.
 #[derive(Debug, Clone, Default)]
 struct FieldSelector(Vec<(String, bool, String)>);
 
@@ -212,7 +213,7 @@ impl FieldSelector {
     }
 }
 
-/// Fields beyond name and namespace (`pkg/apis/core/v1/conversion.go` and its like).
+/// Returns the selectable fields other than name and namespace (see `pkg/apis/core/v1/conversion.go`).
 fn own_fields(r: &Resource) -> &'static [&'static str] {
     match r {
         r if *r == PODS => &[
@@ -301,7 +302,7 @@ fn text_at(object: &Value, path: &str) -> String {
     found.as_str().unwrap_or_default().to_owned()
 }
 
-/// Both selectors of a request, and the name if the path has one.
+/// A request's label and field selectors, plus the object name if the path has one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Selection {
     labels: LabelSelector,
@@ -310,6 +311,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    /// Parses both selectors, failing with a 400 if either is invalid.
     pub(super) fn new(
         labels: Option<&str>,
         fields: Option<&str>,
@@ -321,10 +323,12 @@ impl Selection {
         Ok(Selection { labels, fields, name: target.name.clone() })
     }
 
+    /// Returns `true` if the selection matches every object.
     pub(super) fn is_everything(&self) -> bool {
         self.labels.0.is_empty() && self.fields.0.is_empty() && self.name.is_none()
     }
 
+    /// Returns `true` if `object` matches the name and both selectors.
     pub(super) fn accepts(&self, r: &Resource, object: &Value) -> bool {
         self.name.as_deref().is_none_or(|name| object["metadata"]["name"] == name)
             && self.labels.accepts(&object["metadata"]["labels"])

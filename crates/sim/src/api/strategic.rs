@@ -1,19 +1,24 @@
-//! Strategic merge patch: maps merge, lists merge by the key their type declares, and directives (`$patch`,
-//! `$retainKeys`, `$setElementOrder/…`, `$deleteFromPrimitiveList/…`) say the rest.
+//! Strategic merge patch. Maps are merged, and lists are merged by the key that their type declares.
+//!
+//! Supports the directives `$patch`, `$retainKeys`, `$setElementOrder` and `$deleteFromPrimitiveList`.
 
 use serde_json::{Map, Value};
 
+/// The merge strategy of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListKind {
+    /// The list is replaced as a whole.
     Atomic,
-    /// Element by element, by this field.
+    /// Elements are matched by this field and merged.
     Keyed(&'static str),
-    /// As a set of plain values.
+    /// The list is merged as a set of primitive values.
     Set,
 }
 
-/// The merge rule of the list `field` inside `parent` (the `patchStrategy` and `patchMergeKey` tags of the API types).
-/// Tolerations and taints have none: they are replaced as a whole.
+/// Returns the merge strategy of the list `field` in `parent`, following the API types' `patchStrategy` and
+/// `patchMergeKey` tags.
+///
+/// Tolerations and taints have no such tags and are replaced as a whole.
 pub(super) fn list_kind(parent: &str, field: &str) -> ListKind {
     match (parent, field) {
         (
@@ -48,7 +53,7 @@ const RETAIN: &str = "$retainKeys";
 const ORDER: &str = "$setElementOrder/";
 const DELETE_FROM: &str = "$deleteFromPrimitiveList/";
 
-/// Applies a patch to an object; an error is the server's text.
+/// Applies `patch` to `target`. Errors use the API server's messages.
 pub(super) fn merge(target: &mut Value, patch: &Value) -> Result<(), String> {
     let Some(patch) = patch.as_object() else {
         return Err("cannot unmarshal patch: not an object".to_owned());
@@ -117,7 +122,7 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
     Ok(())
 }
 
-/// Orders without changes to the list itself.
+/// Applies `$setElementOrder` to the lists that the patch does not otherwise change.
 fn reorder(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: &str) {
     for (key, order) in patch {
         let Some(field) = key.strip_prefix(ORDER).filter(|field| !patch.contains_key(*field)) else {
@@ -186,7 +191,7 @@ fn merge_element(list: &mut Vec<Value>, element: &Value, key: &str, field: &str)
     Ok(())
 }
 
-/// Puts the named elements into the given order; the others keep their place relative to their old neighbours.
+/// Sorts the elements named in `order`. The others keep their position relative to their previous neighbors.
 fn ordered(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKind) -> Vec<Value> {
     let id = |element: &Value| match kind {
         ListKind::Keyed(key) => element.get(key).cloned().unwrap_or_default(),
@@ -211,7 +216,7 @@ fn ordered(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKind) 
     result
 }
 
-/// A value without directives and nulls.
+/// Returns `value` without directives and nulls.
 pub(super) fn plain(value: &Value) -> Value {
     match value {
         Value::Object(map) => map

@@ -1,4 +1,4 @@
-//! Tests of the API through its router, and the bench they share.
+//! Tests that call the API server through its router, and their shared fixture.
 
 mod custom;
 mod evictions;
@@ -19,15 +19,17 @@ use super::{Api, Faults, Options};
 use crate::store::resources::{self, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS};
 use crate::store::{Store, meta};
 
-/// An API server over a store with the namespaces `a` and `default`.
+/// An API server whose store has the namespaces `a`, `default` and `kube-system`.
 pub(super) struct Bench {
     pub(super) api: Api,
     pub(super) store: Store,
 }
 
+/// A fully buffered HTTP response.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) code: u16,
+    /// The body parsed as JSON, or null if it is not JSON.
     pub(super) body: Value,
     pub(super) text: String,
     pub(super) headers: HeaderMap,
@@ -54,12 +56,12 @@ impl Bench {
         self.store.create(&NODES, node).unwrap();
     }
 
-    /// A running, ready pod with the label `app=web` in namespace `a`.
+    /// Creates a running, ready pod with the label `app=web` in namespace `a`.
     pub(super) fn pod(&self, name: &str) {
         self.store.create(&PODS, pod(name)).unwrap();
     }
 
-    /// A budget over `app=web` in namespace `a` with this status.
+    /// Creates a PDB with the given status that selects `app=web` in namespace `a`.
     pub(super) fn budget(&self, name: &str, status: &Value) {
         let budget = json!({
             "metadata": { "name": name, "namespace": "a" },
@@ -100,7 +102,7 @@ impl Bench {
         self.send_as(Method::PATCH, path, &format!("application/{kind}"), body).await
     }
 
-    /// Opens a watch and gives its events as they come.
+    /// Opens a watch and returns its event stream.
     pub(super) async fn watch(&self, path: &str) -> Watching {
         let request = Request::get(path).body(Body::empty()).unwrap();
         let response = self.api.router().oneshot(request).await.unwrap();
@@ -109,19 +111,19 @@ impl Bench {
     }
 }
 
-/// An open watch; each frame is one event.
+/// An open watch. Each body frame holds one event.
 pub(super) struct Watching {
     body: axum::body::BodyDataStream,
 }
 
 impl Watching {
-    /// The next event; none at the end.
+    /// Returns the next event, or `None` if the watch has ended.
     pub(super) async fn next(&mut self) -> Option<Value> {
         let frame = self.body.next().await?.ok()?;
         Some(serde_json::from_slice(&frame).unwrap())
     }
 
-    /// Type and object name of the next event.
+    /// Returns the type and object name of the next event.
     pub(super) async fn brief(&mut self) -> (String, String) {
         let event = self.next().await.unwrap();
         (event["type"].as_str().unwrap().to_owned(), meta::name(&event["object"]).to_owned())
@@ -136,7 +138,6 @@ pub(super) fn pod(name: &str) -> Value {
     })
 }
 
-/// Every kind is reachable by the path it names.
 #[tokio::test]
 async fn every_kind_can_be_listed() {
     let bench = Bench::new();

@@ -1,4 +1,4 @@
-//! Type checks: a body must decode as its kind, and in strict mode hold no field that the kind lacks.
+//! Checks that a request body decodes as its kind and, under strict field validation, has no unknown fields.
 
 use k8s_openapi::api::{
     apps::v1 as apps, autoscaling::v2 as autoscaling, batch::v1 as batch, coordination::v1 as coordination,
@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::request::Call;
 use crate::store::{Resource, Status};
 
+/// Decodes an object as its `k8s_openapi` type and encodes it again, which drops unknown fields.
 type Check = fn(&Value) -> Result<Value, serde_json::Error>;
 
 fn read_back<T: DeserializeOwned + Serialize>(value: &Value) -> Result<Value, serde_json::Error> {
@@ -43,7 +44,8 @@ fn check_of(kind: &str) -> Option<Check> {
     })
 }
 
-/// 400 when an object does not decode as its kind, or strictly when it has unknown fields.
+/// Fails with 400 if `object` does not decode as its kind, or if it has unknown fields and the request sets
+/// `fieldValidation=Strict`.
 pub(super) fn check(call: &Call, r: &Resource, object: &Value) -> Result<(), Status> {
     let Some(check) = check_of(r.kind).filter(|_| !r.is_custom()) else { return Ok(()) };
     let known = check(object).map_err(|error| {
@@ -70,7 +72,7 @@ pub(super) fn check(call: &Call, r: &Resource, object: &Value) -> Result<(), Sta
     )))
 }
 
-/// Paths that decoding lost. Empty values may be lost: types leave them out.
+/// Collects the paths of the fields that decoding dropped. Empty values are ignored because the types omit them.
 fn lost(given: &Value, known: &Value, path: &str, unknown: &mut Vec<String>) {
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => {

@@ -1,4 +1,5 @@
-//! What the server refuses with 422: names, required and immutable fields of the kinds that a console meets.
+//! Validates names, required fields and immutable fields of the kinds that the console uses. Violations are rejected
+//! with 422.
 
 use serde_json::{Value, json};
 
@@ -104,7 +105,7 @@ fn budget_errors(spec: &Value) -> Vec<FieldError> {
     errors
 }
 
-/// A ConfigMap holds 1 MiB; of `binaryData` the bytes count, not their base64.
+/// Returns an error if a ConfigMap exceeds 1 MiB. `binaryData` counts by its decoded size.
 fn size_error(object: &Value) -> Option<FieldError> {
     let length = |field: &str| -> usize {
         let texts = object[field].as_object().into_iter().flatten();
@@ -118,7 +119,7 @@ fn size_error(object: &Value) -> Option<FieldError> {
     })
 }
 
-/// 422 when an object about to be created is not valid.
+/// Validates an object that is about to be created. Fails with 422 if it is invalid.
 pub(super) fn check_new(r: &Resource, object: &Value) -> Result<(), Status> {
     let name = meta::name(object);
     let mut errors = name_errors(r, name, meta::text(object, "generateName"));
@@ -154,17 +155,17 @@ fn kind_errors(r: &Resource, object: &Value) -> Vec<FieldError> {
     Vec::new()
 }
 
-/// Whether a full update must name the version it is based on (`AllowUnconditionalUpdate` is false).
+/// Returns `true` if an update must specify a resource version (`AllowUnconditionalUpdate` is false).
 pub(super) fn needs_version(r: &Resource) -> bool {
     [&LEASES, &POD_DISRUPTION_BUDGETS, &VOLUME_ATTACHMENTS].iter().any(|k| **k == *r)
 }
 
-/// Whether an update of an absent object creates it (`AllowCreateOnUpdate`).
+/// Returns `true` if updating a missing object creates it (`AllowCreateOnUpdate`).
 pub(super) fn creates_on_update(r: &Resource) -> bool {
     [&LEASES, &EVENTS].iter().any(|k| **k == *r) || r.plural == "endpoints"
 }
 
-/// 422 when an update changes what may not change, or gives something invalid.
+/// Validates an update. Fails with 422 if it changes an immutable field or the result is invalid.
 pub(super) fn check_update(r: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
     let name = meta::name(old);
     let mut errors = kind_errors(r, new);

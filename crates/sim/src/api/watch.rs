@@ -1,4 +1,5 @@
-//! `watch`: what is there (when asked), then every change, with bookmarks, until the client or the time limit ends it.
+//! Serves watch requests: the initial state if requested, then changes and bookmarks until the client disconnects or
+//! the watch times out.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,11 +21,12 @@ use super::selector::Selection;
 use super::{Api, events, table};
 use crate::store::{Change, ChangeKind, FieldError, Object, Status, Subscription, meta};
 
-/// How long a watch lasts when the client does not say.
+/// The timeout of a watch whose client does not set one.
 const LONGEST: Duration = Duration::from_mins(30);
-/// Annotation of the bookmark that ends the initial events (KEP-3157).
+/// The annotation on the bookmark that ends the initial events (KEP-3157).
 const INITIAL_END: &str = "k8s.io/initial-events-end";
 
+/// Starts a watch on `target` and returns its streaming response.
 pub(super) fn watch(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
     let streamed = check_initial_events(call)?;
@@ -63,7 +65,8 @@ pub(super) fn watch(api: &Api, call: &Call, target: &Target) -> Result<Response,
     Ok(answer::build(200, "application/json", Body::from_stream(frames)))
 }
 
-/// `sendInitialEvents`, checked with `resourceVersionMatch` (apimachinery `validation.ValidateListOptions`).
+/// Returns the `sendInitialEvents` parameter, if set, after validating it against `resourceVersionMatch` as
+/// apimachinery's `validation.ValidateListOptions` does.
 fn check_initial_events(call: &Call) -> Result<Option<bool>, Status> {
     let forbidden = |field: &str, why: &str| Err(invalid_options(&FieldError::forbidden(field, why)));
     let how = call.param("resourceVersionMatch");
@@ -85,6 +88,7 @@ fn check_initial_events(call: &Call) -> Result<Option<bool>, Status> {
     }
 }
 
+/// The server-side state of one open watch.
 struct Feed {
     api: Api,
     target: Target,
@@ -93,6 +97,7 @@ struct Feed {
     table: table::Options,
     bookmarks: bool,
     subscription: Option<Subscription>,
+    /// Encoded events that have not been sent yet.
     ready: VecDeque<Bytes>,
     ended: bool,
     deadline: Instant,
@@ -101,10 +106,12 @@ struct Feed {
     quorum: Option<signal::Receiver<bool>>,
 }
 
+/// The reason that a waiting watcher woke up.
 enum Step {
     Broken,
     TimeUp,
     Bookmark,
+    /// The next change in the store, or `None` if the subscription has expired.
     Changed(Option<Change>),
 }
 
@@ -137,7 +144,8 @@ impl Feed {
         }
     }
 
-    /// Errors after the start go as an event (cacher: "must fail with a watch event of type ERROR").
+    /// Ends the watch with an `ERROR` event, which is how the API server's cacher reports errors once a watch has
+    /// started.
     fn fail(&mut self, status: &Status) {
         self.ended = true;
         self.ready.push_back(line("ERROR", &status.to_value()));
@@ -195,6 +203,7 @@ impl Feed {
         }
     }
 
+    /// Queues a bookmark, unless bookmarks are disabled or the watch is stalled.
     fn mark(&mut self) {
         let silent = self.quorum.as_ref().is_some_and(|quorum| !*quorum.borrow())
             || *self.connection.borrow() == Connection::Hanging;
@@ -204,7 +213,8 @@ impl Feed {
         }
     }
 
-    /// A change as this watch sees it: one that enters or leaves its selection is an addition or a deletion.
+    /// Queues the event for a change. An object that enters the selection is reported as added, and one that leaves it
+    /// as deleted.
     fn take(&mut self, change: &Change) {
         let in_place =
             self.target.namespace.as_deref().is_none_or(|ns| ns == meta::namespace(&change.object));
@@ -218,7 +228,7 @@ impl Feed {
             (false, true) => self.frame("ADDED", &change.object),
             (true, true) => self.frame("MODIFIED", &change.object),
             (true, false) => {
-                // The last state that was selected, at the revision of the change.
+                // Send the last state that matched, with the revision of the change.
                 let previous = change.previous.clone().unwrap_or_else(|| change.object.clone());
                 let mut last = Value::clone(&previous);
                 last["metadata"]["resourceVersion"] = json!(change.revision.to_string());

@@ -1,7 +1,7 @@
-//! Who has a word in requests: admission webhooks and ValidatingAdmissionPolicies, with the server's words around theirs.
+//! Simulates admission webhooks and ValidatingAdmissionPolicies, wrapping their denials in the API server's messages.
 //!
-//! Some only seem to refuse an eviction: the request itself makes an operator move the pod, as KubeVirt's and Strimzi's
-//! webhooks do. The pod is then marked, and the simulated operator does the rest (`world::operators`).
+//! Some webhooks, like those of KubeVirt and Strimzi, deny an eviction but have an operator move the pod instead. In
+//! that case the pod is annotated, and the simulated operator (`world::operators`) moves it.
 
 use std::collections::BTreeMap;
 
@@ -17,34 +17,35 @@ use crate::store::resources::PODS;
 use crate::store::{Object, Status, meta};
 use crate::world::pods::{MOVE, TAKES};
 
-/// A webhook or a policy; by default it denies evictions.
+/// An admission webhook or policy. By default it denies evictions.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
     pub name: String,
-    /// Which requests it is asked about; by default evictions.
+    /// The requests to intercept. Defaults to evictions.
     #[serde(default)]
     pub matching: Matching,
-    /// Labels of the objects that it looks at; none is every one.
+    /// The labels that an object must have. If empty, all objects match.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     #[serde(default)]
     pub message: String,
-    /// HTTP code, at least 400; 403 for a webhook and 422 for a policy when absent.
+    /// The HTTP status code of a denial, at least 400. Defaults to 403 for a webhook and 422 for a policy.
     #[serde(default)]
     pub code: Option<u16>,
-    /// How many requests it denies before it lets them pass; none is every one.
+    /// The number of requests to deny before allowing the rest, or `None` to deny all of them.
     #[serde(default)]
     pub times: Option<u32>,
-    /// It is a ValidatingAdmissionPolicy, which the server reads itself.
+    /// Whether this is a ValidatingAdmissionPolicy, which the API server evaluates itself.
     #[serde(default)]
     pub policy: bool,
-    /// How an operator moves the pod because of the request, whatever the answer is.
+    /// How an operator moves the pod after a matching request, whether or not the request is denied.
     #[serde(default)]
     pub moves: Option<Way>,
+    /// How long the operator takes to move the pod.
     #[serde(default)]
     pub takes: Option<Span>,
-    /// It lets the request pass all the same: the budget decides.
+    /// Whether to allow the request anyway, which leaves the decision to the PDB.
     #[serde(default)]
     pub passes: bool,
 }
@@ -53,14 +54,14 @@ pub struct Webhook {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Way {
-    /// A successor starts on another node and takes over; then the pod ends by itself.
+    /// A replacement starts on another node and takes over, and then the original pod exits.
     Migrate,
-    /// The pod is deleted when all others of its owner are ready, and its owner makes it again.
+    /// The pod is deleted once all its siblings are ready, and its owner recreates it.
     Restart,
 }
 
 impl Way {
-    /// Its word in a pod's annotation.
+    /// Returns the value used in the pod's annotation.
     pub fn word(self) -> &'static str {
         match self {
             Way::Migrate => "migrate",
@@ -70,7 +71,7 @@ impl Way {
 }
 
 impl Webhook {
-    /// Whether it is asked about a request for an object with these labels.
+    /// Returns `true` if the webhook intercepts this request for an object with these labels.
     pub(super) fn is_asked(&self, what: &Attributes, labels: &Value) -> bool {
         let resource = self.matching.resource.clone().unwrap_or_else(|| "pods/eviction".to_owned());
         let matching = Matching { resource: Some(resource), ..self.matching.clone() };
@@ -79,7 +80,8 @@ impl Webhook {
             && self.labels.iter().all(|(key, value)| labels[key.as_str()] == value.as_str())
     }
 
-    /// The server's answer when it denies (`statuserror.go` of webhooks, `dispatcher.go` of policies).
+    /// Returns the status that the API server sends for a denial (see `statuserror.go` for webhooks and `dispatcher.go`
+    /// for policies).
     fn denial(&self, target: &Target) -> Status {
         if self.policy {
             let name = &self.name;
@@ -108,7 +110,8 @@ impl Webhook {
     }
 }
 
-/// Asks everybody who has a word in a change. A dry run is answered alike and moves nothing.
+/// Runs the matching webhooks and policies, and fails with the first denial. A dry run gets the same result but does
+/// not move the pod.
 pub(super) fn review(api: &Api, call: &Call, target: &Target, dry_run: bool) -> Result<(), Status> {
     let what = Attributes::of(call);
     let object = api.store.get(target.stored, target.namespace(), target.name());
@@ -133,9 +136,9 @@ fn runs(pod: &Value) -> bool {
     !meta::is_deleting(pod) && pod["status"]["phase"] == "Running"
 }
 
-/// Leaves word for the operator.
+/// Annotates the pod so that the simulated operator moves it.
 fn mark(api: &Api, pod: &Object, way: Way, takes: Option<Span>) {
-    // a pod that is gone meanwhile needs no move
+    // A pod that has since been deleted does not need to move.
     let _ = api.store.modify(&PODS, meta::namespace(pod), meta::name(pod), |pod| {
         let annotations = meta::metadata_mut(pod).entry("annotations").or_insert_with(|| json!({}));
         annotations[MOVE] = way.word().into();

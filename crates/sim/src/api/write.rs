@@ -1,4 +1,4 @@
-//! `update` and `patch` of objects and of their status.
+//! Handles `update` and `patch` requests for objects and their status subresource.
 
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use super::request::{Call, Target};
 use super::{Api, admission, apply, create, events, read, typed, validation, webhook};
 use crate::store::{FieldError, Object, Resource, Status, meta};
 
-/// `update`: the body replaces the object.
+/// Replaces the object with the request body.
 pub(super) fn update(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let r = target.stored;
     let body = create::decode(call, target, call.json()?)?;
@@ -38,7 +38,7 @@ pub(super) fn update(api: &Api, call: &Call, target: &Target) -> Result<Response
     Ok(read::object_answer(api, call, target, 200, &written))
 }
 
-/// `patch` of any kind.
+/// Applies a patch of any supported type.
 pub(super) fn patch(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let kind = PatchKind::of(call)?;
     let dry_run = call.dry_run("PatchOptions")?;
@@ -115,7 +115,7 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
     Ok(read::object_answer(api, call, target, 200, &written))
 }
 
-/// Reads, changes and writes the object of `target` in one step, or only computes it.
+/// Atomically reads, changes and writes the target object. A dry run returns the result without storing it.
 pub(super) fn commit(
     api: &Api,
     target: &Target,
@@ -134,12 +134,13 @@ pub(super) fn commit(
     }
 }
 
+/// Returns `next` with its managed fields updated to record the changes that `writer` made.
 pub(super) fn tracked(r: &Resource, current: &Value, mut next: Value, writer: &Writer) -> Value {
     fields::track(r, current, &mut next, writer);
     next
 }
 
-/// 400 when the body's name or namespace is not the URL's.
+/// Fails with 400 if the name or namespace in the body differs from the URL.
 fn check_name(target: &Target, body: &Value) -> Result<(), Status> {
     let (name, namespace) = (meta::name(body), meta::namespace(body));
     if !name.is_empty() && name != target.name() {
@@ -157,7 +158,8 @@ fn check_name(target: &Target, body: &Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// The object a write leads to: version and uid checked, the part that the path may not write taken from `current`.
+/// Returns the object to store for a write. Checks the resource version and UID, and keeps the fields of `current` that
+/// the request's path cannot change.
 pub(super) fn settled(target: &Target, current: &Value, wanted: Value) -> Result<Value, Status> {
     let r = target.stored;
     let (name, version) = (meta::name(current), meta::text(&wanted, "resourceVersion"));
@@ -200,6 +202,7 @@ pub(super) fn settled(target: &Target, current: &Value, wanted: Value) -> Result
     Ok(next)
 }
 
+/// Copies `field` from `source` to `next`, or removes it if `source` lacks it.
 fn keep(next: &mut Value, current: &Value, field: &str) {
     let Some(map) = next.as_object_mut() else { return };
     match current.get(field) {
@@ -208,7 +211,7 @@ fn keep(next: &mut Value, current: &Value, field: &str) {
     };
 }
 
-/// A write to `/status`: status, labels and annotations, nothing else.
+/// Applies a write to `/status`, which changes only the status, labels, annotations and managed fields.
 fn status_only(current: &Value, wanted: &Value) -> Value {
     let mut next = current.clone();
     keep(&mut next, wanted, "status");

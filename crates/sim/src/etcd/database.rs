@@ -1,28 +1,29 @@
-//! The bytes of a simulated database file: laid out as bbolt lays them out, filled by a formula.
+//! Generates an etcd database file with bbolt's layout and pseudorandom content.
 //!
 //! Sources: bbolt `internal/common/page.go` and `meta.go` (page header, meta page, FNV-1a checksum).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use sha2::{Digest, Sha256};
 
+/// The size of a bbolt page in bytes.
 pub const PAGE: u64 = 4096;
-/// Bytes in a message of a snapshot stream, as in etcd.
+/// The number of bytes per message of a snapshot stream, as in etcd.
 pub const BLOB: u64 = 32 * 1024;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Bytes of a page's header, and of an element.
+/// The size in bytes of a page header, and also of a leaf element.
 const HEADER: usize = 16;
 const FLAG_LEAF: u16 = 0x02;
 const FLAG_META: u16 = 0x04;
 const FLAG_FREELIST: u16 = 0x10;
 
-/// The page with the buckets.
+/// The page that holds the root bucket.
 const ROOT: u64 = 3;
 
-/// One point in time of a database, to be read once from its begin to its end.
+/// A point-in-time database file that is generated as it is read, once from start to end.
 pub struct Database {
-    /// What the bucket `members` holds: keys and values.
+    /// The keys and values of the `members` bucket.
     members: Vec<(String, String)>,
     seed: u64,
     revision: u64,
@@ -32,7 +33,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// `size` bytes (a multiple of [`PAGE`]) of cluster `seed` at `revision`, with these members by id.
+    /// Creates a database of `size` bytes, a multiple of `PAGE_SIZE`, for the cluster ID `seed` at `revision`. Each
+    /// member is given as its ID, name and learner flag.
     pub fn new(seed: u64, revision: u64, size: u64, members: &[(u64, String, bool)]) -> Self {
         let entry = |(id, name, learner): &(u64, String, bool)| {
             let value = serde_json::json!({ "id": id, "name": name, "isLearner": learner });
@@ -43,12 +45,12 @@ impl Database {
         Self { members, seed, revision, pages: size / PAGE, next: 0, hash: Sha256::new() }
     }
 
-    /// Bytes that have not been read.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> u64 {
         (self.pages - self.next) * PAGE
     }
 
-    /// The next [`BLOB`] bytes or what is left; `None` at the end.
+    /// Returns up to `BLOB_SIZE` more bytes, or `None` at the end of the file.
     pub fn blob(&mut self) -> Option<Bytes> {
         let count = (self.pages - self.next).min(BLOB / PAGE);
         if count == 0 {
@@ -63,7 +65,7 @@ impl Database {
         Some(blob.freeze())
     }
 
-    /// SHA-256 of everything read: the trailer of the stream.
+    /// Returns the SHA-256 digest of the bytes read so far, which is the trailer of a snapshot stream.
     pub fn digest(&self) -> Bytes {
         Bytes::copy_from_slice(&self.hash.clone().finalize())
     }
@@ -106,7 +108,8 @@ impl Database {
         out.put_u64_le(checksum);
     }
 
-    /// One bucket, which is small enough to stand in this page: no page of its own, no counter, and its only page.
+    /// Builds the root page. Its only bucket is small enough to be stored inline, as a zero page ID and sequence
+    /// followed by one leaf page.
     fn root(&self) -> Vec<u8> {
         let members: Vec<_> =
             self.members.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes())).collect();
@@ -114,7 +117,7 @@ impl Database {
         leaf(ROOT, 1, &[(b"members", &bucket)])
     }
 
-    /// Numbers that look random (splitmix64), so that the file does not compress to nothing.
+    /// Fills a page with pseudorandom numbers (splitmix64) so that the file does not compress well.
     fn fill(&self, page: u64, end: usize, out: &mut BytesMut) {
         let mut state = self.seed ^ page.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ self.revision.rotate_left(17);
         while out.len() + 8 <= end {
@@ -126,7 +129,7 @@ impl Database {
     }
 }
 
-/// A page of keys and values; `flags` are those of its elements (1 = a bucket).
+/// Builds a leaf page of keys and values. `flags` applies to each element, where 1 marks a bucket.
 fn leaf(page: u64, flags: u32, entries: &[(&[u8], &[u8])]) -> Vec<u8> {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or_default();
     let mut out = Vec::new();
@@ -134,7 +137,7 @@ fn leaf(page: u64, flags: u32, entries: &[(&[u8], &[u8])]) -> Vec<u8> {
     out.put_u16_le(FLAG_LEAF);
     out.put_u16_le(u16::try_from(entries.len()).unwrap_or_default());
     out.put_u32_le(0);
-    // from the element itself to its key
+    // The offset from each element to its key.
     let mut to_key = u32::try_from(entries.len() * HEADER).unwrap_or_default();
     for (key, value) in entries {
         out.put_u32_le(flags);

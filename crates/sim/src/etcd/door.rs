@@ -1,4 +1,4 @@
-//! Serves one member as gRPC over TLS on any byte stream; connections end with the member.
+//! Serves an etcd member's gRPC API over TLS on any byte stream. Connections close when the member stops.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use pitstop_etcd_api::kv_server::KvServer;
 use pitstop_etcd_api::lease_server::LeaseServer;
 use pitstop_etcd_api::maintenance_server::MaintenanceServer;
 
-/// The client port of one member.
+/// Accepts client connections for one etcd member.
 #[derive(Clone)]
 pub struct Door {
     ensemble: Ensemble,
@@ -30,16 +30,18 @@ pub struct Door {
 }
 
 impl Door {
-    /// The client port of the member of `node`, closed while it has none; ends when `stop` is cancelled.
+    /// Creates a listener for the member on `node`. It refuses connections while the node has no member, and closes
+    /// them when `stop` is cancelled.
     pub fn new(ensemble: &Ensemble, node: &str, tls: Arc<ServerConfig>, stop: CancellationToken) -> Self {
         Self { ensemble: ensemble.clone(), node: node.to_owned(), tls, stop }
     }
 
+    /// Returns `true` if the member is running.
     pub fn is_open(&self) -> bool {
         self.ensemble.is_up(&self.node)
     }
 
-    /// Serves `stream` in a task of its own; refused while the member does not run.
+    /// Serves `stream` in a new task. Fails with `ConnectionRefused` while the member is not running.
     pub fn accept<S>(&self, stream: S) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -61,7 +63,7 @@ impl Door {
         Ok(())
     }
 
-    /// Ends when the member does not run.
+    /// Waits until the member stops running.
     async fn gone(&self) {
         let mut health = self.ensemble.watch();
         while self.ensemble.is_up(&self.node) {
@@ -89,7 +91,7 @@ impl Door {
             .into_axum_router()
             .route("/metrics", axum::routing::get(metrics));
         let server = auto::Builder::new(TokioExecutor::new());
-        // Ends with an error whenever a client goes away without a word.
+        // Ignore the error that an abrupt client disconnect causes.
         let _ = server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)).await;
     }
 }

@@ -1,4 +1,5 @@
-//! The members of the simulated etcd over time: they follow their machines, elect and hand over.
+//! Drives the simulated etcd cluster: starts and stops members with their machines, holds elections and transfers
+//! leadership.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -15,16 +16,16 @@ use crate::machine::{Machine, Power};
 use crate::pace::Pace;
 use pitstop_etcd_api::AlarmType;
 
-/// From a machine's boot until its member runs, at speed 1: kubelet and static pod come first.
+/// The time from a machine's boot until the kubelet has started the etcd static pod, at speed 1.
 const START: Duration = Duration::from_secs(6);
-/// From a new member's addition until its process runs, at speed 1.
+/// The time from adding a member until its process runs, at speed 1.
 const ADDED: Duration = Duration::from_secs(1);
-/// Without a leader for so long members elect another, at speed 1 (etcd's default: 1 s, plus jitter).
+/// How long members wait without a leader before electing one, at speed 1. etcd's default is 1s plus jitter.
 const ELECTION: Duration = Duration::from_millis(1400);
-/// How long a request waits for a quorum, at speed 1: etcd's 5 s plus two election timeouts.
+/// How long a request waits for quorum, at speed 1. etcd uses 5s plus two election timeouts.
 const REQUEST: Duration = Duration::from_secs(7);
 
-/// A handle on the etcd cluster; clones are the same cluster.
+/// A handle to the simulated etcd cluster. Clones share the same cluster.
 #[derive(Clone)]
 pub struct Ensemble {
     inner: Arc<Inner>,
@@ -38,11 +39,12 @@ struct Inner {
     health: watch::Sender<Health>,
     serving: watch::Sender<bool>,
     writable: watch::Sender<bool>,
+    /// The machine that each member currently runs on, by member index.
     homes: Vec<watch::Sender<Machine>>,
 }
 
 impl Ensemble {
-    /// An etcd of `version` with a member on each of `machines`; its tasks end when `stop` is cancelled.
+    /// Starts an etcd cluster of `version` with one member per machine. Its tasks end when `stop` is cancelled.
     pub fn start(
         spec: EtcdSpec,
         version: &str,
@@ -66,17 +68,17 @@ impl Ensemble {
         ensemble
     }
 
-    /// Whether more than half of the voters take part.
+    /// Returns `true` if a majority of the voting members is active.
     pub fn has_quorum(&self) -> bool {
         self.inner.health.borrow().quorum
     }
 
-    /// The present state and all later ones.
+    /// Subscribes to the cluster's health.
     pub fn watch(&self) -> watch::Receiver<Health> {
         self.inner.health.subscribe()
     }
 
-    /// Whether a leader is there that a quorum follows, now and later: what an API server needs.
+    /// Subscribes to whether the cluster has a leader with quorum, which an API server requires.
     pub fn serving(&self) -> watch::Receiver<bool> {
         self.inner.serving.subscribe()
     }
@@ -86,41 +88,42 @@ impl Ensemble {
         self.inner.writable.subscribe()
     }
 
-    /// Node of the leader, as the members see it.
+    /// Returns the node of the member that the others consider the leader.
     pub fn leader(&self) -> Option<String> {
         let state = self.lock();
         state.leader.map(|index| state.members[index].node.clone())
     }
 
+    /// Returns the nodes of all members that have not been removed.
     pub fn nodes(&self) -> Vec<String> {
         let state = self.lock();
         state.members.iter().filter(|member| !member.is_removed).map(|member| member.node.clone()).collect()
     }
 
-    /// Whether the member of `node` runs (it may hang).
+    /// Returns `true` if the member on `node` is running, even if it is hung.
     pub fn is_up(&self, node: &str) -> bool {
         let state = self.lock();
         state.position(node).is_some_and(|index| state.members[index].up)
     }
 
-    /// Whether the member of `node` accepts connections and answers nothing.
+    /// Returns `true` if the member on `node` accepts connections but never responds.
     pub fn hangs(&self, node: &str) -> bool {
         let state = self.lock();
         state.position(node).is_some_and(|index| state.members[index].faults.hang)
     }
 
-    /// Whether any member raised `alarm`.
+    /// Returns `true` if any member has raised `alarm`.
     pub fn has_alarm(&self, alarm: AlarmType) -> bool {
         self.lock().alarms.iter().any(|(_, raised)| *raised == i32::from(alarm))
     }
 
-    /// Member id of `node`.
+    /// Returns the ID of the member on `node`.
     pub fn member_id(&self, node: &str) -> Option<u64> {
         let state = self.lock();
         state.position(node).map(|index| state.members[index].id)
     }
 
-    /// Changes what is wrong with the member of `node`. A change of `stopped` takes effect at once.
+    /// Updates the faults of the member on `node`. A change to `stopped` takes effect immediately.
     pub fn change_faults(&self, node: &str, change: impl FnOnce(&mut MemberFaults)) {
         self.update(|state| {
             let Some(index) = state.position(node) else { return };
@@ -141,8 +144,8 @@ impl Ensemble {
         });
     }
 
-    /// Carries the data directory of the member of `node` over to another machine: the same member goes on there, under
-    /// that machine's name and address.
+    /// Moves the data directory of the member on `node` to `machine`. The member keeps its ID and takes that machine's
+    /// name and address.
     pub fn carry_over(&self, node: &str, machine: &Machine) {
         let moved = self.update(|state| {
             let index = state.position(node)?;
@@ -155,40 +158,46 @@ impl Ensemble {
         }
     }
 
-    /// Ends when linearizable requests are answered; false when that does not happen in etcd's time.
+    /// Waits until the cluster can serve linearizable requests. Returns `false` if etcd's request timeout expires
+    /// first.
     pub async fn serves_in_time(&self) -> bool {
         let mut health = self.watch();
         let wait = health.wait_for(|health| health.serving);
         matches!(tokio::time::timeout(self.pace().of(REQUEST), wait).await, Ok(Ok(_)))
     }
 
-    /// Waits for a leader that a quorum follows, as a request does.
+    /// Waits for a leader with quorum, or fails with etcd's request timeout error.
     pub(super) async fn agree(&self) -> Result<(), Status> {
         let serves = self.serves_in_time().await;
         serves.then_some(()).ok_or_else(|| Status::unavailable("etcdserver: request timed out"))
     }
 
+    /// Returns the speed of the simulation.
     pub(super) fn pace(&self) -> Pace {
         self.inner.pace
     }
 
+    /// Returns the cluster's initial configuration.
     pub(super) fn spec(&self) -> &EtcdSpec {
         &self.inner.spec
     }
 
+    /// Returns the etcd version.
     pub(super) fn version(&self) -> &str {
         &self.inner.version
     }
 
+    /// Locks the cluster state. Use `update` for changes that subscribers must see.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.inner.state.lock()
     }
 
+    /// Returns a copy of the state of the member at `index`.
     pub(super) fn member(&self, index: usize) -> Option<MemberState> {
         self.lock().members.get(index).cloned()
     }
 
-    /// Changes the state and tells who watches.
+    /// Applies `change` to the state and notifies subscribers.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.lock();
         let result = change(&mut state);
@@ -196,7 +205,7 @@ impl Ensemble {
         let (health, writable) = (state.health(), state.is_writable());
         drop(state);
         self.inner.writable.send_if_modified(|known| std::mem::replace(known, writable) != writable);
-        // Told even when the summary is the same: a follower may have gone.
+        // Notify even if the summary is unchanged, because a follower may have stopped.
         self.inner.health.send_replace(health);
         self.inner
             .serving
@@ -212,7 +221,7 @@ impl Ensemble {
         });
     }
 
-    /// The member runs while its machine does, and starts a while after a boot.
+    /// Runs a member while its machine is up, starting it `STARTUP_DELAY` after each boot.
     async fn follow(self, index: usize, mut home: watch::Receiver<Machine>) {
         let mut power: watch::Receiver<Power> = home.borrow_and_update().power();
         loop {
@@ -252,7 +261,8 @@ impl Ensemble {
         }
     }
 
-    /// A new member joins as `kubeadm join` does it: added as a learner, started, promoted once it has caught up.
+    /// Joins a new member as `kubeadm join` does: adds it as a learner, starts it, and promotes it once it has caught
+    /// up.
     async fn join(&self, index: usize, computer: u32) {
         let _ = self.serving().wait_for(|serving| *serving).await;
         self.update(|state| state.admit(index, computer));
@@ -265,7 +275,7 @@ impl Ensemble {
         self.update(|state| state.members[index].faults.learner = false);
     }
 
-    /// The process runs when its machine does and nothing else keeps it from running.
+    /// Starts the member if its machine is up and no fault or removal prevents it, and stops it otherwise.
     fn start_or_stop(&self, state: &mut State, index: usize) {
         let member = &state.members[index];
         let may_run = !member.faults.stopped && !member.faults.unstarted && !member.is_removed;
@@ -273,7 +283,7 @@ impl Ensemble {
         state.set_up(index, runs, self.pace().of(CATCH_UP));
     }
 
-    /// A member that is told to stop hands leadership over first, as etcd does on SIGTERM.
+    /// Stops a member. On a graceful stop, a leader transfers leadership, as etcd does on SIGTERM.
     fn stop_member(&self, state: &mut State, index: usize, is_graceful: bool) {
         state.set_up(index, false, self.pace().of(CATCH_UP));
         if is_graceful
@@ -285,7 +295,7 @@ impl Ensemble {
         }
     }
 
-    /// Replaces a leader that is gone, after the election timeout.
+    /// Elects a new leader after the election timeout whenever the current one is lost.
     async fn hold_elections(self) {
         let mut health = self.watch();
         loop {

@@ -1,6 +1,7 @@
-//! The plain HTTP health port of a member, 127.0.0.1:2381: metrics and health without a certificate.
+//! Serves a member's health checks and metrics over plain HTTP, as etcd does on 127.0.0.1:2381.
 //!
-//! Sources: etcd `server/etcdserver/api/etcdhttp/health.go` (checks, texts), `metrics.go` of the packages that own the numbers.
+//! Sources: etcd `server/etcdserver/api/etcdhttp/health.go` (checks and messages), and `metrics.go` in the packages
+//! that define each metric.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use super::Ensemble;
 use pitstop_etcd_api::AlarmType;
 
-/// Serves one connection to the member of `node`, until the client has had its answers.
+/// Serves one connection to the member on `node` until it closes.
 pub async fn serve<S>(stream: S, ensemble: Ensemble, node: String)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -30,11 +31,11 @@ where
         }
     });
     let server = hyper_util::server::conn::auto::Builder::new(hyper_util::rt::TokioExecutor::new());
-    // Ends with an error whenever a client goes away without a word.
+    // Ignore the error that an abrupt client disconnect causes.
     let _ = server.serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// Status and text of the answer to a path. A member that hangs never answers.
+/// Returns the status code and body for `path`. Never completes if the member is hung.
 pub async fn answer(ensemble: &Ensemble, node: &str, path: &str) -> (u16, String) {
     if ensemble.hangs(node) {
         std::future::pending::<()>().await;
@@ -93,7 +94,7 @@ pub(super) fn metrics(ensemble: &Ensemble, node: &str) -> String {
         .iter()
         .filter(|other| other.id != member.id && !other.faults.unstarted && !other.is_removed)
     {
-        // writing to a string cannot fail
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "etcd_network_peer_sent_bytes_total{{To=\"{:x}\"}} 1.048576e+06", other.id);
     }
     let numbers = [

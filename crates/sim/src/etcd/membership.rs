@@ -1,6 +1,6 @@
-//! Who belongs to the simulated etcd: removal by etcd's rules, and the place of a removed member taken anew.
+//! Membership changes in the simulated etcd: removing a member under etcd's rules, and adding its replacement.
 //!
-//! Sources: etcd `server/etcdserver/server.go` (`mayRemoveMember`, strict as by default) and
+//! Sources: etcd `server/etcdserver/server.go` (`mayRemoveMember`, with the default strict check) and
 //! `api/membership/cluster.go` (`IsReadyToRemoveVotingMember`).
 
 use tokio::time::Instant;
@@ -10,14 +10,15 @@ use super::progress::{CATCH_UP, CatchUp};
 use super::state::{State, id};
 use super::{Ensemble, MemberFaults};
 
-/// How far behind a new member stands at most once it has the leader's last snapshot (`--snapshot-count`).
+/// The most entries that a new member lags after receiving the leader's last snapshot (`--snapshot-count`).
 const SINCE_SNAPSHOT: u64 = 10_000;
 
 impl Ensemble {
-    /// Removes the member with this id for good. Its process ends, and does not take part again.
+    /// Permanently removes the member with this ID and stops its process.
     ///
     /// # Errors
-    /// With etcd's codes and texts: nobody has that id, too few others would be left, or no quorum answers.
+    /// Returns etcd's status code and message if the ID is unknown, too few members would remain, or there is no
+    /// quorum.
     pub async fn remove(&self, member: u64) -> Result<(), Status> {
         self.lock().may_remove(member)?;
         self.agree().await?;
@@ -27,7 +28,7 @@ impl Ensemble {
 }
 
 impl State {
-    /// Whether etcd would try to remove the member with this id. One that it does not know is refused later, by all.
+    /// Runs etcd's safety checks for removing a member. An unknown ID passes here and is rejected after consensus.
     fn may_remove(&self, member: u64) -> Result<(), Status> {
         let voters = || self.members.iter().filter(|known| known.is_voter());
         let Some(target) = voters().find(|known| known.id == member) else { return Ok(()) };
@@ -38,7 +39,7 @@ impl State {
                 "etcdserver: re-configuration failed due to not enough started members",
             ));
         }
-        // who is away is no part of the quorum that there is
+        // Removing an inactive member does not reduce the active quorum.
         let (count, active) = (voters().count(), voters().filter(|known| known.takes_part()).count());
         if target.takes_part() && active - 1 < 1 + (count - 1) / 2 {
             return Err(Status::unavailable("etcdserver: unhealthy cluster"));
@@ -46,7 +47,7 @@ impl State {
         Ok(())
     }
 
-    /// Removes a member for good; false when nobody has that id.
+    /// Permanently removes a member. Returns `false` if the ID is unknown.
     fn remove(&mut self, member: u64) -> bool {
         let place = self.members.iter().position(|known| known.id == member && !known.is_removed);
         let Some(index) = place else { return false };
@@ -56,7 +57,7 @@ impl State {
         true
     }
 
-    /// Adds a member of another id in the place of a removed one: a learner that has not started, its disk empty.
+    /// Fills the slot of a removed member with an unstarted learner that has a new ID and no data.
     pub fn admit(&mut self, index: usize, computer: u32) {
         let now = Instant::now();
         let from = self.committed(now).saturating_sub(SINCE_SNAPSHOT);

@@ -1,7 +1,10 @@
-//! The etcd of the simulated cluster: members that elect, lag, hang and answer as etcd 3.6 does.
+//! A simulated etcd cluster whose members hold elections, lag, hang and respond like etcd 3.6.
 //!
-//! [`Ensemble`] is the truth about the members; [`Door`] serves one of them as gRPC over TLS on any byte stream.
-//! Sources: etcd's `server/etcdserver/api/v3rpc` (answers) and `api/v3rpc/rpctypes/error.go` (codes and texts).
+//! `Ensemble` holds the state of all members, and `EtcdListener` serves one member's gRPC API over TLS on any byte
+//! stream.
+//!
+//! Sources: etcd's `server/etcdserver/api/v3rpc` (responses) and `api/v3rpc/rpctypes/error.go` (error codes and
+//! messages).
 
 mod database;
 mod door;
@@ -21,24 +24,24 @@ pub use door::Door;
 pub use ensemble::Ensemble;
 pub use state::Health;
 
-/// What an etcd cluster is from the start.
+/// The initial configuration of an etcd cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EtcdSpec {
-    /// Size of the database file in KiB; rounded up to whole pages of 4 KiB.
+    /// The size of the database file in KiB, rounded up to whole 4 KiB pages.
     pub size_kib: u64,
-    /// Part of it that is in use, in KiB.
+    /// The part of the database file that is in use, in KiB.
     pub used_kib: u64,
     /// Old revisions in KiB, which count as in use in addition to `used_kib` until a compaction.
     pub history_kib: u64,
     pub quota_kib: u64,
-    /// Node whose member leads at first; the first voter that runs when empty.
+    /// The node of the initial leader. If empty, the first running voter leads.
     pub leader: String,
-    /// Entries that the cluster writes in a second.
+    /// The number of Raft entries committed per second.
     pub writes_per_second: u32,
-    /// A downgrade to this version is under way.
+    /// The target version of a downgrade in progress.
     pub downgrade_to: Option<String>,
-    /// Names of members that were removed, and that the databases still keep.
+    /// The names of removed members that are still recorded in the databases.
     pub zombies: Vec<String>,
 }
 
@@ -57,28 +60,28 @@ impl Default for EtcdSpec {
     }
 }
 
-/// What is wrong with one member, or special about it.
+/// The faults and special states of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MemberFaults {
-    /// Joins the cluster: does not vote.
+    /// The member is a learner and does not vote.
     pub learner: bool,
-    /// Was added and has never run: no name, no client address, but counted as a voter.
+    /// The member was added but has never run. It has no name or client URL, but counts as a voter.
     pub unstarted: bool,
-    /// The process does not run, whatever the machine does.
+    /// The process is stopped regardless of its machine's state.
     pub stopped: bool,
-    /// Accepts connections and never answers; takes no part in elections.
+    /// The member accepts connections but never responds or takes part in elections.
     pub hang: bool,
-    /// Entries by which it stays behind.
+    /// The number of entries by which the member lags.
     pub lag: u64,
     pub nospace: bool,
     pub corrupt: bool,
     /// Free space on its data disk in KiB; `None` means plenty.
     pub disk_free_kib: Option<u64>,
-    /// Its key space differs from the others': another `HashKV`.
+    /// The member's keyspace differs from the others, so `HashKV` returns a different hash.
     pub diverged: bool,
-    /// One byte of its snapshots is flipped on the way.
+    /// One byte of each snapshot is corrupted in transit.
     pub corrupt_snapshot: bool,
-    /// Its snapshots break off after so many bytes.
+    /// Snapshot streams fail after this many bytes.
     pub cut_snapshot_after: Option<u64>,
 }

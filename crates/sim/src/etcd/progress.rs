@@ -1,10 +1,10 @@
-//! How far the raft log of the simulated etcd has come: it grows by the clock while a leader commits.
+//! Tracks the Raft log index of the simulated etcd, which grows with time while a leader is committing.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A position that grows at a steady rate while it runs and rests while it does not.
+/// A log index that grows at a constant rate while running.
 #[derive(Clone, Debug)]
 pub struct Progress {
     index: u64,
@@ -14,13 +14,13 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Rests at `index`, where the key space has `revision`.
+    /// Creates a paused log at `index`, where the keyspace is at `revision`.
     pub fn new(index: u64, revision: i64, per_second: u32) -> Self {
         let revision_offset = revision - i64::try_from(index).unwrap_or(i64::MAX);
         Self { index, revision_offset, per_second, running_since: None }
     }
 
-    /// The last committed index at `now`.
+    /// Returns the last committed index at `now`.
     pub fn index(&self, now: Instant) -> u64 {
         let grown = self.running_since.map_or(0, |since| {
             let millis =
@@ -30,12 +30,12 @@ impl Progress {
         self.index.saturating_add(grown)
     }
 
-    /// The key space's revision once `index` is applied.
+    /// Returns the keyspace revision after `index` is applied.
     pub fn revision_at(&self, index: u64) -> i64 {
         i64::try_from(index).unwrap_or(i64::MAX).saturating_add(self.revision_offset)
     }
 
-    /// Goes on from `now`, or rests.
+    /// Resumes or pauses the log at `now`.
     pub fn set_running(&mut self, runs: bool, now: Instant) {
         if runs != self.running_since.is_some() {
             self.index = self.index(now);
@@ -43,27 +43,28 @@ impl Progress {
         }
     }
 
-    /// One more entry that changes no key (an alarm request, an election).
+    /// Appends an entry that changes no key, such as an alarm request or an election.
     pub fn append(&mut self) {
         self.index += 1;
         self.revision_offset -= 1;
     }
 }
 
-/// How a member that was away closes the gap: evenly, within [`CATCH_UP`].
+/// The linear progress of a member that is catching up after downtime.
 #[derive(Clone, Copy, Debug)]
 pub struct CatchUp {
-    /// When it started to receive entries.
+    /// When the member started to receive entries.
     pub since: Instant,
+    /// The member's applied index at the start.
     pub from: u64,
     pub takes: Duration,
 }
 
-/// Time in which a returned member catches up, at speed 1.
+/// The time that a restarted member needs to catch up, at speed 1.
 pub const CATCH_UP: Duration = Duration::from_secs(2);
 
 impl CatchUp {
-    /// The index applied at `now`, on the way to `committed`.
+    /// Returns the index applied at `now` while catching up to `committed`.
     pub fn applied(&self, committed: u64, now: Instant) -> u64 {
         let gap = committed.saturating_sub(self.from);
         let passed = now.saturating_duration_since(self.since);

@@ -1,4 +1,4 @@
-//! What one member answers, call by call, with etcd's own codes and texts.
+//! Implements a member's gRPC services, with etcd's error codes and messages.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -24,11 +24,12 @@ use pitstop_etcd_api::{
     SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 
-/// How long moving the leader takes, at speed 1.
+/// How long a leadership transfer takes, at speed 1.
 const MOVE_LEADER: Duration = Duration::from_millis(110);
-/// How long a defragmentation takes, at speed 1.
+/// How long defragmentation takes, at speed 1.
 const DEFRAGMENT: Duration = Duration::from_secs(1);
 
+/// The KV, Cluster and Maintenance services of one member.
 #[derive(Clone)]
 pub struct MemberService {
     ensemble: Ensemble,
@@ -36,12 +37,12 @@ pub struct MemberService {
 }
 
 impl MemberService {
-    /// The member at `index`.
+    /// Creates the services for the member at `index`.
     pub fn new(ensemble: Ensemble, index: usize) -> Self {
         Self { ensemble, index }
     }
 
-    /// Never ends while the member hangs.
+    /// Returns the member's state, or an error if it is stopped. Never completes if the member is hung.
     async fn wake(&self) -> Result<MemberState, Status> {
         match self.ensemble.member(self.index) {
             Some(member) if member.faults.hang => std::future::pending().await,
@@ -50,7 +51,7 @@ impl MemberService {
         }
     }
 
-    /// As [`Self::wake`], and what a learner does not serve is refused.
+    /// Returns the member's state like `require_running`, but also fails if the member is a learner.
     async fn wake_voter(&self) -> Result<MemberState, Status> {
         let member = self.wake().await?;
         if member.faults.learner {
@@ -59,7 +60,7 @@ impl MemberService {
         Ok(member)
     }
 
-    /// Waits for a leader that a quorum follows.
+    /// Waits for a leader with quorum.
     async fn agree(&self) -> Result<(), Status> {
         self.ensemble.agree().await
     }
@@ -74,7 +75,7 @@ impl MemberService {
     }
 
     fn storage_version(&self) -> String {
-        // Known since 3.6: the version's first two numbers and a zero.
+        // Since 3.6, etcd reports its storage version as `MAJOR.MINOR.0`.
         let mut parts =
             self.ensemble.version().split('.').map(|part| part.parse::<u32>().unwrap_or_default());
         let (major, minor) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
@@ -345,11 +346,13 @@ impl Maintenance for MemberService {
     }
 }
 
-/// The messages of one snapshot: the file in blobs, then the digest of the whole.
+/// The messages of one snapshot: the database file in blobs, followed by its digest.
 struct SnapshotStream {
     database: Database,
     version: String,
+    /// The number of bytes after which the stream fails.
     cut_after: Option<u64>,
+    /// The offset of the byte to corrupt.
     flip_at: Option<u64>,
     sent: u64,
     ended: bool,
@@ -378,6 +381,7 @@ impl SnapshotStream {
         }))
     }
 
+    /// Counts `blob` as sent, and flips one bit if it contains the byte to corrupt.
     fn spoil(&mut self, blob: Bytes) -> Bytes {
         let begin = self.sent;
         self.sent += blob.len() as u64;

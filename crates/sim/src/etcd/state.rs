@@ -1,4 +1,4 @@
-//! Who leads, who is there and where each member stands: the etcd cluster at one moment.
+//! The state of the etcd cluster at one point in time: its leader, its members and their log positions.
 
 use std::collections::BTreeSet;
 
@@ -11,39 +11,40 @@ use super::{EtcdSpec, MemberFaults};
 use crate::machine::Machine;
 use pitstop_etcd_api::AlarmType;
 
-/// First values of a cluster that has lived for a while.
+/// The initial term. Like the initial index and revision, it resembles a long-running cluster.
 const FIRST_TERM: u64 = 7;
 const FIRST_INDEX: u64 = 2_418_133;
 const FIRST_REVISION: i64 = 2_093_447;
-/// How far behind the newest revision the last compaction was.
+/// How many revisions the last compaction trails the initial revision.
 const COMPACTED_BEHIND: i64 = 1_800;
 
-/// What the API server and tests need to know of the cluster.
+/// A summary of the cluster's health for the API server and tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// More than half of the voters take part.
+    /// Whether a majority of the voting members is active.
     pub quorum: bool,
-    /// The leader is there and a quorum follows it: linearizable requests are answered.
+    /// Whether there is an active leader with quorum, so that linearizable requests succeed.
     pub serving: bool,
-    /// Member id of the leader as the members see it; 0 when there is none.
+    /// The ID of the member that the others consider the leader, or 0 if there is none.
     pub leader: u64,
     pub term: u64,
 }
 
+/// The state of one etcd member.
 #[derive(Clone, Debug)]
 pub struct MemberState {
     pub id: u64,
     pub node: String,
     pub address: String,
-    /// Removed from the cluster for good: its place is free for a member of another computer of that name.
+    /// Whether the member was permanently removed. A member on a replacement machine can reuse its slot.
     pub is_removed: bool,
-    /// Which computer of that name its data lie on.
+    /// The generation of the machine that holds the member's data. Replacing a machine increments it.
     pub computer: u32,
-    /// Its machine has been up long enough for it to run.
+    /// Whether the machine has been up long enough for the member to run.
     pub powered: bool,
     pub up: bool,
     pub faults: MemberFaults,
-    /// Database file in bytes.
+    /// The size of the database file in bytes.
     pub db_size: u64,
     /// Whether a failed defragmentation left its temporary file behind.
     pub(super) has_temp_file: bool,
@@ -51,23 +52,26 @@ pub struct MemberState {
 }
 
 impl MemberState {
+    /// Returns `true` unless the member is a learner or has been removed.
     pub fn is_voter(&self) -> bool {
         !self.is_removed && !self.faults.learner
     }
 
-    /// Votes and receives entries now.
+    /// Returns `true` if the member is running and not hung, so it can vote and receive entries.
     pub fn takes_part(&self) -> bool {
         self.up && !self.faults.hang
     }
 }
 
+/// The state of the whole etcd cluster.
 #[derive(Debug)]
 pub struct State {
     pub cluster_id: u64,
     pub term: u64,
-    /// The leader as the members see it; may be gone without their knowing yet.
+    /// The index of the member that the others consider the leader. It may have failed without them noticing yet.
     pub leader: Option<usize>,
     pub members: Vec<MemberState>,
+    /// The active alarms, as member ID and `AlarmType`.
     pub alarms: BTreeSet<(u64, i32)>,
     pub(super) space: Space,
     progress: Progress,
@@ -75,7 +79,8 @@ pub struct State {
 }
 
 impl State {
-    /// Members on `machines`, each with what is special about it; those whose machine is on run.
+    /// Creates one member per machine with the given faults. Members start out running if their machine is on and their
+    /// faults allow it.
     pub fn new(spec: &EtcdSpec, machines: &[(Machine, MemberFaults)]) -> Self {
         let names: Vec<&str> = machines.iter().map(|(machine, _)| machine.name()).collect();
         let cluster_id = id(&format!("cluster/{}", names.join("/")));
@@ -119,12 +124,12 @@ impl State {
         state
     }
 
-    /// The index of a node's member.
+    /// Returns the index of the member on `node`.
     pub fn position(&self, node: &str) -> Option<usize> {
         self.members.iter().position(|member| member.node == node && !member.is_removed)
     }
 
-    /// Whether more than half of the voters take part. Members that never started count as voters.
+    /// Returns `true` if a majority of the voting members is active. Unstarted members count as voters.
     pub fn has_quorum(&self) -> bool {
         let voters = self.members.iter().filter(|member| member.is_voter());
         let (mut all, mut present) = (0, 0);
@@ -135,10 +140,12 @@ impl State {
         2 * present > all
     }
 
+    /// Returns `true` if there is an active leader with quorum.
     pub fn is_serving(&self) -> bool {
         self.has_quorum() && self.leader.is_some_and(|index| self.may_lead(index))
     }
 
+    /// Returns a summary of the cluster's health.
     pub fn health(&self) -> Health {
         Health {
             quorum: self.has_quorum(),
@@ -148,19 +155,19 @@ impl State {
         }
     }
 
-    /// A voter that takes part.
+    /// Returns `true` if the member is an active voter.
     pub fn may_lead(&self, index: usize) -> bool {
         self.members.get(index).is_some_and(|member| member.is_voter() && member.takes_part())
     }
 
-    /// The most caught-up voter that takes part, other than the present leader.
+    /// Returns the most up-to-date active voter other than the current leader.
     pub fn candidate(&self) -> Option<usize> {
         (0..self.members.len())
             .filter(|index| Some(*index) != self.leader && self.may_lead(*index))
             .min_by_key(|index| (self.members[*index].faults.lag, *index))
     }
 
-    /// Another member leads, in a new term.
+    /// Makes `leader` the leader in a new term.
     pub fn elect(&mut self, leader: usize) {
         self.leader = Some(leader);
         self.term += 1;
@@ -168,14 +175,14 @@ impl State {
         self.settle();
     }
 
-    /// Lets the log run or rest after a change of members or leader.
+    /// Resumes or pauses the log after a change of members or leader.
     pub fn settle(&mut self) {
         let serving = self.is_serving();
         self.progress.set_running(serving, Instant::now());
         self.enforce_quota();
     }
 
-    /// The process of a member starts or ends.
+    /// Starts or stops a member's process. A restarted member needs `catch_up_time` to catch up.
     pub fn set_up(&mut self, index: usize, up: bool, takes: std::time::Duration) {
         let now = Instant::now();
         let applied = self.applied(index, now);
@@ -183,7 +190,7 @@ impl State {
             && member.up != up
         {
             member.up = up;
-            // `from` is where it stood when it went; while it is away it stays there.
+            // `from` is the applied index when the member stopped, and it does not advance while the member is down.
             member.catch_up = Some(match member.catch_up {
                 Some(gap) if up => CatchUp { since: now, takes, ..gap },
                 _ => CatchUp { since: now, from: applied, takes },
@@ -192,17 +199,17 @@ impl State {
         self.settle();
     }
 
-    /// The last index that the cluster has committed.
+    /// Returns the last index that the cluster has committed.
     pub fn committed(&self, now: Instant) -> u64 {
         self.progress.index(now)
     }
 
-    /// The last index that a member knows to be committed.
+    /// Returns the commit index as seen by one member.
     pub fn known(&self, index: usize, now: Instant) -> u64 {
         self.applied(index, now) + self.members[index].faults.lag
     }
 
-    /// The last index that a member has applied.
+    /// Returns the last index that a member has applied.
     pub fn applied(&self, index: usize, now: Instant) -> u64 {
         let member = &self.members[index];
         let committed = self.committed(now);
@@ -214,28 +221,30 @@ impl State {
         reached.saturating_sub(member.faults.lag)
     }
 
+    /// Returns the keyspace revision of a member.
     pub fn revision(&self, index: usize, now: Instant) -> i64 {
         self.progress.revision_at(self.applied(index, now))
     }
 
-    /// The revision up to which history is gone.
+    /// Returns the revision of the last compaction.
     pub fn compacted(&self) -> i64 {
         self.compacted
     }
 
-    /// History up to this revision is gone from here on.
+    /// Discards history up to `revision`.
     pub fn compact(&mut self, revision: i64) {
         self.compacted = revision;
         self.space.history = 0;
         self.append();
     }
 
-    /// A raft entry that changes no key.
+    /// Appends a Raft entry that changes no key.
     pub fn append(&mut self) {
         self.progress.append();
     }
 
-    /// CRC-like hash of a member's key space up to `revision`: equal on members that agree.
+    /// Returns a 32-bit hash of a member's keyspace at `revision`. It is the same on all members that have not
+    /// diverged.
     pub fn hash(&self, index: usize, revision: i64) -> u32 {
         let salt = if self.members[index].faults.diverged { self.members[index].id } else { 0 };
         let hash = id(&format!("hash/{}/{revision}/{salt}", self.cluster_id));
@@ -243,7 +252,7 @@ impl State {
     }
 }
 
-/// A number that looks random and depends on `what` only; never 0.
+/// Derives a deterministic, nonzero ID from `seed`.
 pub(super) fn id(what: &str) -> u64 {
     let digest = Sha256::digest(what);
     let bytes = digest.iter().take(8);

@@ -1,4 +1,4 @@
-//! The members as a client sees them: gRPC over TLS over a stream in memory, on a paused clock.
+//! Tests the members through gRPC over TLS on in-memory streams, with a paused clock.
 
 use std::time::Duration;
 

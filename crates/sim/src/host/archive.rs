@@ -1,22 +1,22 @@
-//! Writes tar streams (ustar, POSIX.1-1988) as GNU tar does for `tar -c`.
+//! Writes ustar archives (POSIX.1-1988) like GNU `tar -c`.
 
 const BLOCK: usize = 512;
-/// Blocks that GNU tar pads an archive to.
+/// GNU tar pads an archive to a multiple of this many bytes.
 const RECORD: usize = 20 * BLOCK;
 
-/// What a header needs to know of an entry.
+/// A file or directory in an archive.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Path without a leading slash; a directory's ends in a slash.
+    /// The path without a leading slash. A directory's path ends with a slash.
     pub path: &'a str,
     pub mode: u32,
-    /// Seconds since 1970.
+    /// The modification time in seconds since the Unix epoch.
     pub modified: u64,
-    /// Content; `None` for a directory.
+    /// The file's content, or `None` for a directory.
     pub content: Option<&'a [u8]>,
 }
 
-/// A whole archive of `entries`. Entries whose path does not fit into 100 bytes are left out and named in the result.
+/// Returns an archive of `entries`, and the paths that were skipped for being longer than 100 bytes.
 pub fn write<'a>(entries: impl IntoIterator<Item = Entry<'a>>) -> (Vec<u8>, Vec<&'a str>) {
     let mut out = Vec::new();
     let mut too_long = Vec::new();
@@ -36,16 +36,16 @@ pub fn write<'a>(entries: impl IntoIterator<Item = Entry<'a>>) -> (Vec<u8>, Vec<
     (out, too_long)
 }
 
-/// What a `tar` command line asks for.
+/// The parsed arguments of a `tar` command.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request<'a> {
     pub directory: &'a str,
     pub paths: Vec<&'a str>,
-    /// Files below one of these are left out.
+    /// The path prefixes to exclude.
     pub without: Vec<&'a str>,
 }
 
-/// Reads the arguments of `tar`; `None` when they ask for anything but an uncompressed archive on standard output.
+/// Parses the arguments of `tar`. Returns `None` unless they create an uncompressed archive on standard output.
 pub fn request<'a>(arguments: &[&'a str]) -> Option<Request<'a>> {
     let mut request = Request { directory: "/", paths: Vec::new(), without: Vec::new() };
     let mut creates = false;
@@ -77,7 +77,7 @@ pub fn request<'a>(arguments: &[&'a str]) -> Option<Request<'a>> {
     (creates && !request.paths.is_empty()).then_some(request)
 }
 
-/// Adds the directories between `asked` and `stored` that are not there yet.
+/// Adds any missing directory entries between the `requested` path and the `stored` file.
 pub fn add_parents(entries: &mut Vec<(String, u32, Option<&[u8]>)>, stored: &str, asked: &str) {
     let asked = asked.trim_matches('/').len();
     for (at, _) in stored.match_indices('/').filter(|(at, _)| *at >= asked) {

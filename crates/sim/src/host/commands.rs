@@ -1,4 +1,4 @@
-//! The commands of a host and what they print.
+//! Runs command lines on a simulated host and implements its basic commands.
 
 use tokio::time::Duration;
 
@@ -8,41 +8,44 @@ use super::shell::{self, Link, Simple};
 use super::{Host, etcd_disk, etcd_health, kubeadm, packages, sudo, systemd, units};
 use crate::credentials::SSH_USER;
 
-/// Waits for a shutdown on every Ubuntu, under the upgrade's own name.
+/// The `pgrep` line of a process that idles until shutdown on every Ubuntu host. Its name resembles that of a running
+/// upgrade.
 const UPGRADE_WATCHER: &str =
     "612 /usr/bin/python3 /usr/share/unattended-upgrades/unattended-upgrade-shutdown --wait-for-signal";
 
-/// What a command line left behind.
+/// The output and exit status of a command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
     pub status: u32,
-    /// The connection breaks before the status is sent.
+    /// Whether the connection drops before the exit status is sent.
     pub cut: bool,
 }
 
 impl Output {
+    /// Returns a successful result with `text` on stdout.
     pub fn text(text: impl Into<String>) -> Self {
         Self { stdout: text.into().into_bytes(), ..Self::default() }
     }
 
-    /// Success with this text and a line end.
+    /// Returns a successful result with `text` and a newline on stdout.
     pub fn line(text: impl Into<String>) -> Self {
         Self::text(text.into() + "\n")
     }
 
-    /// A failure with a message and its line end.
+    /// Returns a failed result with `message` and a newline on stderr.
     pub fn failure(status: u32, message: impl Into<String>) -> Self {
         Self { stderr: (message.into() + "\n").into_bytes(), status, ..Self::default() }
     }
 
+    /// Returns a result with this exit status and no output.
     pub fn status(status: u32) -> Self {
         Self { status, ..Self::default() }
     }
 }
 
-/// Who runs a command, and what it reads.
+/// The privileges and standard input of a command.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     pub is_root: bool,
@@ -50,11 +53,12 @@ pub struct Caller {
 }
 
 impl Host {
-    /// Runs a command line as the operator.
+    /// Runs a command line as the SSH user.
     pub async fn run(&self, line: &str) -> Output {
         self.run_as(line, false).await
     }
 
+    /// Runs a command line as root or as the SSH user.
     pub(super) async fn run_as(&self, line: &str, is_root: bool) -> Output {
         let commands = match shell::parse(line) {
             Ok(commands) => commands,
@@ -167,7 +171,7 @@ impl Host {
         if is_there { Output::line(format!("/usr/bin/{name}")) } else { Output::status(1) }
     }
 
-    /// `pgrep -a`, for the programs that change a host.
+    /// Implements `pgrep -a` for the programs that modify a host.
     fn processes(&self) -> Output {
         let mut all = vec![UPGRADE_WATCHER.to_owned()];
         all.extend(
@@ -178,7 +182,7 @@ impl Host {
         Output::text(lines(all))
     }
 
-    /// Variables change nothing here.
+    /// Implements `env`, ignoring the variable assignments.
     async fn with_environment(&self, arguments: &[&str], caller: &Caller) -> Output {
         let words = arguments.iter().skip_while(|word| word.contains('='));
         let words: Vec<String> = words.map(|word| (*word).to_owned()).collect();
@@ -207,7 +211,7 @@ impl Host {
         }
     }
 
-    /// The content of a file that changes or that every machine has.
+    /// Returns the generated content of a system file, or `None` if `path` is not one.
     fn volatile(&self, path: &str) -> Option<String> {
         let faults = self.faults();
         let machine = self.machine();
@@ -339,7 +343,7 @@ impl Host {
         Output::text(format!("{header}{device:<14} {all:>11} {used:>9} {left:>9} {percent:>7}% {mount}\n"))
     }
 
-    /// `ls -d -- PATH...`
+    /// Implements `ls -d -- PATH...`.
     fn exists(&self, arguments: &[&str]) -> Output {
         let paths = arguments.iter().filter(|argument| !argument.starts_with('-'));
         let is_there = |path: &&&str| self.inner.files.get(path).is_some() || self.has_directory(path);
@@ -352,7 +356,7 @@ impl Host {
         Output { stderr: lines(missing).into_bytes(), status, ..Output::text(lines(there)) }
     }
 
-    /// `du -sk PATH`
+    /// Implements `du -sk PATH`.
     fn du(&self, arguments: &[&str]) -> Output {
         let path = arguments.last().copied().unwrap_or_default();
         let bytes: usize = self.inner.files.below(path).map(|(_, file)| file.content.len()).sum();
@@ -407,6 +411,7 @@ impl Host {
     }
 }
 
+/// Concatenates `texts`, ending each with a newline.
 pub fn lines<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
     let mut all = String::new();
     for text in texts {

@@ -1,10 +1,10 @@
-//! `curl` of the local etcd member's plain HTTP health port, 127.0.0.1:2381.
+//! Implements `curl` for the local etcd member's plain HTTP health port, 127.0.0.1:2381.
 
 use super::Host;
 use super::commands::Output;
 use crate::etcd::http;
 
-/// Runs `curl` with `arguments`: `-f` fails on a bad status, `-w` prints it.
+/// Runs `curl`. Supports `-f` to fail on an HTTP error and `-w` to print the status code.
 pub async fn curl(host: &Host, arguments: &[&str]) -> Output {
     let url = arguments.iter().find(|argument| argument.starts_with("http")).copied().unwrap_or_default();
     let rest =

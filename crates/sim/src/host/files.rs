@@ -1,4 +1,4 @@
-//! The files of a host: `/etc/kubernetes` as kubeadm writes it, and what else is read during maintenance.
+//! The files on a simulated host, laid out in `/etc/kubernetes` as kubeadm writes them.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,23 @@ use crate::pki::ControlPlanePki;
 use crate::tls::{Authority, Pair, Subject};
 use crate::{Credentials, Error};
 
+/// A regular file owned by root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     pub content: Vec<u8>,
-    /// Permission bits; the owner is root.
+    /// The permission bits.
     pub mode: u32,
 }
 
-/// Regular files by absolute path; directories are those that paths imply.
+/// Regular files by absolute path. Directories are implied by the paths.
 #[derive(Clone, Debug, Default)]
 pub struct Files {
     files: BTreeMap<String, File>,
 }
 
 impl Files {
+    /// Generates the files of a control-plane node. `etcd` and `kubernetes` are the versions in its static pod
+    /// manifests.
     pub fn of_control_plane(
         credentials: &Credentials,
         pki: &ControlPlanePki,
@@ -55,7 +58,7 @@ impl Files {
         for (file, user, group) in users {
             files.add_kubeconfig(file, credentials, user, *group, &local)?;
         }
-        // of an earlier upgrade
+        // A backup from an earlier upgrade.
         files.add("tmp/kubeadm-backup-etcd-2026-03-02-09-30-00/etcd/member/snap/db", 0o600, "old");
         for (component, text) in manifests(machine, etcd, kubernetes) {
             files.add(&format!("manifests/{component}.yaml"), 0o600, &text);
@@ -63,6 +66,7 @@ impl Files {
         Ok(files)
     }
 
+    /// Generates the files of a worker node: the CA certificate and the kubelet's kubeconfig.
     pub fn of_worker(credentials: &Credentials, machine: &Machine) -> Result<Self, Error> {
         let mut files = Self::default();
         files.add("pki/ca.crt", 0o644, credentials.api_ca());
@@ -72,16 +76,18 @@ impl Files {
         Ok(files)
     }
 
+    /// Returns the file at the absolute `path`.
     pub fn get(&self, path: &str) -> Option<&File> {
         self.files.get(path)
     }
 
+    /// Returns `true` if any file is under the directory `path`.
     pub fn has_directory(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         self.files.keys().any(|file| file.strip_prefix(path).is_some_and(|rest| rest.starts_with('/')))
     }
 
-    /// The file at `path`, or all files below the directory `path`.
+    /// Returns the file at `path`, or all files under it if it is a directory.
     pub fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a File)> + use<'a> {
         let path = path.trim_end_matches('/').to_owned();
         self.files.iter().map(|(name, file)| (name.as_str(), file)).filter(move |(name, _)| {
@@ -124,7 +130,7 @@ impl Files {
     }
 }
 
-/// The static pods' manifests: component and text.
+/// Returns the component name and manifest of each static pod.
 fn manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'static str, String); 4] {
     let address = machine.address();
     let name = machine.name();

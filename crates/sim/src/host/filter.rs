@@ -1,4 +1,4 @@
-//! Text filters for the right side of a pipe: `head`, `tail`, `grep`, `wc`.
+//! Implements the text filters used in pipelines: `head`, `tail`, `grep` and `wc`.
 
 use super::commands::{self, Output};
 
@@ -22,7 +22,7 @@ pub fn run(name: &str, arguments: &[&str], stdin: &[u8]) -> Output {
     }
 }
 
-/// `-n 3`, `-n3` or `-3`; 10 otherwise.
+/// Parses a line count given as `-n 3`, `-n3` or `-3`. Defaults to 10.
 fn count(arguments: &[&str]) -> usize {
     let number = |text: &str| text.trim_start_matches("-n").trim_start_matches('-').parse().ok();
     arguments.iter().find_map(|argument| number(argument)).unwrap_or(10)

@@ -1,4 +1,4 @@
-//! `kubeadm`, as far as an upgrade needs it: what it prints, in which order, how long it takes, and how it fails.
+//! Simulates the output, timing and failures of the `kubeadm` commands that an upgrade uses.
 
 use std::time::Duration;
 
@@ -8,14 +8,15 @@ use super::{Host, UpgradeFault};
 use crate::actors::Yard;
 use crate::scenario::Action;
 
-/// From a component's new manifest until its pod runs.
+/// The time from writing a component's new manifest until its pod runs.
 const SWITCH: Duration = Duration::from_secs(4);
-/// From the old etcd pod's end until the new one runs: the kubelet deletes the old one through the API server that hangs.
+/// How long etcd is down during its upgrade. It is slow because the kubelet deletes the old pod through the API server,
+/// which hangs without etcd.
 const ETCD_AWAY: Duration = Duration::from_secs(45);
-/// How long kubeadm waits for it.
+/// How long kubeadm waits for a static pod to restart.
 const PATIENCE: Duration = Duration::from_mins(5);
 
-/// Runs `kubeadm` with `arguments`; its lines go to `log` as they come, and into the output at the end.
+/// Runs `kubeadm`. Progress lines are appended to `log` as they occur and also returned in the output.
 pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) -> Output {
     let own = host.inner.software.version("kubeadm");
     let status = match (arguments, &host.inner.yard) {
@@ -50,7 +51,7 @@ pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) ->
     Output { status, ..Output::text(log.text()) }
 }
 
-/// `crictl pull IMAGE` and `ctr images import FILE`, as far as a runtime that has everything needs them.
+/// Implements `crictl pull IMAGE` and `ctr images import FILE` for a runtime that already has every image.
 pub fn image(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     let what = arguments.last().copied().unwrap_or_default();
     if !caller.is_root {
@@ -66,14 +67,14 @@ fn minor(version: &str) -> u32 {
     version.split('.').nth(1).and_then(|minor| minor.parse().ok()).unwrap_or_default()
 }
 
-/// Its last words.
+/// Logs a fatal error in kubeadm's format.
 fn fail(log: &Log, why: &str) {
     format!("error: {why}\nTo see the stack trace of this error execute with --v=5 or higher")
         .lines()
         .for_each(|line| log.say(line));
 }
 
-/// What keeps it from touching anything.
+/// Checks the version skew. Logs an error and returns `false` if the upgrade must not start.
 fn preflight(host: &Host, yard: &Yard, version: &str, log: &Log) -> bool {
     let (own, now) = (host.inner.software.version("kubeadm"), yard.configured_version());
     let why = if minor(version) > minor(&own) {
@@ -133,7 +134,7 @@ async fn upgrade(host: &Host, yard: &Yard, version: &str, applies: bool, log: &L
             return 1;
         }
         if component == "etcd" {
-            // the API server beside it hangs meanwhile
+            // The API server on this node hangs while etcd is down.
             yard.set_member(&node, false);
             tokio::time::sleep(pace.of(ETCD_AWAY)).await;
             yard.set_member(&node, true);

@@ -1,4 +1,5 @@
-//! The hosts of the simulated cluster: an SSH server per machine, with the commands that node maintenance needs.
+//! The hosts of the simulated cluster. Each machine runs an SSH server that supports the commands used in node
+//! maintenance.
 
 mod archive;
 mod commands;
@@ -36,12 +37,12 @@ pub use files::Files;
 use packages::Software;
 pub use patch::PatchRun;
 
-/// How long a machine had been up when the simulation began.
+/// The uptime of a machine when the simulation starts.
 const UP_BEFORE: Duration = Duration::from_hours(41 * 24 + 7);
-/// From the begin of a shutdown until sessions are cut, at speed 1.
+/// The time from the start of a shutdown until SSH sessions are closed, at speed 1.
 const SESSION_END: Duration = Duration::from_secs(1);
 
-/// What the operator may do by `sudo -n`.
+/// The commands that the SSH user may run with `sudo -n`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Sudo {
@@ -54,84 +55,87 @@ pub enum Sudo {
     None,
 }
 
-/// What goes wrong in an upgrade.
+/// A fault that makes an upgrade fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UpgradeFault {
     /// An image of the new version cannot be pulled.
     ImagePull,
-    /// The kubelet does not start the new API server; kubeadm puts the old one back.
+    /// The kubelet does not start the new API server, so kubeadm rolls back.
     PodHash,
-    /// There is no room for kubeadm's copy of etcd's data.
+    /// There is no disk space for kubeadm's backup of the etcd data.
     DiskFull,
-    /// Another package manager is at work.
+    /// Another package manager holds the lock.
     PackageLock,
     /// The repository does not offer the version.
     NoVersion,
 }
 
+/// The faults and special states of one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HostFaults {
     pub sudo: Sudo,
-    /// A block lock refuses the reboot.
+    /// A blocking inhibitor lock prevents the reboot.
     pub reboot_inhibited: bool,
-    /// The connection breaks before the reboot command's status arrives.
+    /// The connection drops before the reboot command's exit status arrives.
     pub reboot_cuts: bool,
-    /// `systemctl reboot` gives up waiting and says no, but the job is queued: the host reboots.
+    /// `systemctl reboot` times out and reports failure, but the job is queued and the host reboots.
     pub reboot_denied_in_vain: bool,
-    /// Logins are refused, not connections, while the host goes down (`pam_nologin`).
+    /// While the host shuts down, it accepts connections but rejects logins (`pam_nologin`).
     pub no_logins_while_stopping: bool,
-    /// `sshd` forwards no connections.
+    /// `sshd` rejects port forwarding.
     pub forwarding_prohibited: bool,
-    /// A kernel is loaded: a reboot would be a kexec.
+    /// A kexec kernel is loaded, so a reboot would use kexec.
     pub kexec_loaded: bool,
-    /// `/run/nextroot` exists: a reboot would be a soft reboot.
+    /// `/run/nextroot` exists, so a reboot would be a soft reboot.
     pub nextroot: bool,
     /// `/run/reboot-required` exists.
     pub reboot_required: bool,
+    /// An unattended upgrade is running.
     pub upgrading: bool,
     /// The name of a package that dpkg reports as half-configured.
     pub half_configured: Option<String>,
-    /// So many seconds a service takes to stop before the host goes down.
+    /// How many seconds a service takes to stop before the host goes down.
     pub stop_job: u64,
-    /// Further lines of `/etc/fstab`.
+    /// Additional lines in `/etc/fstab`.
     pub fstab: String,
-    /// A unit that runs and is not enabled.
+    /// A unit that is running but not enabled.
     pub disabled: Option<String>,
-    /// So many seconds a login takes.
+    /// How many seconds a login takes.
     pub slow_login: u64,
-    /// `/boot` has no room left.
+    /// `/boot` is full.
     pub boot_full: bool,
-    /// Connections are accepted and nothing is ever said.
+    /// The host accepts connections but never responds.
     pub hang: bool,
-    /// What makes `kubeadm upgrade` fail: `image-pull`, `pod-hash`, `disk-full`, `package-lock`, `no-version`.
+    /// The fault that fails an upgrade: `image-pull`, `pod-hash`, `disk-full`, `package-lock` or `no-version`.
     pub upgrade: Option<UpgradeFault>,
-    /// `crictl` is not installed, as on hosts set up from 1.32 on.
+    /// `crictl` is not installed, as on hosts provisioned with 1.32 or later.
     pub no_crictl: bool,
-    /// The kernel release that runs, when it is not the one from the start.
+    /// The running kernel release, if it differs from the initial one.
     pub kernel: Option<String>,
 }
 
 impl HostFaults {
-    /// What the provisioner sets up is as before; whatever had come about is gone with the old disk.
+    /// Resets the faults as if the host had a new disk, keeping only the sudo and forwarding settings that the
+    /// provisioner applies.
     pub fn reinstall(&mut self) {
         *self =
             Self { sudo: self.sudo, forwarding_prohibited: self.forwarding_prohibited, ..Self::default() };
     }
 }
 
-/// Names and versions of a host's software.
+/// The kernel, operating system and Kubernetes versions that a host starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
     pub kernel: String,
-    /// Name of the operating system, as in `PRETTY_NAME`.
+    /// The operating system's name, as in `PRETTY_NAME`.
     pub os: String,
-    /// Version of the packages of Kubernetes at the start, with its `v`.
+    /// The initial version of the Kubernetes packages, with a `v` prefix.
     pub version: String,
 }
 
-/// One host; clones are the same host.
+/// A handle to one simulated host. Clones share the same host.
 #[derive(Clone)]
 pub struct Host {
     inner: Arc<Inner>,
@@ -150,25 +154,27 @@ struct Inner {
     stop: CancellationToken,
     yard: Option<Yard>,
     software: Software,
-    /// A service has been told to stop, and the host waits for it.
+    /// Whether the shutdown is waiting for a service to stop.
     holds: AtomicBool,
 }
 
+/// The inputs for creating a `Host`.
 pub struct HostParts {
     pub machine: Machine,
     pub facts: Facts,
     pub faults: SharedFaults,
     pub files: Files,
-    /// The etcd whose member runs here.
+    /// The etcd cluster that has a member on this host, if any.
     pub etcd: Option<Ensemble>,
-    /// Services on its loopback interface, by port.
+    /// The services on the host's loopback interface, by port.
     pub ports: BTreeMap<u16, Dial>,
-    /// What reaches the cluster from here; `None` = it has none.
+    /// The handle through which commands affect the cluster, or `None` for a standalone host.
     pub yard: Option<Yard>,
 }
 
 impl Host {
-    /// A host that lets in the operator of `credentials`; its connections end when `stop` is cancelled.
+    /// Creates a host that accepts the operator's key from `credentials`. Its connections close when `stop` is
+    /// cancelled.
     pub fn new(
         parts: HostParts,
         credentials: &Credentials,
@@ -198,20 +204,22 @@ impl Host {
         &self.inner.machine
     }
 
+    /// Returns a copy of the host's current faults.
     pub fn faults(&self) -> HostFaults {
         self.inner.faults.lock().clone()
     }
 
+    /// Applies `change` to the host's faults.
     pub fn change_faults(&self, change: impl FnOnce(&mut HostFaults)) {
         change(&mut self.inner.faults.lock());
     }
 
-    /// Release of the kernel that runs.
+    /// Returns the running kernel's release.
     fn kernel(&self) -> String {
         self.faults().kernel.unwrap_or_else(|| self.inner.facts.kernel.clone())
     }
 
-    /// How long the kernel has been running.
+    /// Returns the time since the last boot.
     fn uptime(&self) -> Duration {
         let power = self.inner.machine.power().borrow().clone();
         let before = if power.boots == 1 { UP_BEFORE } else { Duration::ZERO };

@@ -1,4 +1,4 @@
-//! The packages of Kubernetes on a host of Debian's family, and the words of apt and dpkg.
+//! Simulates apt and dpkg for the Kubernetes packages on a Debian-based host.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +10,10 @@ use super::units::Units;
 use super::{Host, UpgradeFault};
 use crate::scenario::{Action, Span};
 
-/// The file that names the repository.
+/// The apt source list for the Kubernetes repository.
 const LIST: &str = "/etc/apt/sources.list.d/kubernetes.list";
 
-/// What is installed, and what works in the background.
+/// A host's installed packages and background units.
 #[derive(Default)]
 pub struct Software {
     state: Mutex<State>,
@@ -23,15 +23,15 @@ pub struct Software {
 
 #[derive(Default)]
 struct State {
-    /// Versions without `v`, by package.
+    /// The installed version of each package, without a `v` prefix.
     installed: BTreeMap<String, String>,
     held: BTreeSet<String>,
-    /// The minor whose repository is asked.
+    /// The minor version of the configured repository.
     minor: String,
 }
 
 impl Software {
-    /// The packages of a version, held back as the manual has it.
+    /// Installs the packages at `version` and puts them on hold, as the Kubernetes documentation recommends.
     pub fn new(version: &str) -> Self {
         let version = version.trim_start_matches('v').to_owned();
         let names = ["kubeadm", "kubectl", "kubelet"].map(str::to_owned);
@@ -45,14 +45,14 @@ impl Software {
         self.state.lock()
     }
 
-    /// The version of a package, with its `v`.
+    /// Returns a package's version with a `v` prefix, or an empty string if it is not installed.
     pub fn version(&self, name: &str) -> String {
         self.state().installed.get(name).map_or_else(String::new, |version| format!("v{version}"))
     }
 }
 
 impl Host {
-    /// The kubelet that is installed begins to run.
+    /// Restarts the kubelet with the installed version.
     pub(super) fn restart_kubelet(&self) {
         let Some(yard) = self.inner.yard.clone() else { return };
         let (node, version) =
@@ -61,7 +61,7 @@ impl Host {
         tokio::spawn(async move { yard.act(action).await });
     }
 
-    /// As needrestart does after every installation, unless it is told not to: the runtime of the containers starts anew.
+    /// Restarts the container runtime, as needrestart does after every installation unless it is disabled.
     pub(super) fn restart_services(&self) {
         let Some(yard) = self.inner.yard.clone() else { return };
         let node = self.machine().name().to_owned();
@@ -70,6 +70,7 @@ impl Host {
     }
 }
 
+/// Runs a package management command, or the `ls`, `grep` or `sed` call that inspects or edits the repository setup.
 pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> Output {
     let mut state = host.inner.software.state();
     match (program, arguments) {
@@ -111,7 +112,7 @@ pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> O
     }
 }
 
-/// What apt lists of the repositories of the minors that a loop names: `for m in 34 35; do`.
+/// Returns the apt listing of available versions for each minor version in a shell loop such as `for m in 34 35; do`.
 pub fn offered(line: &str) -> Output {
     let minors = line.split("for m in ").nth(1).and_then(|rest| rest.split(';').next()).unwrap_or_default();
     let of = |minor: &str| {

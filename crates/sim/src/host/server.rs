@@ -1,4 +1,4 @@
-//! The SSH side of a host: public key login, commands, forwarding to local ports.
+//! A host's SSH server, with public key authentication, command execution and forwarding to local ports.
 
 use std::io;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::{Host, SESSION_END};
 use crate::credentials::SSH_USER;
 use crate::wire::{Severable, refused};
 
-/// Bytes of output in one message.
+/// The maximum number of output bytes per SSH message.
 const CHUNK: usize = 32 * 1024;
 
-/// A server with this host key.
+/// Returns the server configuration for this host key.
 pub fn config(key: PrivateKey) -> Config {
     Config {
         server_id: SshId::Standard("SSH-2.0-OpenSSH_9.6p1".into()),
@@ -35,13 +35,14 @@ pub fn config(key: PrivateKey) -> Config {
 }
 
 impl Host {
+    /// Returns `true` if the SSH port accepts connections.
     pub fn is_open(&self) -> bool {
         let power = self.machine().power();
         let power = power.borrow();
         power.is_serving() || (power.on && self.faults().no_logins_while_stopping)
     }
 
-    /// Serves `stream` in a task of its own; refused while the machine is off or shutting down.
+    /// Serves `stream` in a new task. Fails with `ConnectionRefused` while the SSH port is closed.
     pub fn accept<S>(&self, stream: S) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -74,12 +75,12 @@ impl Host {
         let login = Login { host: self.clone(), cut: cut.clone() };
         let config = std::sync::Arc::clone(&self.inner.ssh);
         if let Ok(session) = russh::server::run_stream(config, stream, login).await {
-            // Ends with an error whenever a client goes away without a word.
+            // Ignore the error that an abrupt client disconnect causes.
             let _ = session.await;
         }
     }
 
-    /// Ends when sessions are cut: a while into the shutdown, or at once with the power.
+    /// Waits until sessions must close, which is shortly after a shutdown starts or immediately on power loss.
     async fn gone(&self) {
         let mut power = self.machine().power();
         if power.wait_for(|power| !power.is_serving()).await.is_err() || !self.machine().is_on() {
@@ -164,7 +165,7 @@ impl Handler for Login {
         tokio::spawn(async move {
             let mut remote = channel.into_stream();
             let pump = tokio::io::copy_bidirectional(&mut remote, &mut local);
-            // Ends with an error whenever either side breaks off.
+            // Ignore the error from either side closing abruptly.
             let _ = cut.run_until_cancelled(pump).await;
         });
         Ok(())
@@ -205,7 +206,7 @@ impl Handler for Login {
     }
 }
 
-/// Sends a command's output and status; stops when the client is gone.
+/// Sends a command's output and exit status. Returns early if the client has disconnected.
 async fn tell(handle: &russh::server::Handle, channel: ChannelId, output: Output) {
     let (mut stdout, mut stderr) = (Bytes::from(output.stdout), Bytes::from(output.stderr));
     while !stdout.is_empty() {

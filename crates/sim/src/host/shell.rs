@@ -1,29 +1,31 @@
-//! As much of a POSIX shell as maintenance commands use: words, quotes, `;`, `&&`, `||`, `|`, redirections to nowhere.
+//! Parses the subset of POSIX shell syntax that maintenance commands use: words, quotes, `;`, `&&`, `||`, `|` and
+//! redirections to `/dev/null`.
 
-/// How a command follows the one before it.
+/// The operator that connects a command to the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     Always,
     And,
     Or,
-    /// Reads what the one before wrote.
+    /// The command reads the previous command's output.
     Pipe,
 }
 
+/// A simple command with its arguments and redirections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Simple {
     pub link: Link,
-    /// Its words, without variable assignments in front.
+    /// The program and its arguments, without leading variable assignments.
     pub words: Vec<String>,
-    /// Standard output goes nowhere.
+    /// Whether standard output is redirected to `/dev/null`.
     pub mute_out: bool,
-    /// Standard error goes nowhere.
+    /// Whether standard error is redirected to `/dev/null`.
     pub mute_err: bool,
-    /// Standard error goes where standard output goes.
+    /// Whether standard error is redirected to standard output.
     pub merge_err: bool,
 }
 
-/// Why a line is not understood.
+/// A command line that is malformed or uses unsupported syntax.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyntaxError(pub String);
 
@@ -35,6 +37,7 @@ enum Token {
 
 const OPERATORS: &[&str] = &["2>&1", "2>", "1>", "&&", "||", ">", "<", ";", "|", "\n"];
 
+/// Parses a command line into its simple commands.
 pub fn parse(line: &str) -> Result<Vec<Simple>, SyntaxError> {
     let new = |link| Simple { link, words: Vec::new(), mute_out: false, mute_err: false, merge_err: false };
     let mut commands = Vec::new();
@@ -98,7 +101,7 @@ fn tokens(line: &str) -> Result<Vec<Token>, SyntaxError> {
     Ok(tokens)
 }
 
-/// The first word of `text`, unquoted, and what follows it.
+/// Returns the first word of `text`, unquoted, and the remaining text.
 fn word(text: &str) -> Result<(String, &str), SyntaxError> {
     let mut word = String::new();
     let mut quote = None;

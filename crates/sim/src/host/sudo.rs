@@ -1,10 +1,10 @@
-//! `sudo -n`: what the operator may do without a password.
+//! Simulates `sudo -n` and the rules for what the SSH user may run without a password.
 
 use super::commands::{Caller, Output};
 use super::{Host, Sudo};
 use crate::credentials::SSH_USER;
 
-/// The one command of [`Sudo::RebootOnly`].
+/// The only command that `Sudo::RebootOnly` allows.
 const REBOOT: [&str; 2] = ["/usr/bin/systemctl", "reboot"];
 
 /// Runs `sudo` with `arguments`.
@@ -31,7 +31,7 @@ pub async fn sudo(host: &Host, arguments: &[&str]) -> Output {
     Box::pin(host.execute(&words, &Caller { is_root: true, ..Caller::default() })).await
 }
 
-/// Whether a command runs without a password.
+/// Returns `true` if `command` may run without a password.
 fn is_free(sudo: Sudo, command: &[&str]) -> bool {
     match sudo {
         Sudo::All => true,
@@ -40,7 +40,7 @@ fn is_free(sudo: Sudo, command: &[&str]) -> bool {
     }
 }
 
-/// `sudo -n -l [COMMAND]`: asks for a password unless some entry needs none.
+/// Implements `sudo -n -l [COMMAND]`, which requires a password unless a `NOPASSWD` entry exists.
 fn list(host: &Host, sudo: Sudo, is_long: bool, command: &[&str]) -> Output {
     if matches!(sudo, Sudo::Password | Sudo::None) {
         return Output::failure(1, "sudo: a password is required");

@@ -1,4 +1,4 @@
-//! `systemctl` and `systemd-inhibit`, as far as a reboot needs them.
+//! Simulates the `systemctl` and `systemd-inhibit` commands that a reboot uses.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::Host;
 use super::commands::{self, Caller, Output};
 
 const UPGRADES: &[&str] = &["apt-daily", "apt-daily-upgrade", "unattended-upgrades"];
-/// Units that run on every node.
+/// The units that run on every node.
 const RUNNING: &[&str] = &["kubelet", "containerd", "ssh", "sshd", "systemd-logind", "dbus", "cron"];
 
 /// Runs `systemctl` with `arguments`.
@@ -44,7 +44,7 @@ pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     }
 }
 
-/// Asks the machine to reboot; returns before it goes down.
+/// Requests a reboot and returns before the machine goes down.
 pub fn reboot(host: &Host, caller: &Caller) -> Output {
     let faults = host.faults();
     if !caller.is_root {
@@ -99,7 +99,7 @@ fn is_active(host: &Host, units: &[&str], arguments: &[&str]) -> Output {
     Output { status: code, ..Output::text(commands::lines(states)) }
 }
 
-/// Runs `systemd-inhibit`, which only lists here.
+/// Runs `systemd-inhibit`. Only `--list` is supported.
 pub fn inhibit(host: &Host, arguments: &[&str]) -> Output {
     if !arguments.contains(&"--list") {
         return Output::failure(1, "systemd-inhibit: only --list is simulated");

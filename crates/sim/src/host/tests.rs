@@ -1,4 +1,4 @@
-//! A host as an SSH client sees it, over a stream in memory, on a paused clock.
+//! Tests a host through an SSH client on an in-memory stream, with a paused clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Bench {
     }
 }
 
-/// Standard output, standard error and status of a command; no status when the connection broke.
+/// Runs a command and returns its stdout, stderr and exit status. The status is `None` if the connection dropped.
 async fn exec(session: &client::Handle<Trusting>, line: &str) -> (Vec<u8>, Vec<u8>, Option<u32>) {
     let mut channel = session.channel_open_session().await.unwrap();
     channel.exec(true, line).await.unwrap();

@@ -1,4 +1,4 @@
-//! Transient units: commands that go on when the connection is gone, and what they have said.
+//! Transient systemd units, which keep a command running after the SSH connection closes and record its output.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -7,15 +7,17 @@ use std::sync::Arc;
 use super::commands::{Caller, Output, lines};
 use super::{Host, kubeadm};
 
-/// What a command says, as it says it.
+/// The output lines of a command, readable while it runs. Clones share the same lines.
 #[derive(Clone, Default)]
 pub struct Log(Arc<Mutex<Vec<String>>>);
 
 impl Log {
+    /// Appends a line.
     pub fn say(&self, line: impl Into<String>) {
         self.lines().push(line.into());
     }
 
+    /// Returns all lines so far, each ending with a newline.
     pub fn text(&self) -> String {
         lines(self.lines().iter())
     }
@@ -28,18 +30,20 @@ impl Log {
 struct Unit {
     command: String,
     log: Log,
+    /// The exit status, or `None` while the command is running.
     status: Arc<Mutex<Option<u32>>>,
     invocation: String,
-    /// The boot in which it began: it does not outlive that.
+    /// The boot count when the unit started. A unit does not survive a reboot.
     boots: u32,
 }
 
+/// The transient units of one host.
 #[derive(Default)]
 pub struct Units {
     known: Mutex<BTreeMap<String, Unit>>,
 }
 
-/// Whether one unit's lines are asked for.
+/// Returns `true` if these `journalctl` arguments select the log of one unit invocation.
 pub fn is_asked(arguments: &[&str]) -> bool {
     arguments.iter().any(|word| word.starts_with("_SYSTEMD_INVOCATION_ID="))
 }
@@ -49,7 +53,7 @@ impl Units {
         self.known.lock()
     }
 
-    /// `journalctl _SYSTEMD_INVOCATION_ID=…`
+    /// Implements `journalctl _SYSTEMD_INVOCATION_ID=ID`.
     pub fn lines(&self, arguments: &[&str]) -> Output {
         let known = self.known();
         let is_meant = |unit: &&Unit| {
@@ -60,7 +64,7 @@ impl Units {
         Output::text(known.values().find(is_meant).map(|unit| unit.log.text()).unwrap_or_default())
     }
 
-    /// Those in which kubeadm still runs, as `pgrep -a` lists them.
+    /// Returns the `pgrep -a` lines of the units that are still running kubeadm.
     pub fn kubeadms(&self, host: &Host) -> Vec<String> {
         let boots = host.machine().power().borrow().boots;
         let runs = |unit: &&Unit| unit.boots == boots && unit.status.lock().is_none();
@@ -69,7 +73,7 @@ impl Units {
         running.map(|unit| format!("5230 /usr/bin/{}", unit.command)).collect()
     }
 
-    /// `systemctl show UNIT`
+    /// Implements `systemctl show UNIT`.
     pub fn show(&self, host: &Host, name: &str) -> Output {
         let boots = host.machine().power().borrow().boots;
         let mut known = self.known();
@@ -92,7 +96,7 @@ impl Units {
         ))
     }
 
-    /// `systemctl stop UNIT`, `systemctl reset-failed UNIT`
+    /// Implements `systemctl stop UNIT` and `systemctl reset-failed UNIT` by unloading the unit.
     pub fn forget(&self, name: &str) -> Output {
         match self.known().remove(name) {
             Some(_) => Output::default(),
@@ -103,7 +107,7 @@ impl Units {
     }
 }
 
-/// `systemd-run --unit=NAME … COMMAND`
+/// Implements `systemd-run --unit=NAME COMMAND`, which runs the command in the background.
 pub fn begin(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     if !caller.is_root {
         return Output::failure(

@@ -1,4 +1,4 @@
-//! Others who maintain the nodes of a simulated cluster, as a scenario writes them down.
+//! Scenario configuration for actors: the other tools and people that maintain nodes in a simulated cluster.
 
 use serde::Deserialize;
 
@@ -7,45 +7,45 @@ use super::node::NodeSpec;
 use super::settings::Span;
 use crate::world::letters;
 
-/// Somebody who works through the nodes by himself. What a tool does not do by default it does not do here.
+/// A tool or person that updates nodes independently of pitstop. A tool behaves as it does with its default settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ActorSpec {
     pub kind: ActorKind,
-    /// When it begins, counted from the start.
+    /// When the actor starts, relative to the start of the simulation.
     #[serde(default = "ten_seconds")]
     pub at: Span,
-    /// Nodes in the order of their turns; all of them in the tool's own order when empty.
+    /// The nodes to update, in order. If empty, all nodes are updated in the tool's own order.
     #[serde(default)]
     pub nodes: Vec<String>,
-    /// Kubelet version that nodes have afterwards, when it changes.
+    /// The kubelet version after the update, if it changes.
     #[serde(default)]
     pub version: Option<String>,
-    /// Kernel release that nodes have afterwards, when it changes.
+    /// The kernel release after the update, if it changes.
     #[serde(default)]
     pub kernel: Option<String>,
-    /// Name of the operating system that nodes have afterwards, when it changes.
+    /// The operating system's name after the update, if it changes.
     #[serde(default)]
     pub os: Option<String>,
-    /// From the end of one turn until the next; the tool's default when absent.
+    /// The delay between two nodes. Defaults to the tool's own setting.
     #[serde(default)]
     pub interval: Option<Span>,
-    /// Pause between two steps of one turn, of somebody who works by hand.
+    /// The delay between two steps of a manual update.
     #[serde(default = "fifteen_seconds")]
     pub pause: Span,
-    /// From the end of a machine until the one in its place is switched on.
+    /// The time from terminating a machine until its replacement is powered on.
     #[serde(default = "forty_seconds")]
     pub launch: Span,
-    /// How long a drain may take; after that the actor gives up. For ever when absent.
+    /// How long a drain may take before the actor gives up. Unlimited by default.
     #[serde(default)]
     pub drain_timeout: Option<Span>,
-    /// How long the actor waits for a node to be well again before it gives up. For ever when absent.
+    /// How long the actor waits for a node to become healthy before it gives up. Unlimited by default.
     #[serde(default)]
     pub patience: Option<Span>,
-    /// What is done to a node by hand.
+    /// The operation that a manual update performs on each node.
     #[serde(default)]
     pub work: Work,
-    /// What somebody does about evictions that are refused.
+    /// The intervention to make when evictions stay blocked.
     #[serde(default)]
     pub relief: Option<Relief>,
 }
@@ -54,42 +54,44 @@ pub struct ActorSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActorKind {
-    /// `kops rolling-update cluster`: a new machine in the place of each old one, control planes first.
+    /// `kops rolling-update cluster`, which replaces each machine, starting with the control plane.
     Kops,
-    /// Cluster API: the new machine first, then the old one goes.
+    /// Cluster API, which adds the new machine before it removes the old one.
     ClusterApi,
-    /// kured: reboots, one node at a time, under a lock on its DaemonSet.
+    /// kured, which reboots one node at a time while holding a lock on its DaemonSet.
     Kured,
+    /// A person who updates nodes manually.
     Hand,
 }
 
 impl ActorKind {
-    /// Whether nodes come back under another name.
+    /// Returns `true` if the tool replaces nodes with new ones that have different names.
     pub fn replaces(self) -> bool {
         matches!(self, ActorKind::Kops | ActorKind::ClusterApi)
     }
 }
 
-/// What somebody does to a drained node.
+/// The operation that a manual update performs on a drained node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
     #[default]
     Reboot,
-    /// Upgrades its kubelet (of a control plane: its static pods too) and leaves the kernel running.
+    /// Upgrades the kubelet, and a control-plane node's static pods, without a reboot.
     Upgrade,
 }
 
-/// Help for a drain that is blocked.
+/// An intervention that unblocks a drain.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Relief {
-    /// How long evictions of one node have been refused.
+    /// How long a node's evictions must be blocked before `action` runs.
     pub after: Span,
     pub action: Action,
 }
 
 impl ActorSpec {
+    /// Returns the names of the nodes that the actor updates, in order.
     pub fn turns(&self, nodes: &[NodeSpec]) -> Vec<String> {
         if !self.nodes.is_empty() {
             return self.nodes.clone();
@@ -97,13 +99,13 @@ impl ActorSpec {
         let mut names: Vec<String> =
             nodes.iter().filter(|node| !node.is_spare()).map(|node| node.name.clone()).collect();
         if self.kind == ActorKind::Kured {
-            // every agent looks at its own hours: no order that anybody chose
+            // Each kured agent checks on its own schedule, so the order is arbitrary.
             names.sort_by_key(|name| crate::world::fingerprint(name));
         }
         names
     }
 
-    /// The machine that is to stand in the place of `old`, off until it is launched.
+    /// Returns the spec of the machine that replaces `old`. It stays off until the actor launches it.
     pub fn successor(&self, old: &NodeSpec) -> NodeSpec {
         let zone = old
             .labels

@@ -1,4 +1,4 @@
-//! From a scenario to the objects of a store.
+//! Creates the Kubernetes objects that a scenario describes.
 
 use serde_json::{Value, json};
 
@@ -18,8 +18,8 @@ use crate::world::{attachments, nodes, settle};
 
 const PER_DEPLOYMENT: u32 = 10;
 
-/// Fills a store with the scenario's cluster, settled: as if it had been up for the scenario's age. `tell` hears now and
-/// then how many pods have been made.
+/// Fills `store` with the scenario's cluster in a steady state, as if it had been running for the scenario's age.
+/// Periodically calls `on_progress` with the number of pods created so far.
 pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], tell: &dyn Fn(usize)) {
     let context = Context::new(store.clone(), machines, scenario, crate::pace::Pace::default()).settling();
     if let Some(capture) = &scenario.captured {
@@ -64,7 +64,8 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], tell: 
     }
 }
 
-/// Deployments of ten pods, each under a budget of one, in namespaces of ten Deployments.
+/// Generates Deployments with `pods` pods in total. Each has up to ten pods and a PDB with `maxUnavailable: 1`, and
+/// each namespace has up to ten Deployments.
 fn generated(pods: u32) -> Vec<Workload> {
     let count = pods.div_ceil(PER_DEPLOYMENT);
     (0..count)
@@ -82,7 +83,7 @@ fn generated(pods: u32) -> Vec<Workload> {
         .collect()
 }
 
-/// Creates a namespace, unless it is there.
+/// Creates a namespace unless it already exists.
 pub fn put_namespace(context: &Context, name: &str) {
     let namespace = json!({
         "metadata": { "name": name, "labels": { "kubernetes.io/metadata.name": name } },
@@ -91,7 +92,7 @@ pub fn put_namespace(context: &Context, name: &str) {
     context.create(&NAMESPACES, namespace);
 }
 
-/// Begins the deletion of a namespace that a foreign finalizer holds.
+/// Starts deleting a namespace, after adding a finalizer that keeps it terminating.
 fn terminate(store: &Store, namespace: &NamespaceSpec) {
     let held = store.modify(&NAMESPACES, "", &namespace.name, |object| {
         object["spec"]["finalizers"] = json!(["kubernetes", "sim.pitstop.dev/held"]);
@@ -101,7 +102,7 @@ fn terminate(store: &Store, namespace: &NamespaceSpec) {
     }
 }
 
-/// Creates a workload and what belongs to it.
+/// Creates a workload with its namespace and any Service, webhook, autoscaler and PDB.
 pub fn put_workload(context: &Context, workload: &Workload) {
     put_namespace(context, &workload.namespace);
     let (resource, mut object) = object(context, workload);
@@ -142,7 +143,7 @@ pub fn put_workload(context: &Context, workload: &Workload) {
     }
 }
 
-/// `managedFields` of an object whose spec has fields of one writer.
+/// Returns `managedFields` in which `manager` owns the given spec fields.
 fn written_by(context: &Context, manager: &str, resource: &Resource, spec: &Value) -> Value {
     json!([{
         "manager": manager, "operation": "Update", "apiVersion": resource.api_version(),
@@ -150,12 +151,12 @@ fn written_by(context: &Context, manager: &str, resource: &Resource, spec: &Valu
     }])
 }
 
-/// The uid of an operator's object, so that its pods can name it.
+/// Returns a predictable UID for a custom object, so that pods can reference it as their owner.
 pub fn uid_of(name: &str) -> String {
     format!("uid-of-{name}")
 }
 
-/// The owner reference of a pod of an operator: `GROUP/VERSION KIND NAME`.
+/// Builds a pod's `ownerReferences` from `GROUP/VERSION KIND NAME`.
 fn operator_reference(text: &str) -> Value {
     let mut words = text.split_whitespace();
     let mut next = || words.next().unwrap_or_default();
@@ -349,7 +350,7 @@ fn pod_spec(workload: &Workload) -> Value {
     spec
 }
 
-/// What decides where the pods may run.
+/// Adds the workload's tolerations, affinities and topology spread constraint to a pod spec.
 fn place(workload: &Workload, spec: &mut Value) {
     let mut tolerations: Vec<Value> = Vec::new();
     if workload.tolerate_control_plane {

@@ -1,4 +1,4 @@
-//! Objects of kinds that operators bring along, such as Longhorn's nodes or a pool of brokers that can be scaled.
+//! Custom resources in a scenario, such as Longhorn nodes or a scalable broker pool.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,28 @@ use crate::store::kinds::definition;
 use crate::store::resources::CUSTOM_RESOURCE_DEFINITIONS;
 use crate::world::context::Context;
 
-/// A custom object; its definition is installed when it is not there yet.
+/// A custom resource. Its CustomResourceDefinition is installed if it is missing.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct CustomObject {
-    /// `GROUP/VERSION KIND`.
+    /// The API version and kind, as `GROUP/VERSION KIND`.
     pub kind: String,
-    /// The kind's name in URLs; the kind in small letters and an `s` when absent.
+    /// The resource name in URLs. Defaults to the lowercase kind followed by `s`.
     pub plural: Option<String>,
-    /// Its namespace; the kind is cluster-scoped when absent.
+    /// The object's namespace. If absent, the kind is cluster-scoped.
     pub namespace: Option<String>,
     pub name: String,
-    /// The kind can be scaled: `spec.replicas`, `status.replicas`.
+    /// Whether the kind has a scale subresource, backed by `spec.replicas` and `status.replicas`.
     pub scale: bool,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
-    /// What its operator is asked for.
+    /// The desired state for the object's operator.
     pub spec: Value,
     pub status: Value,
 }
 
 impl CustomObject {
-    /// What is wrong with it, in a sentence.
+    /// Returns an error message if the name is empty or the kind is malformed.
     pub fn check(&self) -> Result<(), String> {
         if self.name.is_empty() || definition(&self.kind, None, true, false).is_none() {
             return Err(format!("the object {:?} needs a name, and a kind as GROUP/VERSION KIND", self.name));
@@ -40,12 +40,13 @@ impl CustomObject {
     }
 }
 
+/// Creates a custom object, along with its definition and namespace if they are missing.
 pub fn put(context: &Context, object: &CustomObject) {
     let plural = object.plural.as_deref();
     let Some(defined) = definition(&object.kind, plural, object.namespace.is_some(), object.scale) else {
         return;
     };
-    // another object of the kind may have brought it
+    // Another object of this kind may already have installed the definition.
     context.create(&CUSTOM_RESOURCE_DEFINITIONS, defined);
     let (api_version, kind) = object.kind.split_once(' ').unwrap_or_default();
     let Some(resource) = context.store.kinds().find_kind(api_version, kind) else { return };

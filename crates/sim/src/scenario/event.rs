@@ -1,4 +1,4 @@
-//! What befalls a simulated cluster, by the clock.
+//! The timed events of a scenario.
 
 use serde::Deserialize;
 
@@ -8,76 +8,78 @@ use crate::api::webhook::Webhook;
 use crate::etcd::MemberFaults;
 use crate::host::HostFaults;
 
-/// Something that happens at a moment after the start.
+/// An action scheduled for a fixed time after the start.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
-    /// When, counted from the start at speed 1.
+    /// The time since the start, at speed 1.
     pub at: Span,
     pub action: Action,
 }
 
+/// A change or fault to apply to the simulated cluster.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Action {
-    /// No API server answers, for a while or for good.
+    /// Takes all API servers down, temporarily or permanently.
     ApiDown {
         #[serde(rename = "for")]
         length: Option<Span>,
     },
-    /// The power of a machine is cut.
+    /// Cuts a machine's power.
     MachineOff {
         node: String,
     },
     MachineOn {
         node: String,
     },
-    /// A machine reboots gracefully, by nobody's order.
+    /// Reboots a machine gracefully, without a client requesting it.
     Reboot {
         node: String,
     },
-    /// A machine loses its power and gets it back, several times.
+    /// Cuts and restores a machine's power repeatedly.
     Flap {
         node: String,
         times: u32,
-        /// From one loss to the next; the power is off for half of it.
+        /// The length of one cycle. The power is off for half of it.
         every: Span,
     },
-    /// The kubelet of a node is not ready and ready by turns; its containers start anew each time.
+    /// Makes a node alternate between Ready and NotReady, restarting its containers each time.
     Unsteady {
         node: String,
-        /// From one loss of readiness to the next; not ready for half of it.
+        /// The length of one cycle. The node is NotReady for half of it.
         every: Span,
-        /// How many times; for ever when absent.
+        /// The number of cycles. Unlimited by default.
         times: Option<u32>,
     },
-    /// The software of a node is another from the kubelet's next start on, or from now on.
+    /// Changes a node's software versions, effective from the kubelet's next start.
     Software {
         node: String,
         version: Option<String>,
         kernel: Option<String>,
-        /// Name of the operating system, when it changes.
+        /// The operating system's name, if it changes.
         os: Option<String>,
-        /// The kubelet starts anew at once; its containers run on.
+        /// Whether to restart the kubelet immediately. Its containers keep running.
         #[serde(default)]
         restart: bool,
     },
-    /// The static pods of a control plane are of another version, as `kubeadm upgrade` makes them; etcd stays.
+    /// Changes the version of a control-plane node's static pods, as `kubeadm upgrade` does. etcd is unchanged.
     ControlPlane {
         node: String,
-        /// Kubernetes version, with its `v`.
+        /// The Kubernetes version, with a `v` prefix.
         version: String,
     },
-    /// A Service answers requests through the API server's proxy slowly or with failures; well when neither is said.
+    /// Adds latency or failures to requests to a Service through the API server's proxy. With neither set, the Service
+    /// recovers.
     Service {
         namespace: String,
         name: String,
-        /// How long an answer takes longer.
+        /// The latency added to each response.
         latency: Option<Span>,
-        /// How many of a hundred requests fail.
+        /// The percentage of requests that fail.
         #[serde(default)]
         failing: u32,
-        /// How they fail: an HTTP code; 500 when absent.
+        /// The HTTP status code of a failed request. Defaults to 500.
         code: Option<u16>,
         #[serde(rename = "for")]
         length: Option<Span>,
@@ -91,73 +93,74 @@ pub enum Action {
     DeleteNode {
         node: String,
     },
-    /// The disruption controller does nothing, for a while or for good.
+    /// Stalls the disruption controller, temporarily or permanently.
     StallDisruptionController {
         #[serde(rename = "for")]
         length: Option<Span>,
     },
-    /// The leader of a component hangs: it renews its lease no more, and nobody takes over.
+    /// Hangs a component's leader, so that its lease is no longer renewed and no other instance takes over.
     StallLeader {
         /// `kube-controller-manager` or `kube-scheduler`.
         component: String,
     },
-    /// The disruption controller takes so long from now on.
+    /// Sets the disruption controller's reaction time.
     DisruptionLag {
         lag: Span,
     },
-    /// Somebody deletes a pod; the name may end in `*`.
+    /// Deletes the pods that match a name.
     DeletePod {
         namespace: String,
-        /// Name, or the beginning of names before a `*`.
+        /// A pod name, or a prefix followed by `*`.
         name: String,
     },
-    /// Somebody scales a Deployment or StatefulSet.
+    /// Scales a Deployment or StatefulSet.
     Scale {
         namespace: String,
         name: String,
         replicas: u32,
     },
-    /// A Deployment or StatefulSet is rolled out anew, as `kubectl rollout restart` does it.
+    /// Restarts a Deployment or StatefulSet, like `kubectl rollout restart`.
     Restart {
         namespace: String,
         name: String,
     },
-    /// Something about an etcd member changes; what is not said is well again.
+    /// Sets an etcd member's faults. Omitted faults are cleared.
     EtcdMember {
         node: String,
         #[serde(default)]
         faults: MemberFaults,
     },
-    /// Something about a host changes; what is not said is usual again.
+    /// Sets a host's faults. Omitted faults are cleared.
     Host {
         node: String,
         #[serde(default)]
         faults: HostFaults,
     },
-    /// The API server treats some requests badly.
+    /// Injects a fault into matching API requests.
     ApiFault {
-        /// Which; all when absent.
+        /// The requests to affect. Defaults to all.
         #[serde(default)]
         matching: Matching,
         effect: Effect,
-        /// How many of them; all when absent.
+        /// The number of requests to affect. Unlimited by default.
         times: Option<u32>,
         #[serde(rename = "for")]
         length: Option<Span>,
     },
-    /// An admission webhook denies requests: evictions, unless it says otherwise.
+    /// Adds an admission webhook, which denies evictions by default.
     Webhook(Webhook),
-    /// Faults of the API server and webhooks are over.
+    /// Removes all API server faults and webhooks.
     ClearFaults,
-    /// Pods begin to crash; the name may end in `*`.
+    /// Makes the pods that match a name start crashing.
     Crash {
         namespace: String,
-        /// Name, or the beginning of names before a `*`.
+        /// A pod name, or a prefix followed by `*`.
         name: String,
     },
 }
 
 impl Action {
+    /// Returns the node that the action targets, if any.
     pub fn node(&self) -> Option<&str> {
         match self {
             Action::MachineOff { node }
@@ -177,7 +180,7 @@ impl Action {
     }
 }
 
-/// Whether `name` is `pattern`, or begins with what stands before its final `*`.
+/// Returns `true` if `name` equals `pattern`, or starts with the prefix before its trailing `*`.
 pub fn is_match(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |head| name.starts_with(head))
 }

@@ -1,7 +1,7 @@
-//! What a simulated cluster is made of and what befalls it: scenarios, read from TOML.
+//! Scenarios: TOML files that describe a simulated cluster and the events that occur in it.
 //!
-//! The schema is documented in `assets/scenarios/README.md`. [`populate`] turns a scenario into objects of a store,
-//! settled: pods run, budgets are computed, leases are fresh before the first request is answered.
+//! The schema is documented in `assets/scenarios/README.md`. `populate` creates a scenario's objects in a steady state,
+//! so pods are running, PDBs are computed and leases are fresh before the first request is served.
 
 pub mod actor;
 pub mod build;
@@ -32,7 +32,7 @@ pub use node::{NodeSpec, Reboot, Unsteady, ZONE};
 pub use settings::{ClusterSpec, Size, Span, Timings};
 pub use workload::{Amount, Autoscale, Budget, Kind, Policy, Release, Workload};
 
-/// The scenarios that are part of the program: name and text.
+/// The name and TOML source of each built-in scenario.
 pub const BUILT_IN: &[(&str, &str)] = &[
     ("default", include_str!("../../assets/scenarios/default.toml")),
     ("tight-budgets", include_str!("../../assets/scenarios/tight-budgets.toml")),
@@ -50,13 +50,13 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("minimal", include_str!("../../assets/scenarios/minimal.toml")),
 ];
 
-/// Why a scenario cannot be used.
+/// An error while loading a scenario.
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
-    /// No built-in scenario has that name and no such file exists.
+    /// The name matches neither a built-in scenario nor a file.
     #[error("there is no scenario {name:?}: built in are {known}; a file is given by its path")]
     Unknown { name: String, known: String },
-    /// The file cannot be read.
+    /// The file could not be read.
     #[error("cannot read the scenario {path:?}")]
     Unreadable {
         path: String,
@@ -66,11 +66,12 @@ pub enum ScenarioError {
     #[error("the scenario {name:?} is not valid: {message}")]
     Invalid {
         name: String,
-        /// What is wrong, with line and column where known.
+        /// A description of the problem, with the line and column if known.
         message: String,
     },
 }
 
+/// The description of a simulated cluster and its events.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Scenario {
@@ -78,53 +79,54 @@ pub struct Scenario {
     pub size: Size,
     pub cluster: ClusterSpec,
     pub etcd: EtcdSpec,
-    /// How long things take at speed 1.
+    /// The simulated delays, at speed 1.
     pub timings: Timings,
-    /// Nodes that differ from the rest, or further ones.
+    /// Overrides for generated nodes, and additional nodes.
     #[serde(rename = "node")]
     pub nodes: Vec<NodeSpec>,
-    /// Namespaces beyond those that workloads name.
+    /// Namespaces in addition to those of the workloads.
     #[serde(rename = "namespace")]
     pub namespaces: Vec<NamespaceSpec>,
     #[serde(rename = "workload")]
     pub workloads: Vec<Workload>,
-    /// Disruption budgets beyond those written at their workload.
+    /// PDBs in addition to those defined on a workload.
     #[serde(rename = "budget")]
     pub budgets: Vec<Budget>,
-    /// Objects of kinds that operators bring along.
+    /// Custom resources.
     #[serde(rename = "object")]
     pub objects: Vec<CustomObject>,
-    /// Webhooks and policies that have a word in requests from the start.
+    /// The admission webhooks and policies that are active from the start.
     #[serde(rename = "webhook")]
     pub webhooks: Vec<Webhook>,
     #[serde(rename = "event")]
     pub events: Vec<Event>,
-    /// Others who maintain the nodes by themselves.
+    /// Other tools and people that maintain nodes independently.
     #[serde(rename = "actor")]
     pub actors: Vec<ActorSpec>,
-    /// The real cluster that it is a copy of, in the place of what is made up.
+    /// A capture of a real cluster, which replaces the generated objects.
     #[serde(skip)]
     pub captured: Option<Arc<Capture>>,
-    /// Pods take longer or shorter than they are said to, each owner's in its own way; the same number, the same way.
+    /// A seed for varying pod timings per owner. The same seed gives the same timings.
     #[serde(skip)]
     pub luck: Option<u64>,
 }
 
+/// A namespace in a scenario.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceSpec {
     pub name: String,
-    /// Being deleted, and held by a finalizer: nothing can be created in it.
+    /// Whether the namespace is stuck terminating on a finalizer, so that nothing can be created in it.
     #[serde(default)]
     pub terminating: bool,
 }
 
-/// Larger clusters need more memory than most machines have.
+/// The limit on generated pods. Larger clusters need more memory than most machines have.
 const MOST_PODS: u32 = 300_000;
 
 impl Scenario {
-    /// A built-in scenario, or a file when `what` contains a path separator or ends in `.toml` or `.json`; parameters may follow
-    /// after a colon (`big:workers=50,pods=2000`), see [`Size`].
+    /// Loads a built-in scenario by name, or a file if `reference` contains a path separator or ends in `.toml` or
+    /// `.json`. Size parameters may follow a colon, as in `big:workers=50,pods=2000`.
     pub fn load(what: &str) -> Result<Scenario, ScenarioError> {
         let Some(path) = Self::file(what) else { return Self::named(what) };
         let text = std::fs::read_to_string(path)
@@ -132,7 +134,7 @@ impl Scenario {
         Self::in_file(what, &text)
     }
 
-    /// The file that `what` names; `None` = a built-in scenario.
+    /// Returns the file that `reference` points to, or `None` if it should be treated as a built-in scenario's name.
     pub fn file(what: &str) -> Option<&Path> {
         let (name, _) = params::split(what);
         let path = Path::new(name);
@@ -142,7 +144,7 @@ impl Scenario {
         (is_path || !BUILT_IN.iter().any(is_named) && path.is_file()).then_some(path)
     }
 
-    /// The scenario of a file whose text was read; the parameters behind its name count.
+    /// Parses the content of a scenario file, applying any parameters in `reference`.
     pub fn in_file(what: &str, text: &str) -> Result<Scenario, ScenarioError> {
         let (name, parameters) = params::split(what);
         if text.trim().is_empty() {
@@ -151,7 +153,7 @@ impl Scenario {
         Self::finish(name, text, parameters)
     }
 
-    /// A built-in scenario, with parameters after a colon where wanted.
+    /// Loads a built-in scenario by name, with optional parameters after a colon.
     pub fn named(what: &str) -> Result<Scenario, ScenarioError> {
         let (name, parameters) = params::split(what);
         let Some((_, text)) = BUILT_IN.iter().find(|(known, _)| *known == name) else {
@@ -161,6 +163,7 @@ impl Scenario {
         Self::finish(name, text, parameters)
     }
 
+    /// Parses and validates a TOML scenario or a capture.
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
         Self::finish("text", text, "")
     }
@@ -182,7 +185,8 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// What runs once on each control plane has no more pods than there are control planes: kubeadm and its addons scale so.
+    /// Limits workloads that run once per control-plane node to the number of such nodes, as kubeadm and its add-ons
+    /// do.
     fn fit_control_planes(&mut self) {
         let all = self.node_specs().iter().filter(|node| node.control_plane).count();
         let all = u32::try_from(all).unwrap_or(u32::MAX);
@@ -194,16 +198,17 @@ impl Scenario {
         }
     }
 
-    /// Every node, generated and named ones, control planes first.
+    /// Returns all generated and explicitly listed nodes, control-plane nodes first.
     pub fn node_specs(&self) -> Vec<NodeSpec> {
         node::expand(self)
     }
 
+    /// Returns the machine spec of every node.
     pub fn machines(&self) -> Vec<MachineSpec> {
         self.node_specs().iter().map(NodeSpec::machine).collect()
     }
 
-    /// Contradictions that the types cannot express.
+    /// Checks the constraints that the types cannot express.
     fn check(&self) -> Result<(), String> {
         if self.size.pods > MOST_PODS {
             return Err(format!("{} pods are more than memory holds: at most {MOST_PODS}", self.size.pods));

@@ -1,4 +1,4 @@
-//! Nodes of a scenario: generated ones, refined or joined by named ones.
+//! The nodes of a scenario, which are generated from its size and overridden or extended by `[[node]]` entries.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,86 +11,90 @@ use crate::etcd::MemberFaults;
 use crate::host::HostFaults;
 use crate::machine::{BOOT, MachineSpec, RebootOutcome};
 
+/// The label that holds a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// A node and the machine under it. As `[[node]]` it refines the generated node of that name or adds one.
+/// A node and its machine. A `[[node]]` entry overrides the generated node of the same name, or adds a new one.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeSpec {
     pub name: String,
-    /// A control plane with an etcd member.
+    /// Whether this is a control-plane node with an etcd member.
     pub control_plane: bool,
-    /// Internal IP address; given by its place unless it is one of the loopback network, so that nobody else's host is dialled.
+    /// The internal IP address. Anything but a loopback address is replaced with a generated one, so that no real host
+    /// is ever dialed.
     pub address: String,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
-    /// Further taints, as `key=value:Effect`.
+    /// Additional taints, as `key=value:Effect`.
     pub taints: Vec<String>,
     pub cordoned: bool,
-    /// Its machine is off from the start.
+    /// Whether the machine is off at the start.
     pub off: bool,
-    /// How long ago that machine was lost; long ago when absent.
+    /// How long ago the machine failed. If absent, a machine that is off has been off for a long time.
     pub lost: Option<Span>,
-    /// How many volumes can be attached; any number when absent.
+    /// The maximum number of attached volumes. Unlimited by default.
     pub volumes: Option<u32>,
-    /// How many pods fit; 110 when absent.
+    /// The maximum number of pods. Defaults to 110.
     pub pods: Option<u32>,
-    /// CPU that pods may ask for, as a quantity; 4 on control planes and 8 on workers when absent.
+    /// The allocatable CPU, as a quantity. Defaults to 4 on control-plane nodes and 8 on workers.
     pub cpu: Option<String>,
-    /// Memory that pods may ask for, as a quantity; 8 and 32 GB when absent.
+    /// The allocatable memory, as a quantity. Defaults to 8 GB on control-plane nodes and 32 GB on workers.
     pub memory: Option<String>,
-    /// Kubelet version, when it differs from the cluster's.
+    /// The kubelet version, if it differs from the cluster's.
     pub version: Option<String>,
-    /// Kernel release, when it differs from the cluster's.
+    /// The kernel release, if it differs from the cluster's.
     pub kernel: Option<String>,
-    /// Name of the operating system, when it differs from the cluster's.
+    /// The operating system's name, if it differs from the cluster's.
     pub os: Option<String>,
-    /// Static pods that a control plane lacks: `kube-scheduler`.
+    /// The static pods to omit from a control-plane node, such as `kube-scheduler`.
     pub without: Vec<String>,
     pub clock_ahead: Option<Span>,
     pub etcd: MemberFaults,
     pub host: HostFaults,
-    /// What a reboot leads to: `normal`, `keeps-boot-id`, `never-returns`, `ignored`.
+    /// The outcome of a reboot: `normal`, `keeps-boot-id`, `never-returns` or `ignored`.
     pub reboot: Reboot,
-    /// Its kubelet falters after a boot.
+    /// Makes the node's readiness flap after a boot.
     pub unsteady: Option<Unsteady>,
-    /// Version of its static pods, after somebody upgraded them; the kubelet's when absent.
+    /// The version of the node's static pods after an upgrade. Defaults to the kubelet's version.
     #[serde(skip)]
     pub control_plane_version: Option<String>,
-    /// The node in whose place an actor puts this machine; empty for a node that is there from the start.
+    /// The node that an actor replaces with this machine, or empty if this node exists from the start.
     #[serde(skip)]
     pub replaces: String,
 }
 
-/// A kubelet that is ready and not ready by turns, and whose containers start anew each time.
+/// A kubelet that alternates between Ready and NotReady, restarting its containers each time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Unsteady {
-    /// From one loss of readiness to the next; not ready for half of it.
+    /// The length of one cycle. The node is NotReady for half of it.
     pub every: Span,
-    /// How many times; for ever when absent.
+    /// The number of cycles. Unlimited by default.
     #[serde(default)]
     pub times: Option<u32>,
 }
 
+/// How a node's machine reacts to a reboot request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reboot {
-    /// Down and up with a new boot id.
+    /// The machine goes down and comes back with a new boot ID.
     #[default]
     Normal,
-    /// Services go and come back, the kernel stays (soft reboot).
+    /// Services stop and restart, but the kernel keeps running (a soft reboot).
     KeepsBootId,
     NeverReturns,
     Ignored,
 }
 
 impl NodeSpec {
-    /// Whether it is not there from the start: an actor brings it.
+    /// Returns `true` if this is a replacement that joins only when an actor launches it.
     pub fn is_spare(&self) -> bool {
         !self.replaces.is_empty()
     }
 
+    /// Returns the spec of the node's machine, with the default boot time.
     pub fn machine(&self) -> MachineSpec {
         MachineSpec {
             name: self.name.clone(),
@@ -108,7 +112,7 @@ impl NodeSpec {
     }
 }
 
-/// Puts nodes that have no zone into the zones `a` and up in turn, control planes and workers each for themselves.
+/// Assigns zones round-robin from `zone-a` to the nodes that have none, separately for control-plane nodes and workers.
 fn spread(nodes: &mut [NodeSpec], zones: u32) {
     for control_plane in [true, false] {
         let all = nodes.iter_mut().filter(|node| node.control_plane == control_plane);
@@ -119,7 +123,8 @@ fn spread(nodes: &mut [NodeSpec], zones: u32) {
     }
 }
 
-/// All nodes, control planes first, then the machines that actors bring; addresses are 127.10.0.11 and up for control planes, 127.10.1.11 and up for workers.
+/// Returns all nodes: control-plane nodes, then workers, then the actors' replacement machines. Addresses start at
+/// 127.10.0.11 for control-plane nodes and 127.10.1.11 for workers.
 pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
     let generated = |name: String, control_plane| NodeSpec { name, control_plane, ..NodeSpec::default() };
     let mut nodes: Vec<NodeSpec> = (1..=scenario.size.control_planes)

@@ -1,8 +1,8 @@
-//! Parameters after a scenario's name: `big:workers=50,pods=2000`.
+//! Parses the size parameters after a scenario's name, as in `big:workers=50,pods=2000`.
 
 use super::settings::Size;
 
-/// Splits `NAME:PARAMETERS`; without a colon, or with one that belongs to a path, there are no parameters.
+/// Splits `NAME:PARAMETERS`. The parameters are empty if there is no colon, or if the colon is part of a path.
 pub fn split(what: &str) -> (&str, &str) {
     match what.rsplit_once(':') {
         Some((name, parameters)) if parameters.is_empty() || parameters.contains('=') => (name, parameters),
@@ -10,7 +10,7 @@ pub fn split(what: &str) -> (&str, &str) {
     }
 }
 
-/// Sets what `parameters` says.
+/// Applies comma-separated `NAME=NUMBER` parameters to `size`.
 pub fn apply(size: &mut Size, parameters: &str) -> Result<(), String> {
     for pair in parameters.split(',').filter(|pair| !pair.trim().is_empty()) {
         let (key, value) = pair.split_once('=').ok_or_else(|| format!("{pair:?} is not NAME=NUMBER"))?;

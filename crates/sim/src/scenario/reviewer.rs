@@ -1,4 +1,4 @@
-//! The objects that announce a scenario's webhooks and policies.
+//! Creates the admission configuration objects for a scenario's webhooks and policies.
 
 use serde_json::{Value, json};
 
@@ -6,6 +6,7 @@ use crate::api::webhook::Webhook;
 use crate::store::resources::{VALIDATING_POLICIES, VALIDATING_POLICY_BINDINGS, VALIDATING_WEBHOOKS};
 use crate::world::context::Context;
 
+/// Creates a ValidatingWebhookConfiguration, or a ValidatingAdmissionPolicy and its binding.
 pub fn put(context: &Context, webhook: &Webhook) {
     let metadata = json!({ "name": webhook.name });
     if !webhook.policy {
@@ -35,7 +36,7 @@ pub fn put(context: &Context, webhook: &Webhook) {
     context.create(&VALIDATING_POLICY_BINDINGS, json!({ "metadata": metadata, "spec": spec }));
 }
 
-/// Which requests it is asked about, in the words of such objects.
+/// Returns the admission rule for the requests that the webhook intercepts.
 fn rule(webhook: &Webhook) -> Value {
     let operation = |verb: &String| match verb.as_str() {
         "create" => "CREATE",

@@ -6,17 +6,17 @@ use serde::{Deserialize, Deserializer};
 
 use crate::machine::BOOT;
 
-/// How many machines and generated pods.
+/// The number of generated nodes, pods and zones.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Size {
-    /// Control planes, named `cp-1` and up; each runs an etcd member.
+    /// The number of control-plane nodes, named from `cp-1`. Each runs an etcd member.
     pub control_planes: u32,
-    /// Workers, named `worker-1` and up.
+    /// The number of workers, named from `worker-1`.
     pub workers: u32,
-    /// Pods of generated Deployments, ten each, each Deployment under a budget of one unavailable.
+    /// The number of generated pods, in Deployments of ten that each have a PDB with `maxUnavailable: 1`.
     pub pods: u32,
-    /// Zones over which the nodes are spread in turn; 0 = nodes have no zone.
+    /// The number of zones to assign to nodes round-robin. If 0, nodes have no zone.
     pub zones: u32,
 }
 
@@ -26,19 +26,19 @@ impl Default for Size {
     }
 }
 
-/// Versions and other names of the cluster.
+/// The software versions and age of the cluster.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterSpec {
-    /// Kubernetes version of API servers and kubelets, with its `v`.
+    /// The version of the API servers and kubelets, with a `v` prefix.
     pub version: String,
-    /// etcd version, without `v`.
+    /// The etcd version, without a `v` prefix.
     pub etcd: String,
     pub kernel: String,
-    /// Name of the operating system.
+    /// The operating system's name.
     pub os: String,
     pub runtime: String,
-    /// How old the objects are at the start.
+    /// The age of the cluster at the start, which determines the age of its objects.
     pub age: Span,
 }
 
@@ -55,30 +55,30 @@ impl Default for ClusterSpec {
     }
 }
 
-/// How long things take at speed 1.
+/// The simulated delays, at speed 1.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timings {
-    /// From binding until a pod's containers run.
+    /// The time from binding a pod until its containers run.
     pub pod_start: Span,
     pub pod_ready: Span,
-    /// From deletion until the containers have stopped; capped by the grace period.
+    /// The time from deleting a pod until its containers stop, capped by the grace period.
     pub pod_stop: Span,
-    /// From a machine's end until its kernel runs again.
+    /// The time from a machine's power-off until its kernel runs again.
     pub boot: Span,
-    /// From a machine's boot until its kubelet works.
+    /// The time from a machine's boot until its kubelet is running.
     pub kubelet_start: Span,
-    /// Between two renewals of a node's lease.
+    /// The interval between renewals of a node's lease.
     pub lease_renew: Span,
-    /// Without a renewal for so long a node becomes Unknown.
+    /// The time without a lease renewal after which a node becomes Unknown.
     pub node_grace: Span,
-    /// From a change until the disruption controller has seen to it.
+    /// The time that the disruption controller takes to react to a change.
     pub disruption_lag: Span,
-    /// From a pod's end until its volumes are detached.
+    /// The time from a pod's termination until its volumes are detached.
     pub detach: Span,
-    /// Between two looks of the horizontal pod autoscaler.
+    /// The sync period of the horizontal pod autoscaler.
     pub autoscale: Span,
-    /// After a leader's machine is lost, until another takes over.
+    /// The time from losing a leader's machine until another instance takes over.
     pub leader_lease: Span,
 }
 
@@ -101,11 +101,12 @@ impl Default for Timings {
     }
 }
 
-/// A length of time, written as `"30s"`, `"100ms"`, `"2m"`, `"1h 30m"` or `"23d"`.
+/// A duration, written as `"30s"`, `"100ms"`, `"2m"`, `"1h 30m"` or `"23d"`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span(pub Duration);
 
 impl Span {
+    /// Parses a duration. Returns `None` if it is malformed or negative.
     pub fn parse(text: &str) -> Option<Span> {
         parse(text).map(Span)
     }

@@ -1,4 +1,4 @@
-//! What every cluster made by kubeadm has: namespaces, priority classes, addons, configuration maps.
+//! Creates the system objects of a kubeadm cluster: namespaces, priority classes, add-ons and ConfigMaps.
 
 use serde_json::{Value, json};
 
@@ -8,11 +8,13 @@ use crate::store::resources::{CONFIG_MAPS, DAEMON_SETS, PRIORITY_CLASSES, SERVIC
 use crate::world::attachments::DRIVER;
 use crate::world::context::Context;
 
+/// The namespaces that exist in every cluster.
 pub const NAMESPACES_OF_EVERY_CLUSTER: [&str; 4] =
     ["default", "kube-node-lease", "kube-public", "kube-system"];
 const HOME: &str = "kube-system";
 
-/// Creates what a captured cluster does not bring along: configuration, and the Service of the API.
+/// Creates the objects that a capture lacks: the system namespaces, the kubeadm configuration and the `kubernetes`
+/// Service.
 pub fn put_bare(context: &Context) {
     for namespace in NAMESPACES_OF_EVERY_CLUSTER {
         put_namespace(context, namespace);
@@ -21,6 +23,7 @@ pub fn put_bare(context: &Context) {
     put_kubeadm_config(context);
 }
 
+/// Creates the priority classes, default storage class, `kubernetes` Service, kubeadm configuration and add-ons.
 pub fn put(context: &Context) {
     for (name, value) in
         [("system-cluster-critical", 2_000_000_000_u32), ("system-node-critical", 2_000_001_000)]
@@ -60,7 +63,7 @@ fn put_dns(context: &Context) {
     put_service(context, HOME, "kube-dns", "127.96.0.10", &json!({ "k8s-app": "kube-dns" }), 53);
 }
 
-/// A DaemonSet that runs on every node, whatever its taints.
+/// Creates a DaemonSet that tolerates all taints.
 fn put_daemon(context: &Context, namespace: &str, name: &str, image: &str, label: &str) {
     let mut daemon = Workload::new(Kind::DaemonSet, namespace, name);
     daemon.image = Some(image.to_owned());
@@ -90,6 +93,7 @@ fn put_service(context: &Context, namespace: &str, name: &str, address: &str, se
     context.create(&SERVICES, service);
 }
 
+/// Derives a Service's cluster IP from its namespace and name.
 pub fn service_address(namespace: &str, name: &str) -> String {
     let number = crate::world::fingerprint(&format!("{namespace}/{name}"));
     format!("127.{}.{}.{}", 97 + number % 14, number >> 8 & 0xff, 1 + (number >> 16 & 0xff) % 254)

@@ -1,4 +1,4 @@
-//! Workloads and budgets of a scenario.
+//! The workloads and PodDisruptionBudgets (PDBs) of a scenario.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +6,27 @@ use serde::Deserialize;
 
 use super::settings::Span;
 
+/// The Kubernetes kind of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub enum Kind {
     Deployment,
     StatefulSet,
     DaemonSet,
     Job,
-    /// A CronJob. Nothing runs by it; it says when it last succeeded.
+    /// A CronJob that never starts Jobs and only reports its last success.
     CronJob,
     Pod,
 }
 
-/// Something that runs pods.
+/// A pod, or a controller that runs pods.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Workload {
     pub kind: Kind,
     pub namespace: String,
-    /// Its name; pods get the label `app` = name.
+    /// The workload's name, which is also the value of its pods' `app` label.
     pub name: String,
-    /// Pods wanted (not for a DaemonSet; completions of a Job).
+    /// The number of replicas, or of completions for a Job. Ignored for a DaemonSet.
     #[serde(default = "one")]
     pub replicas: u32,
     #[serde(default)]
@@ -34,151 +35,154 @@ pub struct Workload {
     pub labels: BTreeMap<String, String>,
     #[serde(default)]
     pub annotations: BTreeMap<String, String>,
-    /// Node labels that the pods ask for.
+    /// The node labels that the pods require.
     #[serde(default)]
     pub node_selector: BTreeMap<String, String>,
-    /// CPU that each pod asks for, as a quantity (`500m`).
+    /// The CPU request of each pod, such as `500m`.
     #[serde(default)]
     pub cpu: Option<String>,
-    /// Memory that each pod asks for, as a quantity (`2Gi`).
+    /// The memory request of each pod, such as `2Gi`.
     #[serde(default)]
     pub memory: Option<String>,
-    /// Node labels of which the pods ask for one of some values (required node affinity).
+    /// The required node affinity, as the allowed values for each label.
     #[serde(default)]
     pub affinity: BTreeMap<String, Vec<String>>,
-    /// Taints that the pods tolerate, by key; `*` is every one, that of a cordon too.
+    /// The keys of the taints that the pods tolerate. `*` tolerates all taints, including that of a cordon.
     #[serde(default)]
     pub tolerates: Vec<String>,
-    /// Node label over whose values the pods are spread evenly (a hard topology spread constraint).
+    /// The node label to use as the key of a hard topology spread constraint.
     #[serde(default)]
     pub spread_over: Option<String>,
-    /// Its persistent volumes are local to the node on which a pod first starts.
+    /// Whether persistent volumes are local to the node where a pod first starts.
     #[serde(default)]
     pub local: bool,
     #[serde(default)]
     pub tolerate_control_plane: bool,
-    /// No two of its pods on one node (required anti-affinity by hostname).
+    /// Whether each pod must run on a different node (required anti-affinity by hostname).
     #[serde(default)]
     pub spread: bool,
     #[serde(default)]
     pub priority_class: Option<String>,
-    /// `terminationGracePeriodSeconds`; 30 when absent.
+    /// The pods' `terminationGracePeriodSeconds`. Defaults to 30.
     #[serde(default)]
     pub grace: Option<u32>,
     #[serde(default)]
     pub empty_dir: bool,
-    /// Mounts a persistent volume: one per pod for a StatefulSet.
+    /// Whether the pods mount a persistent volume. A StatefulSet gets one per pod.
     #[serde(default)]
     pub claim: bool,
     #[serde(default)]
     pub host_network: bool,
-    /// A port that a Service of the same name offers.
+    /// A port to expose through a Service of the same name.
     #[serde(default)]
     pub port: Option<u16>,
-    /// Its Service (see `port`) answers for a validating admission webhook of the same name.
+    /// Whether the Service (see `port`) backs a validating admission webhook of the same name.
     #[serde(default)]
     pub webhook: bool,
-    /// A finalizer that holds each pod.
+    /// A finalizer to put on each pod.
     #[serde(default)]
     pub finalizer: Option<String>,
-    /// From binding to running, instead of the usual.
+    /// Overrides the time from binding a pod until it runs.
     #[serde(default)]
     pub start: Option<Span>,
-    /// From running to Ready, instead of the usual.
+    /// Overrides the time from running until Ready.
     #[serde(default)]
     pub ready: Option<Span>,
-    /// From deletion to stopped, instead of the usual.
+    /// Overrides the time from deleting a pod until it stops.
     #[serde(default)]
     pub stop: Option<Span>,
-    /// The containers crash again and again; never Ready.
+    /// Whether the containers crash-loop and never become Ready.
     #[serde(default)]
     pub crash: bool,
-    /// How long the containers of a Job run.
+    /// How long a Job's containers run.
     #[serde(default)]
     pub runs: Option<Span>,
-    /// `maxSurge` of a Deployment.
+    /// A Deployment's `maxSurge`.
     #[serde(default)]
     pub max_surge: Option<Amount>,
-    /// `maxUnavailable` of a Deployment.
+    /// A Deployment's `maxUnavailable`.
     #[serde(default)]
     pub max_unavailable: Option<Amount>,
-    /// `podManagementPolicy` Parallel of a StatefulSet.
+    /// Whether a StatefulSet uses the `Parallel` pod management policy.
     #[serde(default)]
     pub parallel: bool,
-    /// Update strategy OnDelete of a StatefulSet.
+    /// Whether a StatefulSet uses the `OnDelete` update strategy.
     #[serde(default)]
     pub on_delete: bool,
     #[serde(default)]
     pub autoscale: Option<Autoscale>,
-    /// A disruption budget over exactly its pods.
+    /// A PDB that selects exactly this workload's pods.
     #[serde(default)]
     pub budget: Option<Budget>,
-    /// The field manager that wrote its size and its budget (`argocd-controller`).
+    /// The field manager that owns the replica count and the PDB, such as `argocd-controller`.
     #[serde(default)]
     pub managed_by: Option<String>,
-    /// An operator's object that owns a Pod: `"GROUP/VERSION KIND NAME"`.
+    /// The custom resource that owns a bare pod, as `GROUP/VERSION KIND NAME`.
     #[serde(default)]
     pub owned_by: Option<String>,
-    /// When a CronJob runs, in cron's words.
+    /// A CronJob's schedule, in cron syntax.
     #[serde(default)]
     pub schedule: Option<String>,
-    /// How long ago a CronJob succeeded; never when absent.
+    /// How long ago a CronJob last succeeded. If absent, it never has.
     #[serde(default)]
     pub succeeded: Option<Span>,
     #[serde(default)]
     pub command: Vec<String>,
-    /// The lines that its containers write, in turn.
+    /// The lines that the containers log, in rotation.
     #[serde(default)]
     pub log: Vec<String>,
-    /// `backoffLimit` of a Job; 6 when absent.
+    /// A Job's `backoffLimit`. Defaults to 6.
     #[serde(default)]
     pub backoff_limit: Option<u32>,
 }
 
+/// The replica bounds of a workload's HorizontalPodAutoscaler.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Autoscale {
-    /// `minReplicas`.
+    /// The autoscaler's `minReplicas`.
     pub min: u32,
-    /// `maxReplicas`.
+    /// The autoscaler's `maxReplicas`.
     pub max: u32,
 }
 
+/// A PodDisruptionBudget in a scenario.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Budget {
-    /// Its name; that of its workload when written there and empty.
+    /// The PDB's name. When defined on a workload, it defaults to the workload's name.
     pub name: String,
-    /// Its namespace; that of its workload when written there.
+    /// The PDB's namespace. When defined on a workload, the workload's namespace is used.
     pub namespace: String,
-    /// Labels that it selects by; `{}` selects every pod of the namespace. That of its workload when written there.
+    /// The labels to select, where `{}` selects every pod in the namespace. When defined on a workload, its `app` label
+    /// is added.
     pub selector: BTreeMap<String, String>,
-    /// It has no selector at all, and so matches nothing.
+    /// Whether to omit the selector, so that the PDB matches nothing.
     pub no_selector: bool,
-    /// `minAvailable`.
+    /// The PDB's `minAvailable`.
     pub min_available: Option<Amount>,
-    /// `maxUnavailable`.
+    /// The PDB's `maxUnavailable`.
     pub max_unavailable: Option<Amount>,
-    /// `unhealthyPodEvictionPolicy`.
+    /// The PDB's `unhealthyPodEvictionPolicy`.
     pub unhealthy: Option<Policy>,
-    /// The field manager that wrote it.
+    /// The field manager that owns the PDB's spec.
     pub managed_by: Option<String>,
-    /// When its operator takes it away.
+    /// When the PDB's operator deletes it.
     pub release: Option<Release>,
 }
 
-/// When an operator takes away the budget that it holds over a pod.
+/// The condition under which an operator deletes the PDB that protects a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Release {
-    /// As soon as the pod's node is cordoned.
+    /// The pod's node is cordoned.
     Cordoned,
-    /// When, besides, no volume is attached to that node any more.
+    /// The pod's node is cordoned and has no attached volumes.
     Detached,
 }
 
 impl Release {
-    /// Its word in a budget's annotation.
+    /// Returns the value used in the PDB's annotation.
     pub fn word(self) -> &'static str {
         match self {
             Release::Cordoned => "cordoned",
@@ -187,19 +191,20 @@ impl Release {
     }
 }
 
-/// When pods that are not Ready may be evicted.
+/// A PDB's policy for evicting pods that are not Ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub enum Policy {
-    /// Only while enough healthy ones remain.
+    /// Evict them only while enough healthy pods remain.
     IfHealthyBudget,
     AlwaysAllow,
 }
 
+/// An absolute number of pods or a percentage, like Kubernetes' `IntOrString`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub enum Amount {
     Count(u32),
-    /// A share such as `"25%"`.
+    /// A percentage, such as `"25%"`.
     Share(String),
 }
 
@@ -217,7 +222,7 @@ fn one() -> u32 {
 }
 
 impl Workload {
-    /// One of a kind, with everything else at its default.
+    /// Creates a workload with one replica and default settings.
     pub fn new(kind: Kind, namespace: &str, name: &str) -> Self {
         Self {
             kind,

@@ -1,38 +1,41 @@
-//! What the server was asked to change, request by request: what tests and `GET /sim/history` look at.
+//! The audit log of mutating requests, which tests and `GET /sim/history` read.
 
 use std::collections::VecDeque;
 
 use serde::Serialize;
 use serde_json::Value;
 
+/// The maximum number of entries in the audit log.
 pub const KEPT: usize = 16_384;
 
-/// A request that changed, or tried to change, something.
+/// A mutating request and its outcome.
 #[derive(Debug, Clone, Serialize)]
 pub struct Audit {
-    /// When it was answered, RFC 3339 with microseconds.
+    /// The response time in RFC 3339 format, with microsecond precision.
     pub time: String,
-    /// Kubernetes verb: `create`, `update`, `patch`, `delete`, `deletecollection`.
+    /// The Kubernetes verb: `create`, `update`, `patch`, `delete` or `deletecollection`.
     pub verb: String,
     pub path: String,
-    /// The query, without the question mark.
+    /// The query string, without the question mark.
     pub query: String,
     pub user: String,
-    /// `User-Agent` of the client.
+    /// The client's `User-Agent`.
     pub agent: String,
     pub code: u16,
-    /// Message of a failure; empty on success.
+    /// The error message, or empty on success.
     pub message: String,
-    /// The request's body, null when it was empty or not JSON.
+    /// The request body, or null if it was empty or not JSON.
     pub body: Value,
 }
 
+/// The most recent audit entries, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct AuditLog {
     entries: VecDeque<Audit>,
 }
 
 impl AuditLog {
+    /// Appends an entry, dropping the oldest if the log is full.
     pub(super) fn push(&mut self, entry: Audit) {
         self.entries.push_back(entry);
         if self.entries.len() > KEPT {
@@ -40,6 +43,7 @@ impl AuditLog {
         }
     }
 
+    /// Returns a copy of all entries.
     pub(super) fn all(&self) -> Vec<Audit> {
         self.entries.iter().cloned().collect()
     }

@@ -1,11 +1,12 @@
-//! The wall clock of the simulated cluster: real at the start, then moved by tokio's clock, so a paused test moves it.
+//! The simulated cluster's wall clock. It starts at the real time and advances with Tokio's clock, so tests with paused
+//! time control it.
 
 use std::time::Duration;
 
 use jiff::{Span, Timestamp, fmt::strtime};
 use tokio::time::Instant;
 
-/// Wall-clock time at one instant of tokio's clock.
+/// A wall-clock time anchored to an instant of Tokio's clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     wall: Timestamp,
@@ -17,6 +18,7 @@ impl Clock {
         Clock { wall: Timestamp::now(), started: Instant::now() }
     }
 
+    /// Returns the current wall-clock time.
     pub fn timestamp(self) -> Timestamp {
         let elapsed = Instant::now().saturating_duration_since(self.started);
         self.after(elapsed)
@@ -27,12 +29,12 @@ impl Clock {
     }
 }
 
-/// RFC 3339 with seconds, as in `creationTimestamp`.
+/// Formats a time as RFC 3339 with second precision, as in `creationTimestamp`.
 pub fn seconds(at: Timestamp) -> String {
     format_as("%Y-%m-%dT%H:%M:%SZ", at)
 }
 
-/// RFC 3339 with microseconds, as in `renewTime` of leases.
+/// Formats a time as RFC 3339 with microsecond precision, as in a lease's `renewTime`.
 pub fn micros(at: Timestamp) -> String {
     format_as("%Y-%m-%dT%H:%M:%S.%6fZ", at)
 }
@@ -41,12 +43,12 @@ fn format_as(format: &str, at: Timestamp) -> String {
     strtime::format(format, at).unwrap_or_else(|_| at.to_string())
 }
 
-/// `at` moved by whole seconds, which may be negative.
+/// Adds `seconds`, which may be negative, to `time`. Returns `time` unchanged on overflow.
 pub fn shifted(at: Timestamp, seconds: i64) -> Timestamp {
     Span::new().try_seconds(seconds).ok().and_then(|span| at.checked_add(span).ok()).unwrap_or(at)
 }
 
-/// Reads an RFC 3339 time of an object.
+/// Parses an RFC 3339 timestamp.
 pub fn parse(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }

@@ -1,6 +1,7 @@
-//! Deletion as the API server does it (registry `BeforeDelete`, pod strategy `CheckGracefulDelete`), and at once after
-//! it what the garbage collector and the namespace controller do: dependents of a vanished owner are deleted, a
-//! terminating namespace is emptied and goes when it is empty.
+//! Deletes objects as the API server does (the registry's `BeforeDelete` and the pod strategy's `CheckGracefulDelete`).
+//!
+//! The work of the garbage collector and namespace controller follows synchronously: dependents of a removed owner are
+//! deleted, and a terminating namespace is emptied and then removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,36 +13,38 @@ use super::kinds::defines;
 use super::resources::{EVENTS, NAMESPACES, PODS, Resource};
 use super::{Key, Object, State, Status, clock, key, meta};
 
+/// How deleting an owner affects its dependents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// They are deleted after the owner.
+    /// Dependents are deleted after the owner.
     #[default]
     Background,
-    /// They are deleted before the owner.
+    /// Dependents are deleted before the owner.
     Foreground,
-    /// They stay, without their owner reference.
+    /// Dependents are kept and lose their owner reference.
     Orphan,
 }
 
+/// The options and preconditions of a delete request.
 #[derive(Debug, Clone, Default)]
 pub struct Deletion {
-    /// Grace in seconds; none takes the pod's own.
+    /// The grace period in seconds, or `None` to use the pod's own.
     pub grace: Option<i64>,
-    /// Delete only the object with this uid.
+    /// The UID that the object must have.
     pub uid: Option<String>,
     pub resource_version: Option<String>,
     pub propagation: Propagation,
-    /// Check everything, change nothing.
+    /// Whether to validate the request without changing anything.
     pub dry_run: bool,
 }
 
 impl Deletion {
-    /// Deletion without grace, as a kubelet ends a pod that has stopped.
+    /// Returns options with a zero grace period, as a kubelet uses for a stopped pod.
     pub fn now() -> Deletion {
         Deletion { grace: Some(0), ..Deletion::default() }
     }
 
-    /// 409 when the object is not the one meant.
+    /// Fails with 409 if the object does not have the required UID or resource version.
     pub fn check(&self, r: &Resource, object: &Value) -> Result<(), Status> {
         let mut shown = Status::conflict(r, meta::name(object), "");
         let mut refuse = |what: &str, wanted: &str, has: &str, why: &str| {
@@ -64,7 +67,7 @@ impl Deletion {
     }
 }
 
-/// Grace that a pod gets; none for other kinds (strategy `CheckGracefulDelete`).
+/// Returns the effective grace period of a pod, or `None` for other kinds (`CheckGracefulDelete`).
 fn grace_of(r: &Resource, object: &Value, asked: Option<i64>) -> Option<i64> {
     if *r != PODS {
         return None;
@@ -79,10 +82,12 @@ fn grace_of(r: &Resource, object: &Value, asked: Option<i64>) -> Option<i64> {
     Some(if period < 0 { 1 } else { period })
 }
 
+/// The effect of a delete request on an object.
 enum Verdict {
     Gone,
+    /// The object stays, updated with a deletion timestamp.
     Marked(Value),
-    /// Its deletion is already under way.
+    /// The object is already being deleted and does not change.
     Pending,
 }
 
@@ -127,6 +132,7 @@ fn mark(object: &mut Value, at: Timestamp, grace: i64) {
 }
 
 impl State {
+    /// Deletes an object, and returns its latest state and whether it was removed.
     pub(super) fn delete(
         &mut self,
         r: &'static Resource,
@@ -162,7 +168,8 @@ impl State {
         }
     }
 
-    /// Takes an object away and follows up: dependents, foreground owners, an emptied namespace.
+    /// Removes an object, then deletes its dependents and finishes any foreground owner or terminating namespace that
+    /// was waiting for it.
     pub(super) fn remove(&mut self, r: &'static Resource, key: &Key, now: Timestamp) -> Option<Object> {
         let gone = self.take(r, key)?;
         self.collect(meta::uid(&gone), now);
@@ -184,7 +191,7 @@ impl State {
         Some(gone)
     }
 
-    /// Deletes the dependents of a uid that have no other living owner.
+    /// Deletes the dependents of `uid` that have no other existing owner.
     fn collect(&mut self, uid: &str, now: Timestamp) {
         let dependents: BTreeSet<String> = self.dependents.get(uid).cloned().unwrap_or_default();
         for dependent in dependents {
@@ -200,7 +207,7 @@ impl State {
         }
     }
 
-    /// Ends an owner that waited for its dependents.
+    /// Completes the foreground deletion of an owner once it has no dependents.
     fn release(&mut self, uid: &str, now: Timestamp) {
         if self.dependents.contains_key(uid) {
             return;
@@ -222,7 +229,7 @@ impl State {
         }
     }
 
-    /// Takes the owner reference to a uid out of its dependents.
+    /// Removes the owner reference to `uid` from its dependents.
     fn orphan(&mut self, uid: &str) {
         let dependents: BTreeSet<String> = self.dependents.get(uid).cloned().unwrap_or_default();
         for dependent in dependents {
@@ -261,7 +268,7 @@ impl State {
         }
     }
 
-    /// Ends a terminating namespace that is empty and has no finalizer of its own.
+    /// Removes a terminating namespace if it is empty and has no finalizer other than `kubernetes`.
     fn finish_namespace(&mut self, name: &str, now: Timestamp) {
         let place = key("", name);
         let Some(namespace) = self.get(&NAMESPACES, &place) else { return };
@@ -271,7 +278,7 @@ impl State {
         let foreign = namespace["spec"]["finalizers"]
             .as_array()
             .is_some_and(|all| all.iter().any(|f| f.as_str() != Some("kubernetes")));
-        // what controllers still tell of the end is no content that keeps a namespace
+        // Events emitted during termination do not keep a namespace alive.
         let told = self.list(&EVENTS, Some(name));
         let empty = self
             .kinds

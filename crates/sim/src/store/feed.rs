@@ -1,4 +1,4 @@
-//! Changes in the order they happened: the window of history that watches replay, and subscriptions to it.
+//! The ordered history of changes that watches replay, and subscriptions to it.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -7,9 +7,10 @@ use tokio::sync::watch;
 use super::resources::Resource;
 use super::{Object, Store, Table, table};
 
-/// How many changes of a kind a watch can go back.
+/// The number of changes per kind that a watch can replay.
 pub const WINDOW: usize = 8192;
 
+/// Whether a write added, modified or deleted an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
     Added,
@@ -17,39 +18,40 @@ pub enum ChangeKind {
     Deleted,
 }
 
+/// One write to the store.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// Revision of the write; each write has its own.
+    /// The revision of the write, which is unique.
     pub revision: u64,
     pub kind: ChangeKind,
     pub resource: &'static Resource,
-    /// The object after the write; of a deleted one the last state with the deletion's `resourceVersion`.
+    /// The object after the write. For a deletion, this is its last state with the deletion's `resourceVersion`.
     pub object: Object,
     pub previous: Option<Object>,
 }
 
-/// The revision asked for is older than the window.
+/// The error for a revision that is older than the retained history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gone {
-    /// Oldest revision a subscription may start after.
+    /// The oldest revision after which a subscription can start.
     pub oldest: u64,
 }
 
-/// The last changes, [`WINDOW`] of each kind, so that a busy kind (a thousand leases) does not push out what watches of
-/// another one still need.
+/// The most recent changes. Each kind has its own window, so that a busy kind, such as a thousand leases, does not
+/// evict the changes that other watches still need.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// Those of all kinds together, for controllers; their revisions are consecutive.
+    /// The changes of all kinds, with consecutive revisions. Controllers read these.
     all: Changes,
     by_kind: HashMap<Table, Changes>,
-    /// Everything up to here was forgotten on purpose.
+    /// The revision of the last compaction.
     compacted: u64,
 }
 
 #[derive(Debug)]
 struct Changes {
     kept: VecDeque<Change>,
-    /// Revision of the newest change that has been dropped; the revision of the empty store at first.
+    /// The revision of the newest dropped change, or that of the empty store if none was dropped.
     dropped: u64,
 }
 
@@ -79,24 +81,25 @@ impl Changes {
 }
 
 impl History {
+    /// Records a change, dropping the oldest if a window is full.
     pub(super) fn push(&mut self, change: Change) {
         self.by_kind.entry(table(change.resource)).or_default().push(change.clone());
         self.all.push(change);
     }
 
-    /// Forgets everything up to a revision, the newest one.
+    /// Discards all changes. `revision` must be the store's current revision.
     pub(super) fn compact(&mut self, revision: u64) {
         self.all = Changes { dropped: revision, ..Changes::default() };
         self.by_kind.clear();
         self.compacted = revision;
     }
 
-    /// Fails when the revision was compacted away.
+    /// Fails if `since` has been compacted.
     pub(super) fn check(&self, since: u64) -> Result<(), Gone> {
         if since < self.compacted { Err(Gone { oldest: self.compacted }) } else { Ok(()) }
     }
 
-    /// The changes of a kind after a revision, newest first.
+    /// Returns the changes of a kind after `since`, newest first.
     pub(super) fn newest_down_to(
         &self,
         r: &Resource,
@@ -109,7 +112,7 @@ impl History {
         Ok(kept.take_while(move |change| change.revision > since))
     }
 
-    /// The first change after a revision, of one kind or of all.
+    /// Returns the first change after `since`, of one kind or of any.
     pub(super) fn after(&self, r: Option<&Resource>, since: u64) -> Result<Option<Change>, Gone> {
         self.check(since)?;
         let changes = match r {
@@ -122,7 +125,7 @@ impl History {
     }
 }
 
-/// Changes after a revision, in order, none left out.
+/// An ordered stream of changes with no gaps.
 #[derive(Debug)]
 pub struct Subscription {
     store: Store,
@@ -132,6 +135,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
+    /// Creates a subscription to the changes after `since`, optionally limited to one kind.
     pub(super) fn new(
         store: Store,
         resource: Option<&'static Resource>,
@@ -141,8 +145,8 @@ impl Subscription {
         Subscription { store, resource, since, news }
     }
 
-    /// The next change. `None` when the subscriber was slower than the window is long: list again and subscribe again.
-    /// Cancel safe.
+    /// Waits for the next change. Returns `None` if the subscriber fell behind the history, in which case it must list
+    /// and subscribe again. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Change> {
         loop {
             match self.try_next() {
@@ -153,6 +157,7 @@ impl Subscription {
         }
     }
 
+    /// Returns the next change without waiting. Fails if the subscriber fell behind the history.
     pub fn try_next(&mut self) -> Result<Option<Change>, Gone> {
         self.news.mark_unchanged();
         let (seen, change) = self.store.change_after(self.resource, self.since)?;
@@ -160,7 +165,7 @@ impl Subscription {
         Ok(change)
     }
 
-    /// Revision up to which every change was taken.
+    /// Returns the revision up to which all changes have been received.
     pub fn revision(&self) -> u64 {
         self.since
     }

@@ -1,4 +1,4 @@
-//! The kinds that one cluster knows: those of every API server, and those that its CustomResourceDefinitions add.
+//! The registry of a cluster's resource kinds, both built in and added by CustomResourceDefinitions.
 
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -6,41 +6,43 @@ use serde_json::Value;
 use super::meta;
 use super::resources::{ALL, CUSTOM_RESOURCE_DEFINITIONS, Resource};
 
-/// The kinds, in the order of discovery.
+/// The resource kinds that a cluster serves.
 #[derive(Clone, Debug, Default)]
 pub struct Kinds {
     custom: Vec<&'static Resource>,
 }
 
 impl Kinds {
+    /// Returns all kinds in discovery order, built-in ones first.
     pub fn all(&self) -> impl Iterator<Item = &'static Resource> + '_ {
         ALL.iter().chain(&self.custom).copied()
     }
 
-    /// The kind behind a group, version and plural of a URL.
+    /// Finds a kind by the group, version and plural name in a URL.
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&'static Resource> {
         self.all().find(|r| r.group == group && r.version == version && r.plural == plural)
     }
 
-    /// The kind behind an `apiVersion` and `kind` of an object or reference.
+    /// Finds a kind by the `apiVersion` and `kind` of an object or reference.
     pub fn find_kind(&self, api_version: &str, kind: &str) -> Option<&'static Resource> {
         self.all().find(|r| r.kind == kind && r.api_version() == api_version)
     }
 
-    /// Takes in what a definition says; the older form of the same kind is forgotten.
+    /// Registers the kind that a CRD defines, replacing any previous definition.
     pub(super) fn define(&mut self, definition: &Value) {
         self.forget(definition);
         self.custom.extend(resource_of(definition));
     }
 
+    /// Unregisters and returns the kind that a CRD defines.
     pub(super) fn forget(&mut self, definition: &Value) -> Option<&'static Resource> {
         let place = self.custom.iter().position(|r| r.qualified() == meta::name(definition))?;
         Some(self.custom.remove(place))
     }
 }
 
-/// The kind that a definition describes, in the version that is stored. Kinds live as long as the program: there are few, and
-/// each is made once.
+/// Returns the resource for a CRD's storage version. Resources are leaked to get a static lifetime, and interned so
+/// that each leaks only once.
 fn resource_of(definition: &Value) -> Option<&'static Resource> {
     static MADE: Mutex<Vec<&'static Resource>> = Mutex::new(Vec::new());
     let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
@@ -79,7 +81,7 @@ fn resource_of(definition: &Value) -> Option<&'static Resource> {
     Some(resource)
 }
 
-/// The definition of a kind as operators install it. `what` is `GROUP/VERSION KIND`.
+/// Builds a CRD for `type_name`, given as `GROUP/VERSION KIND`. Returns `None` if that is malformed.
 pub fn definition(what: &str, plural: Option<&str>, namespaced: bool, scale: bool) -> Option<Value> {
     let (api_version, kind) = what.split_once(' ')?;
     let (group, version) = api_version.split_once('/')?;
@@ -103,7 +105,7 @@ pub fn definition(what: &str, plural: Option<&str>, namespaced: bool, scale: boo
     }))
 }
 
-/// The status of a definition that is in use.
+/// Returns the status of an established CRD.
 pub fn established(plural: &str, kind: &str) -> Value {
     let condition =
         |kind: &str, reason: &str| serde_json::json!({ "type": kind, "status": "True", "reason": reason });
@@ -113,6 +115,7 @@ pub fn established(plural: &str, kind: &str) -> Value {
     })
 }
 
+/// Returns `true` if the resource is CustomResourceDefinition.
 pub(super) fn defines(r: &Resource) -> bool {
     *r == CUSTOM_RESOURCE_DEFINITIONS
 }

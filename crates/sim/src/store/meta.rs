@@ -1,41 +1,41 @@
-//! Reading and writing `metadata` of objects.
+//! Accessors for an object's `metadata`.
 
 use std::collections::BTreeSet;
 
 use rand::RngExt;
 use serde_json::{Map, Value, json};
 
-/// A text field of `metadata`, empty when absent.
+/// Returns a string field of `metadata`, or an empty string if it is absent.
 pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
-/// `metadata.name`.
+/// Returns `metadata.name`.
 pub fn name(object: &Value) -> &str {
     text(object, "name")
 }
 
-/// `metadata.namespace`, empty when cluster-scoped.
+/// Returns `metadata.namespace`, which is empty for a cluster-scoped object.
 pub fn namespace(object: &Value) -> &str {
     text(object, "namespace")
 }
 
-/// `metadata.uid`.
+/// Returns `metadata.uid`.
 pub fn uid(object: &Value) -> &str {
     text(object, "uid")
 }
 
-/// Whether deletion has been asked for.
+/// Returns `true` if the object has a deletion timestamp.
 pub fn is_deleting(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// `metadata` as a map, created when absent or of another type.
+/// Returns `metadata` as a mutable map, resetting it if it is absent or not a map.
 pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     child_mut(object, "metadata")
 }
 
-/// A map under `field`, created when absent or of another type.
+/// Returns `field` as a mutable map, resetting it if it is absent or not a map.
 pub fn child_mut<'a>(object: &'a mut Value, field: &str) -> &'a mut Map<String, Value> {
     if !object.is_object() {
         *object = json!({});
@@ -50,6 +50,7 @@ pub fn child_mut<'a>(object: &'a mut Value, field: &str) -> &'a mut Map<String, 
     }
 }
 
+/// Returns `metadata.finalizers`.
 pub fn finalizers(object: &Value) -> Vec<&str> {
     object["metadata"]["finalizers"]
         .as_array()
@@ -57,7 +58,7 @@ pub fn finalizers(object: &Value) -> Vec<&str> {
         .unwrap_or_default()
 }
 
-/// Sets the finalizers; none removes the field.
+/// Sets the finalizers, removing the field if there are none.
 pub fn set_finalizers(object: &mut Value, finalizers: &[String]) {
     let metadata = metadata_mut(object);
     if finalizers.is_empty() {
@@ -67,6 +68,7 @@ pub fn set_finalizers(object: &mut Value, finalizers: &[String]) {
     }
 }
 
+/// Returns the UIDs in `metadata.ownerReferences`.
 pub fn owner_uids(object: &Value) -> BTreeSet<String> {
     object["metadata"]["ownerReferences"]
         .as_array()
@@ -74,7 +76,7 @@ pub fn owner_uids(object: &Value) -> BTreeSet<String> {
         .unwrap_or_default()
 }
 
-/// A random UUID, version 4.
+/// Generates a random version 4 UUID.
 pub fn new_uid() -> String {
     let mut bytes: [u8; 16] = rand::rng().random();
     bytes[6] = bytes[6] & 0x0f | 0x40;
@@ -83,7 +85,7 @@ pub fn new_uid() -> String {
     format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
 }
 
-/// `base` with five random letters, as the server completes `generateName`.
+/// Appends five random characters to `base`, as the API server does for `generateName`.
 pub fn generated(base: &str) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut rng = rand::rng();

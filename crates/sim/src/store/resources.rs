@@ -1,9 +1,9 @@
-//! The kinds of object the simulated API server knows, as one static table.
+//! The static table of the simulated API server's built-in resources.
 
-/// One kind of object of the Kubernetes API.
+/// A resource type in the Kubernetes API.
 #[derive(Debug)]
 pub struct Resource {
-    /// API group; empty for the core group.
+    /// The API group, which is empty for the core group.
     pub group: &'static str,
     /// Version within the group, for example `v1`.
     pub version: &'static str,
@@ -27,7 +27,7 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// `apiVersion` of its objects: `v1` or `apps/v1`.
+    /// Returns the `apiVersion` of the resource's objects, such as `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             self.version.to_owned()
@@ -36,17 +36,17 @@ impl Resource {
         }
     }
 
-    /// Whether a definition has brought it, so that the server knows nothing of its fields.
+    /// Returns `true` if a CRD defines the resource, so that the server has no schema for it.
     pub fn is_custom(&self) -> bool {
         !ALL.iter().any(|known| **known == *self)
     }
 
-    /// Name in error messages: `pods`, `deployments.apps`.
+    /// Returns the name used in error messages, such as `pods` or `deployments.apps`.
     pub fn qualified(&self) -> String {
         if self.group.is_empty() { self.plural.to_owned() } else { format!("{}.{}", self.plural, self.group) }
     }
 
-    /// Path of one object in the API.
+    /// Returns the API path of one object.
     pub fn path(&self, namespace: &str, name: &str) -> String {
         let root = if self.group.is_empty() {
             format!("/api/{}", self.version)
@@ -93,7 +93,7 @@ macro_rules! resources {
         pub static $id: Resource = Resource {
             plural: $plural, kind: $kind, singular: $singular, short_names: &[$($short),*], $($field: $value,)* ..$base
         };)*
-        /// Every kind, in the order of discovery.
+        /// All built-in resources, in discovery order.
         pub static ALL: &[&Resource] = &[$(&$id),*];
     };
 }
@@ -118,25 +118,25 @@ resources! {
     REPLICA_SETS: "replicasets", "ReplicaSet", "replicaset", ["rs"], {} .. APPS;
     STATEFUL_SETS: "statefulsets", "StatefulSet", "statefulset", ["sts"], {} .. APPS;
     DAEMON_SETS: "daemonsets", "DaemonSet", "daemonset", ["ds"], { scale: false } .. APPS;
-    /// Revisions of stateful and daemon sets.
+    /// Revisions of StatefulSets and DaemonSets.
     CONTROLLER_REVISIONS: "controllerrevisions", "ControllerRevision", "controllerrevision", [], { group: "apps" } .. BASE;
     JOBS: "jobs", "Job", "job", [], {} .. BATCH;
     CRON_JOBS: "cronjobs", "CronJob", "cronjob", ["cj"], {} .. BATCH;
     POD_DISRUPTION_BUDGETS: "poddisruptionbudgets", "PodDisruptionBudget", "poddisruptionbudget", ["pdb"], { group: "policy", status: true, generation: true } .. BASE;
     LEASES: "leases", "Lease", "lease", [], { group: "coordination.k8s.io" } .. BASE;
-    /// The same events in the group that replaced the core one; served, not stored.
+    /// Events in the `events.k8s.io` group. They are served from the stored core events.
     EVENTS_V1: "events", "Event", "event", ["ev"], { group: "events.k8s.io" } .. BASE;
     HORIZONTAL_POD_AUTOSCALERS: "horizontalpodautoscalers", "HorizontalPodAutoscaler", "horizontalpodautoscaler", ["hpa"], { group: "autoscaling", version: "v2", categories: &["all"], status: true } .. BASE;
     VOLUME_ATTACHMENTS: "volumeattachments", "VolumeAttachment", "volumeattachment", [], { group: "storage.k8s.io", namespaced: false, status: true } .. BASE;
     STORAGE_CLASSES: "storageclasses", "StorageClass", "storageclass", ["sc"], { group: "storage.k8s.io", namespaced: false } .. BASE;
-    /// What a node's storage drivers offer.
+    /// The storage drivers of each node.
     CSI_NODES: "csinodes", "CSINode", "csinode", [], { group: "storage.k8s.io", namespaced: false } .. BASE;
     PRIORITY_CLASSES: "priorityclasses", "PriorityClass", "priorityclass", ["pc"], { group: "scheduling.k8s.io", namespaced: false, generation: true } .. BASE;
-    /// Webhooks that may refuse objects. Kept as objects; nobody calls them.
+    /// Validating webhook configurations. They are stored, but the webhooks are never called.
     VALIDATING_WEBHOOKS: "validatingwebhookconfigurations", "ValidatingWebhookConfiguration", "validatingwebhookconfiguration", [], { group: "admissionregistration.k8s.io", namespaced: false, generation: true } .. BASE;
-    /// Webhooks that may change objects. Kept as objects; nobody calls them.
+    /// Mutating webhook configurations. They are stored, but the webhooks are never called.
     MUTATING_WEBHOOKS: "mutatingwebhookconfigurations", "MutatingWebhookConfiguration", "mutatingwebhookconfiguration", [], { group: "admissionregistration.k8s.io", namespaced: false, generation: true } .. BASE;
-    /// Policies that may refuse objects. Kept as objects; what they say comes from the scenario.
+    /// Validating admission policies. They are stored, but the scenario determines their decisions.
     VALIDATING_POLICIES: "validatingadmissionpolicies", "ValidatingAdmissionPolicy", "validatingadmissionpolicy", [], { group: "admissionregistration.k8s.io", namespaced: false, status: true, generation: true } .. BASE;
     VALIDATING_POLICY_BINDINGS: "validatingadmissionpolicybindings", "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybinding", [], { group: "admissionregistration.k8s.io", namespaced: false, generation: true } .. BASE;
     CUSTOM_RESOURCE_DEFINITIONS: "customresourcedefinitions", "CustomResourceDefinition", "customresourcedefinition", ["crd", "crds"], { group: "apiextensions.k8s.io", namespaced: false, status: true, generation: true } .. BASE;

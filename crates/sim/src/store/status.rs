@@ -1,39 +1,39 @@
-//! Errors as the API server words them: `meta/v1` Status objects.
+//! API errors, represented as `meta/v1` Status objects.
 
 use serde_json::{Value, json};
 
 use super::resources::Resource;
 
-/// A refusal of the API server (wording: apimachinery `pkg/api/errors`).
+/// An error response from the API server. The messages match apimachinery's `pkg/api/errors`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Status {
     pub code: u16,
-    /// Reason, for example `NotFound`; empty when the server gives none.
+    /// The reason, such as `NotFound`, or empty if there is none.
     pub reason: &'static str,
     pub message: String,
-    /// `metadata` of the answer, for a fresh continue token.
+    /// The response's `metadata`, which can carry a new continue token.
     pub metadata: Option<Value>,
-    /// `details` of the answer: name, group, kind, causes.
+    /// The response's `details`: name, group, kind and causes.
     pub details: Option<Value>,
-    /// Seconds for `details.retryAfterSeconds` and the header `Retry-After`; the header is left out when 0.
+    /// The seconds for `details.retryAfterSeconds` and the `Retry-After` header. Both are omitted if 0.
     pub retry_after: u32,
-    /// Further response headers, for example those of priority and fairness.
+    /// Additional response headers, such as those of API Priority and Fairness.
     pub headers: Vec<(&'static str, String)>,
 }
 
-/// One invalid field of a 422.
+/// One invalid field in a 422 response.
 #[derive(Debug, Clone)]
 pub struct FieldError {
-    /// Cause type, for example `FieldValueInvalid`.
+    /// The cause type, such as `FieldValueInvalid`.
     pub reason: &'static str,
-    /// Path, for example `metadata.name`.
+    /// The field's path, such as `metadata.name`.
     pub field: String,
-    /// Text after the field's path.
+    /// The message, without the field's path.
     pub message: String,
 }
 
 impl FieldError {
-    /// `FIELD: Invalid value: VALUE: WHY`.
+    /// Creates a `FIELD: Invalid value: VALUE: DETAIL` error.
     pub fn invalid(field: &str, value: &Value, why: &str) -> FieldError {
         let value = match value {
             Value::String(text) => format!("{text:?}"),
@@ -46,14 +46,14 @@ impl FieldError {
         }
     }
 
-    /// `FIELD: Required value: WHY`.
+    /// Creates a `FIELD: Required value: DETAIL` error.
     pub fn required(field: &str, why: &str) -> FieldError {
         let message =
             if why.is_empty() { "Required value".to_owned() } else { format!("Required value: {why}") };
         FieldError { reason: "FieldValueRequired", field: field.to_owned(), message }
     }
 
-    /// `FIELD: Forbidden: WHY`.
+    /// Creates a `FIELD: Forbidden: DETAIL` error.
     pub fn forbidden(field: &str, why: &str) -> FieldError {
         FieldError {
             reason: "FieldValueForbidden",
@@ -76,7 +76,7 @@ fn details(r: &Resource, name: &str) -> Value {
 }
 
 impl Status {
-    /// An error with a code, reason and message and nothing else.
+    /// Creates an error with only a code, reason and message.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Status {
         Status {
             code,
@@ -89,7 +89,7 @@ impl Status {
         }
     }
 
-    /// 404 for an object.
+    /// Creates a 404 error for a missing object.
     pub fn not_found(r: &Resource, name: &str) -> Status {
         Status {
             details: Some(details(r, name)),
@@ -97,7 +97,7 @@ impl Status {
         }
     }
 
-    /// 404 for a path that no kind answers.
+    /// Creates a 404 error for a path that matches no resource.
     pub fn no_such_path() -> Status {
         Status {
             details: Some(json!({})),
@@ -105,7 +105,7 @@ impl Status {
         }
     }
 
-    /// 409 for a name that is taken.
+    /// Creates a 409 error for a name that is already in use.
     pub fn already_exists(r: &Resource, name: &str) -> Status {
         Status {
             details: Some(details(r, name)),
@@ -113,7 +113,7 @@ impl Status {
         }
     }
 
-    /// 409 for a write or precondition that met another state.
+    /// Creates a 409 error for a write or precondition that conflicts with the current state.
     pub fn conflict(r: &Resource, name: &str, why: &str) -> Status {
         Status {
             details: Some(details(r, name)),
@@ -125,7 +125,7 @@ impl Status {
         }
     }
 
-    /// 409 for an old `resourceVersion`.
+    /// Creates a 409 error for a stale `resourceVersion`.
     pub fn modified(r: &Resource, name: &str) -> Status {
         Status::conflict(
             r,
@@ -134,7 +134,7 @@ impl Status {
         )
     }
 
-    /// 403 for an object.
+    /// Creates a 403 error for an object, or for the whole resource if `name` is empty.
     pub fn forbidden(r: &Resource, name: &str, why: &str) -> Status {
         let what = if name.is_empty() { r.qualified() } else { format!("{} {name:?}", r.qualified()) };
         Status {
@@ -143,7 +143,7 @@ impl Status {
         }
     }
 
-    /// 422 with one cause per field.
+    /// Creates a 422 error with one cause per field error.
     pub fn invalid(r: &Resource, name: &str, errors: &[FieldError]) -> Status {
         let mut details = json!({ "name": name, "kind": r.kind });
         if !r.group.is_empty() {
@@ -165,12 +165,12 @@ impl Status {
         }
     }
 
-    /// 400.
+    /// Creates a 400 error.
     pub fn bad_request(message: impl Into<String>) -> Status {
         Status::new(400, "BadRequest", message)
     }
 
-    /// 500 as the server wraps an unexpected error.
+    /// Creates a 500 error, wrapping `message` as the API server does for unexpected errors.
     pub fn internal(message: impl std::fmt::Display) -> Status {
         Status {
             details: Some(json!({ "causes": [{ "message": message.to_string() }] })),
@@ -178,19 +178,19 @@ impl Status {
         }
     }
 
-    /// 410 for a resourceVersion that history no longer holds.
+    /// Creates a 410 error for a resource version that is no longer in the history.
     pub fn expired(message: impl Into<String>) -> Status {
         Status::new(410, "Expired", message)
     }
 
-    /// The same with `details.retryAfterSeconds` (and the header, unless 0).
+    /// Sets `details.retryAfterSeconds` and the `Retry-After` header. A value of 0 omits both.
     #[must_use]
     pub fn retry_after(mut self, seconds: u32) -> Status {
         self.retry_after = seconds;
         self
     }
 
-    /// The same with one entry in `details.causes`.
+    /// Appends an entry to `details.causes`.
     #[must_use]
     pub fn cause(mut self, reason: &str, message: &str, field: Option<&str>) -> Status {
         let mut cause = json!({ "reason": reason, "message": message });
@@ -205,7 +205,7 @@ impl Status {
         self
     }
 
-    /// The object that goes over the wire.
+    /// Serializes the error as a Status object.
     pub fn to_value(&self) -> Value {
         let mut value = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "message": self.message,

@@ -1,4 +1,4 @@
-//! Tests of the store: revisions, conflicts, deletion, collection, subscriptions.
+//! Tests for the store: revisions, conflicts, deletion, garbage collection and subscriptions.
 
 use serde_json::json;
 
@@ -139,7 +139,7 @@ fn a_namespace_goes_when_it_is_empty() {
     let (left, gone) = store.delete_reporting(&NAMESPACES, "", "a", &Deletion::default()).unwrap();
     assert!(!gone);
     assert_eq!(left["status"]["phase"], "Terminating");
-    // told while the pod stops; it keeps nothing alive
+    // An event emitted while the pod stops must not keep the namespace alive.
     store.create(&EVENTS, json!({ "metadata": { "name": "killing", "namespace": "a" } })).unwrap();
     store.remove(&PODS, "a", "x");
     assert!(store.get(&NAMESPACES, "", "a").is_none());

@@ -1,4 +1,5 @@
-//! A control plane is lost and replaced: its member removed, its Node deleted, a new machine under the old name.
+//! Tests replacing a lost control-plane node: removing its etcd member, deleting its Node, and provisioning a machine
+//! with the same name.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ fn node(cluster: &Cluster) -> Option<Object> {
     cluster.store().get(&NODES, "", "cp-2")
 }
 
-/// What an operator does before: the member is removed, the Node deleted.
+/// Removes the lost node's etcd member and Node, as an operator does before replacing it.
 async fn forget(cluster: &Cluster) {
     let id = cluster.ensemble().member_id("cp-2").unwrap();
     cluster.ensemble().remove(id).await.unwrap();

@@ -1,4 +1,5 @@
-//! Volumes of claims: attached to the node while one of its pods uses them, detached some time after the last is gone.
+//! Attaches a claim's volume to a node while any of its pods uses it, and detaches it a short time after the last one
+//! is gone.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,10 +12,10 @@ use super::read::{Key, annotation, fingerprint, is_terminal, items, node_of, tex
 use super::{Change, Controller};
 use crate::store::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS};
 
-/// The storage driver of simulated volumes.
+/// The CSI driver of simulated volumes.
 pub const DRIVER: &str = "csi.sim.pitstop.dev";
 
-/// The controller. A key names a node.
+/// The attach/detach controller. Its work keys are node names.
 #[derive(Default)]
 pub struct Attachments {
     unused_since: HashMap<String, Instant>,
@@ -60,7 +61,7 @@ fn has_claims(pod: &Value) -> bool {
     items(pod, "/spec/volumes").iter().any(|volume| volume["persistentVolumeClaim"].is_object())
 }
 
-/// Volumes that the pods of a node use. A pod that has ended uses none.
+/// Returns the volumes that a node's non-terminal pods use.
 fn wanted(context: &Context, node: &str) -> BTreeSet<String> {
     let running = context.index.pods_on(node).filter(|pod| !is_terminal(pod));
     running.flat_map(|pod| claimed_volumes(pod, context)).collect()
@@ -81,10 +82,10 @@ fn attach(context: &Context, node: &str, volume: &str) {
     context.create(&VOLUME_ATTACHMENTS, attachment);
 }
 
-/// The annotation of pods whose volumes are local to the node on which they first start.
+/// The annotation on pods whose volumes are local to the node where they first start.
 pub const LOCAL: &str = "sim.pitstop.dev/local";
 
-/// Makes the local volumes of a pod on its first node.
+/// Creates local PersistentVolumes on `node` for the claims of a pod that is annotated to use them.
 pub fn provision(context: &Context, pod: &Value, node: &str) {
     if annotation(pod, LOCAL) != "true" {
         return;
@@ -93,7 +94,7 @@ pub fn provision(context: &Context, pod: &Value, node: &str) {
         let name = text(volume, "/persistentVolumeClaim/claimName");
         let key = Key::new(text(pod, "/metadata/namespace"), name);
         let Some(claim) = context.get(&PERSISTENT_VOLUME_CLAIMS, &key) else { continue };
-        // one that is there already stays where it is
+        // An existing volume stays on its original node.
         context.create(&PERSISTENT_VOLUMES, json!({
             "metadata": { "name": claim["spec"]["volumeName"] },
             "spec": {
@@ -110,7 +111,7 @@ pub fn provision(context: &Context, pod: &Value, node: &str) {
     }
 }
 
-/// A claim that has its volume already.
+/// Builds a PersistentVolumeClaim that is already bound.
 pub fn bound_claim(namespace: &str, name: &str, spec: &Value) -> Value {
     let volume = format!("pvc-{:08x}-{:08x}", fingerprint(namespace), fingerprint(name));
     let mut spec = if spec.is_object() { spec.clone() } else { json!({}) };

@@ -1,5 +1,5 @@
-//! The horizontal pod autoscaler, without metrics: the load asks for as many replicas as there were when it was first
-//! seen, within the bounds. As in a real cluster, a size that somebody sets by hand does not last.
+//! A horizontal pod autoscaler without metrics. It keeps a workload at the replica count that it first observed,
+//! clamped to its bounds. As in a real cluster, it reverts manual scaling.
 
 use serde_json::json;
 
@@ -10,10 +10,10 @@ use crate::store::resources::HORIZONTAL_POD_AUTOSCALERS;
 use crate::store::{ChangeKind, Object};
 
 const COMPONENT: &str = "horizontal-pod-autoscaler";
-/// How many replicas the load asks for.
+/// The annotation that holds the replica count that the simulated load requires.
 const LOAD: &str = "sim.pitstop.dev/load";
 
-/// The controller. A key names an autoscaler.
+/// The autoscaler controller. Its work keys are HorizontalPodAutoscalers.
 pub struct Autoscaler;
 
 impl Controller for Autoscaler {

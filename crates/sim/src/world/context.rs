@@ -1,4 +1,4 @@
-//! What every controller works with: the store, the index, the queue, the machines, the clock.
+//! The state that all controllers share: the store, pod index, work queue, machines and clock.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -18,47 +18,49 @@ use crate::scenario::{ClusterSpec, NodeSpec, Scenario, Timings, Unsteady};
 use crate::store::resources::{self, Resource};
 use crate::store::{Change, Deletion, Object, Store, clock};
 
-/// The context. Writes to the store come back as changes before the next item of work is done.
+/// The environment in which a controller runs. Writes to the store are delivered as changes before the next work item
+/// is processed.
 pub struct Context {
     pub store: Store,
-    /// Pods by namespace, node and owner.
+    /// An index of pods by namespace, node and owner.
     pub index: Index,
-    /// The computers by node name.
+    /// The machines by node name.
     pub machines: BTreeMap<String, Machine>,
     control_planes: Vec<Machine>,
-    /// What the nodes are, as their kubelets would register them.
+    /// The node specs by name, as their kubelets would register them.
     pub specs: BTreeMap<String, NodeSpec>,
-    /// The places of the nodes among all, which give their pod networks.
+    /// Each node's position among all nodes, which determines its pod CIDR.
     pub places: HashMap<String, usize>,
     pub cluster: ClusterSpec,
-    /// How long things take at speed 1.
+    /// The simulated delays, at speed 1.
     pub timings: Timings,
     pub kubelets: BTreeSet<String>,
     pub is_disruption_stalled: bool,
-    /// Nodes whose kubelet and containers start again while the machine runs on.
+    /// The nodes whose kubelet and containers are restarting without a reboot.
     pub starting_anew: BTreeSet<String>,
-    /// Nodes whose kubelet falters from now on.
+    /// The nodes whose readiness is about to start flapping.
     pub unsteady: Vec<(String, Unsteady)>,
     pub stalled_leaders: BTreeSet<String>,
-    /// Trouble that the API server gives.
+    /// The faults injected into the API server.
     pub faults: Faults,
-    /// No API server answers, by a fault.
+    /// Whether an injected fault has taken all API servers down.
     pub is_api_down: bool,
     pub has_quorum: bool,
-    /// Pods that are yet to be made, while time stands still.
+    /// The pods whose creation is deferred while settling.
     pub(super) newborn: VecDeque<Newborn>,
     pub(super) work: Work,
+    /// The index of the controller that is currently running.
     pub(super) current: usize,
     pub(super) wants_resume: bool,
     pub(super) events: Events,
     pace: Pace,
     luck: Option<u64>,
-    /// Time stands still: every delay is zero, recurring work is not done (while a scenario is populated).
+    /// Whether a scenario is being populated. While settling, all delays are zero and periodic work is skipped.
     is_settling: bool,
 }
 
 impl Context {
-    /// A context over a store; [`Self::read_all`] takes in what that holds.
+    /// Creates a context for `store`. Call `rebuild_index` to index the objects that it already holds.
     pub fn new(store: Store, machines: &[Machine], scenario: &Scenario, pace: Pace) -> Self {
         let specs: BTreeMap<String, NodeSpec> =
             scenario.node_specs().into_iter().map(|spec| (spec.name.clone(), spec)).collect();
@@ -92,14 +94,14 @@ impl Context {
         }
     }
 
-    /// The same context, with time standing still.
+    /// Switches the context to settling mode, in which all delays are zero.
     #[must_use]
     pub fn settling(mut self) -> Self {
         self.is_settling = true;
         self
     }
 
-    /// Reads every object anew (at the start, and after the window of history was missed).
+    /// Rebuilds the index from the store. This is needed at startup and after falling behind the history.
     pub fn read_all(&mut self) {
         self.index = Index::default();
         for resource in self.store.kinds().all() {
@@ -109,21 +111,23 @@ impl Context {
         }
     }
 
-    /// Takes a change into the index.
+    /// Applies a change to the index.
     pub fn fold(&mut self, change: &Change) {
         self.index.fold(change);
     }
 
+    /// Returns `true` while a scenario is being populated.
     pub fn is_settling(&self) -> bool {
         self.is_settling
     }
 
-    /// How long `duration` takes in this world.
+    /// Converts a simulated `duration` to real time, which is zero while settling.
     pub fn delay(&self, duration: impl Into<Duration>) -> Duration {
         if self.is_settling { Duration::ZERO } else { self.pace.of(duration.into()) }
     }
 
-    /// How long a stage takes the pods of an owner, where it is uncertain: from half as long to three times as long.
+    /// Scales `base` by a factor from 0.5 to 3 that is fixed for each seed, stage and pod owner. Returns `base` if
+    /// there is no jitter seed.
     pub fn varied(&self, pod: &Value, stage: &str, usual: Duration) -> Duration {
         let Some(luck) = self.luck else { return usual };
         let owner = super::read::controller_uid(pod);
@@ -131,23 +135,23 @@ impl Context {
         usual.mul_f64(0.5 * 6_f64.powf(f64::from(share) / 999.0))
     }
 
-    /// The moment after `duration` of this world.
+    /// Returns the instant at which the simulated `duration` will have passed.
     pub fn moment(&self, duration: impl Into<Duration>) -> Instant {
         Instant::now() + self.delay(duration)
     }
 
-    /// How long ago a time of an object was, in wall-clock time; zero when it is in the future or not a time.
+    /// Returns the wall-clock time since the timestamp `time`, or zero if it is invalid or in the future.
     pub fn age(&self, time: &str) -> Duration {
         let Some(then) = clock::parse(time) else { return Duration::ZERO };
         self.store.clock().timestamp().duration_since(then).try_into().unwrap_or_default()
     }
 
-    /// The running controller looks at `key` again now.
+    /// Queues `key` for the current controller.
     pub fn mark(&mut self, key: Key) {
         self.work.push((self.current, key));
     }
 
-    /// The running controller looks at `key` again at `at` (at once when it has come).
+    /// Queues `key` for the current controller at `deadline`, or immediately if that has passed.
     pub fn mark_at(&mut self, key: Key, at: Instant) {
         if at <= Instant::now() {
             self.mark(key);
@@ -156,31 +160,32 @@ impl Context {
         }
     }
 
-    /// The running controller looks at `key` again after a delay.
+    /// Queues `key` for the current controller after a simulated delay.
     pub fn mark_after(&mut self, key: Key, duration: impl Into<Duration>) {
         let at = self.moment(duration);
         self.mark_at(key, at);
     }
 
-    /// The running controller looks at `key` every so often: not while time stands still.
+    /// Queues the next periodic sync of `key` for the current controller. Does nothing while settling.
     pub fn mark_every(&mut self, key: Key, duration: impl Into<Duration>) {
         if !self.is_settling {
             self.mark_after(key, duration);
         }
     }
 
-    /// Every controller looks at everything it put off.
+    /// Makes all controllers process the work that they deferred.
     pub fn resume(&mut self) {
         self.wants_resume = true;
     }
 
-    /// The time for `lastTransitionTime` and the like. While time stands still: some time ago, the same for the same
-    /// `key`.
+    /// Returns the timestamp for fields such as `lastTransitionTime`. While settling, it is a time in the past derived
+    /// from `key`.
     pub fn stamp(&self, key: &str) -> String {
         clock::seconds(self.stamp_at(key))
     }
 
-    /// The time of [`Self::stamp`]. What befell a lost node did so when its machine was lost.
+    /// Returns the unformatted time behind `stamp`. While settling, a lost node's key yields the time when its machine
+    /// failed.
     pub fn stamp_at(&self, key: &str) -> jiff::Timestamp {
         let now = self.store.clock().timestamp();
         let lost = self.specs.get(key).and_then(|spec| spec.lost).filter(|_| !self.kubelets.contains(key));
@@ -191,17 +196,18 @@ impl Context {
         }
     }
 
-    /// So many thousandths of the cluster's age ago.
+    /// Returns the time that lies `permille` thousandths of the cluster's age in the past.
     fn ago(&self, share: u32) -> jiff::Timestamp {
         let age = i64::try_from(self.cluster.age.0.as_secs()).unwrap_or_default();
         clock::shifted(self.store.clock().timestamp(), -(age * i64::from(share) / 1000))
     }
 
+    /// Returns an object from the store, if it exists.
     pub fn get(&self, resource: &'static Resource, key: &Key) -> Option<Object> {
         self.store.get(resource, &key.namespace, &key.name)
     }
 
-    /// Creates an object; nothing when the name is taken or the namespace is being deleted.
+    /// Creates an object. Returns `None` if the name is taken or the namespace is terminating.
     pub fn create(&self, resource: &'static Resource, mut object: Value) -> Option<Object> {
         let home = object["metadata"]["namespace"].as_str().unwrap_or_default();
         if self.store.get(&resources::NAMESPACES, "", home).is_some_and(|home| is_deleting(&home)) {
@@ -215,12 +221,13 @@ impl Context {
         self.store.create(resource, object).ok()
     }
 
-    /// Creates a pod. While time stands still it is made before the next look, see [`super::settle()`].
+    /// Creates a pod. While settling, returns `None` and defers creation until before the next sync (see `settle`).
     pub fn create_pod(&mut self, pod: Value) -> Option<Object> {
         self.create_pods(pod, 1).pop()
     }
 
-    /// Creates so many pods that differ by their generated names only, as [`Self::create_pod`] does.
+    /// Creates `count` pods that differ only in their generated names. Like `create_pod`, it defers creation while
+    /// settling.
     pub fn create_pods(&mut self, pod: Value, count: usize) -> Vec<Object> {
         if self.is_settling {
             self.newborn.push_back(Newborn::new(pod, count));
@@ -229,7 +236,7 @@ impl Context {
         std::iter::repeat_n(pod, count).filter_map(|pod| self.create(&resources::PODS, pod)).collect()
     }
 
-    /// While time stands still: a new object has been there for long.
+    /// While settling, gives a new object a creation timestamp in the past.
     pub fn date(&self, resource: &Resource, object: &mut Value) {
         if self.is_settling && object["metadata"]["creationTimestamp"].is_null() {
             let name = object["metadata"]["name"].as_str().or(object["metadata"]["generateName"].as_str());
@@ -238,7 +245,7 @@ impl Context {
         }
     }
 
-    /// Changes an object in place; nothing when it is gone.
+    /// Modifies an object. Returns `None` if it does not exist.
     pub fn modify(
         &self,
         resource: &'static Resource,
@@ -248,24 +255,24 @@ impl Context {
         self.store.modify(resource, &key.namespace, &key.name, change).ok()
     }
 
-    /// Deletes the object with that uid as a client would.
+    /// Deletes an object with default options, provided that it has this UID.
     pub fn delete(&self, resource: &'static Resource, key: &Key, uid: &str) {
         let how = Deletion { uid: Some(uid.to_owned()), ..Deletion::default() };
         let _ = self.store.delete(resource, &key.namespace, &key.name, &how);
     }
 
-    /// Deletes the pod with that uid without grace: it is gone, unless finalizers hold it.
+    /// Deletes the pod with this UID with a zero grace period, which removes it unless it has finalizers.
     pub fn delete_now(&self, key: &Key, uid: &str) {
         let how = Deletion { uid: Some(uid.to_owned()), grace: Some(0), ..Deletion::default() };
         let _ = self.store.delete(&resources::PODS, &key.namespace, &key.name, &how);
     }
 
-    /// Records a Normal event about an object; not while time stands still.
+    /// Records a Normal event for an object. Does nothing while settling.
     pub fn tell(&mut self, about: &Value, reason: &str, message: &str, component: &str) {
         self.record("Normal", about, reason, message, component);
     }
 
-    /// Records a Warning event about an object; not while time stands still.
+    /// Records a Warning event for an object. Does nothing while settling.
     pub fn warn(&mut self, about: &Value, reason: &str, message: &str, component: &str) {
         self.record("Warning", about, reason, message, component);
     }
@@ -277,18 +284,19 @@ impl Context {
         }
     }
 
-    /// Whether the control plane works: an API server is up and etcd has its quorum.
+    /// Returns `true` if an API server is up and etcd has quorum.
     pub fn is_control_plane_up(&self) -> bool {
         self.has_quorum && !self.is_api_down && self.api_servers().next().is_some()
     }
 
-    /// Control planes whose API server is up.
+    /// Returns the control-plane machines that are on and not shutting down.
     pub fn api_servers(&self) -> impl Iterator<Item = &Machine> {
         self.control_planes.iter().filter(|machine| is_serving(machine))
     }
 }
 
-/// How old an object is, in thousandths of the cluster's age: nodes and namespaces are the oldest, pods the youngest.
+/// Returns an object's age in thousandths of the cluster's age. Cluster-scoped objects are the oldest and pods the
+/// youngest.
 fn share_of_age(resource: &Resource, name: &str) -> u32 {
     if !resource.namespaced {
         1000
@@ -299,12 +307,12 @@ fn share_of_age(resource: &Resource, name: &str) -> u32 {
     }
 }
 
-/// Whether the machine is on and not shutting down.
+/// Returns `true` if the machine is on and not shutting down.
 pub fn is_serving(machine: &Machine) -> bool {
     machine.power().borrow().is_serving()
 }
 
-/// A reference to an owner that controls what it makes.
+/// Returns an `ownerReferences` list with `owner` as the controller.
 pub fn owner_reference(resource: &Resource, owner: &Value) -> Value {
     json!([{
         "apiVersion": resource.api_version(), "kind": resource.kind,

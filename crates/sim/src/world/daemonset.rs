@@ -1,4 +1,4 @@
-//! DaemonSets: one pod on each node that accepts it, cordoned or not.
+//! Simulated DaemonSet controller. Runs one pod on each eligible node, including cordoned nodes.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -18,7 +18,7 @@ use crate::store::resources::{DAEMON_SETS, NODES, PODS};
 const COMPONENT: &str = "daemonset-controller";
 const REVISION: &str = "controller-revision-hash";
 
-/// The controller. A key names a DaemonSet.
+/// The DaemonSet controller. Its work queue keys identify DaemonSets.
 pub struct DaemonSets;
 
 impl Controller for DaemonSets {
@@ -61,7 +61,7 @@ impl Controller for DaemonSets {
     }
 }
 
-/// The template's spec with the tolerations that every pod of a DaemonSet gets.
+/// Returns the pod template's spec with the default DaemonSet tolerations added.
 pub fn spec(set: &Value) -> Value {
     let mut spec = set["spec"]["template"]["spec"].clone();
     let mut tolerations = items(&spec, "/tolerations").to_vec();
@@ -83,7 +83,7 @@ pub fn spec(set: &Value) -> Value {
     spec
 }
 
-/// The node a pod is on or is meant for.
+/// Returns the node that `pod` is bound to or, if it is unscheduled, the node named in its node affinity.
 fn target(pod: &Value) -> String {
     if !node_of(pod).is_empty() {
         return node_of(pod).to_owned();
@@ -93,11 +93,12 @@ fn target(pod: &Value) -> String {
     text(pod, &format!("{terms}/0/matchFields/0/values/0")).to_owned()
 }
 
-/// The name of the template's revision.
+/// Returns the hash that identifies the current pod template.
 pub fn revision(set: &Value) -> String {
     letters(&set["spec"]["template"].to_string(), 10)
 }
 
+/// Creates a pod on each eligible node that has none, and deletes pods that have terminated.
 fn place(
     context: &mut Context,
     set: &Object,
@@ -137,7 +138,7 @@ fn remove_misplaced(
     }
 }
 
-/// A pod of the set that is for no node yet.
+/// Builds a pod from the DaemonSet's template, without a target node.
 fn blank(context: &Context, set: &Object) -> Value {
     let mut pod = pods::from_template(context, &DAEMON_SETS, set, &format!("{}-", name(set)));
     pod["metadata"]["labels"][REVISION] = revision(set).into();
@@ -154,7 +155,7 @@ fn create(context: &mut Context, set: &Object, mut pod: Value, node: &str) {
     }
 }
 
-/// RollingUpdate: as many old pods go as may be unavailable at a time.
+/// Deletes outdated pods within the `maxUnavailable` limit. Does nothing under the `OnDelete` strategy.
 fn update(
     context: &mut Context,
     set: &Object,

@@ -1,4 +1,5 @@
-//! Deployments: one ReplicaSet per template, replaced by Recreate or RollingUpdate.
+//! Simulated Deployment controller. Keeps one ReplicaSet per pod template and supports the `Recreate` and
+//! `RollingUpdate` strategies.
 
 use serde_json::{Map, Value, json};
 
@@ -14,10 +15,10 @@ use crate::store::resources::{DEPLOYMENTS, REPLICA_SETS};
 
 const COMPONENT: &str = "deployment-controller";
 const REVISION: &str = "deployment.kubernetes.io/revision";
-/// Label and selector that tell the ReplicaSets of a Deployment apart.
+/// The label that distinguishes the ReplicaSets of a Deployment.
 const HASH: &str = "pod-template-hash";
 
-/// The controller. A key names a Deployment.
+/// The Deployment controller. Its work queue keys identify Deployments.
 pub struct Deployments;
 
 impl Controller for Deployments {
@@ -68,7 +69,7 @@ impl Controller for Deployments {
     }
 }
 
-/// Whether a ReplicaSet runs the Deployment's present template (`EqualIgnoreHash`).
+/// Returns whether the ReplicaSet has the Deployment's current pod template, like upstream's `EqualIgnoreHash`.
 fn is_same_template(set: &Value, deployment: &Value) -> bool {
     let (ours, wanted) = (&set["spec"]["template"], &deployment["spec"]["template"]);
     let (metadata, other) = (&ours["metadata"], &wanted["metadata"]);
@@ -77,12 +78,13 @@ fn is_same_template(set: &Value, deployment: &Value) -> bool {
         && fields(metadata, "labels").eq(fields(other, "labels"))
 }
 
+/// Iterates over the non-empty fields of a JSON object, skipping `excluded`.
 fn fields<'a>(map: &'a Value, but: &'static str) -> impl Iterator<Item = (&'a String, &'a Value)> {
     let is_empty = |value: &Value| value.is_null() || value.as_object().is_some_and(Map::is_empty);
     map.as_object().into_iter().flatten().filter(move |(key, value)| *key != but && !is_empty(value))
 }
 
-/// A template without its empty fields.
+/// Returns a copy of `template` without empty metadata fields.
 fn strip(template: &Value) -> Value {
     let mut template = template.clone();
     if let Some(metadata) = template["metadata"].as_object_mut() {
@@ -118,7 +120,7 @@ fn revision(set: &Value) -> i64 {
     annotation(set, REVISION).parse().unwrap_or_default()
 }
 
-/// The present ReplicaSet has the highest revision; the Deployment shows it.
+/// Gives the new ReplicaSet the highest revision and copies that revision to the Deployment.
 fn keep_revision(context: &Context, deployment: &Object, new: &Object, old: &[Object]) {
     let highest = old.iter().map(|set| revision(set)).max().unwrap_or_default();
     let number = if revision(new) > highest { revision(new) } else { highest + 1 };
@@ -131,6 +133,7 @@ fn keep_revision(context: &Context, deployment: &Object, new: &Object, old: &[Ob
     }
 }
 
+/// Advances the rollout from the `old` ReplicaSets to `new` by one step.
 fn replace(context: &mut Context, deployment: &Object, new: &Object, old: &[Object]) {
     let wanted = replicas(deployment);
     let strategy = &deployment["spec"]["strategy"];

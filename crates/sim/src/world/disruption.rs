@@ -1,4 +1,5 @@
-//! The disruption controller: budgets become numbers (rules of `pkg/controller/disruption/disruption.go`, v1.31 and up).
+//! Simulated disruption controller. Computes the status of each PodDisruptionBudget (PDB), following
+//! `pkg/controller/disruption/disruption.go` in Kubernetes v1.31 and later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,23 +14,25 @@ use super::{Change, Controller};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
 use crate::store::{ChangeKind, Object};
 
-/// An eviction that has not led to a deletion for so long is forgotten (`DeletionTimeout`, and the time after which a
-/// stale `DisruptionTarget` condition is reset).
+/// How long an evicted pod may stay undeleted before the eviction is forgotten (upstream's `DeletionTimeout`). A stale
+/// `DisruptionTarget` condition is reset after the same time.
 const DELETION_TIMEOUT: Duration = Duration::from_mins(2);
 const COMPONENT: &str = "controllermanager";
 
-/// The controller. A key names a budget, or a pod whose `DisruptionTarget` may be stale.
+/// The disruption controller. Its work queue keys identify either a PDB or a pod whose `DisruptionTarget` condition may
+/// be stale.
 #[derive(Default)]
 pub struct Disruption {
+    /// Keys that came due while the controller was stalled.
     put_off: Vec<Key>,
 }
 
-/// What the controller computes for one budget.
+/// The expected and desired pod counts of a PDB.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Figures {
-    /// `expectedPods`.
+    /// The value of `status.expectedPods`.
     pub expected: i64,
-    /// `desiredHealthy`.
+    /// The value of `status.desiredHealthy`.
     pub desired: i64,
 }
 
@@ -44,7 +47,7 @@ impl Controller for Disruption {
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if context.is_settling() {
-            // it looks at each budget once, when the pods are there
+            // While settling, sync each PDB only once, after its pods exist.
             if *change.resource == POD_DISRUPTION_BUDGETS && change.kind == ChangeKind::Added {
                 context.mark(Key::of(&change.object));
             }
@@ -81,7 +84,7 @@ impl Controller for Disruption {
     }
 }
 
-/// The budgets that select a pod, by name. A selector that is absent matches nothing, an empty one everything.
+/// Returns the PDBs that select `pod`, sorted by name. A missing selector matches no pods and an empty one matches all.
 fn budgets_of(context: &Context, pod: &Value) -> Vec<Object> {
     let mut budgets = context.store.list(&POD_DISRUPTION_BUDGETS, Some(text(pod, "/metadata/namespace")));
     budgets.retain(|budget| matches(&budget["spec"]["selector"], labels(pod)));
@@ -132,7 +135,8 @@ fn warn_of_unmanaged(context: &mut Context, budget: &Object) {
     context.warn(budget, "UnmanagedPods", &message, COMPONENT);
 }
 
-/// `expectedPods` and `desiredHealthy`, with the pods that no controller owns. Both percentages round up.
+/// Computes `expectedPods` and `desiredHealthy`, and also returns the pods that have no controller. Percentages round
+/// up for both `maxUnavailable` and `minAvailable`.
 pub fn figures(
     scales: &impl Scales,
     budget: &Value,
@@ -155,7 +159,7 @@ pub fn figures(
     Ok((Figures { expected, desired: super::read::scaled(least, expected, true)? }, unmanaged))
 }
 
-/// Evictions that are still under way, by pod; the earliest moment at which one of them is to be looked at again.
+/// Returns the `disruptedPods` entries that have not timed out, and the time until the first of them does.
 fn disrupted_pods(
     context: &mut Context,
     budget: &Value,
@@ -216,7 +220,7 @@ fn write_status(context: &mut Context, key: &Key, figures: &Figures, pods: &[Obj
     }
 }
 
-/// Writes on the condition that nobody wrote meanwhile; a conflict means another look, as in the controller's queue.
+/// Replaces the PDB if its resource version is unchanged. A conflict requeues the key, as it does upstream.
 fn put(context: &mut Context, key: &Key, next: Value) {
     if let Err(refused) = context.store.replace(&POD_DISRUPTION_BUDGETS, next)
         && refused.code == 409
@@ -225,7 +229,7 @@ fn put(context: &mut Context, key: &Key, next: Value) {
     }
 }
 
-/// No disruption is allowed when the figures cannot be computed.
+/// Sets `disruptionsAllowed` to 0 after the pod counts could not be computed.
 fn fail_safe(context: &mut Context, key: &Key, error: &str) {
     let now = context.stamp(&key.name);
     let Some(budget) = context.get(&POD_DISRUPTION_BUDGETS, key) else { return };
@@ -245,6 +249,7 @@ fn fail_safe(context: &mut Context, key: &Key, error: &str) {
     }
 }
 
+/// Returns the work queue key for a pod. The `pod/` prefix distinguishes it from the key of a PDB.
 fn pod_key(pod: &Value) -> Key {
     Key { namespace: text(pod, "/metadata/namespace").to_owned(), name: format!("pod/{}", name(pod)) }
 }

@@ -1,4 +1,5 @@
-//! Endpoint slices: which pods stand behind a Service, and which API servers behind `kubernetes`.
+//! Simulated EndpointSlice controller. Publishes the pods behind each Service and the API servers behind the
+//! `kubernetes` Service.
 
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::machine::Machine;
 use crate::store::Object;
 use crate::store::resources::{ENDPOINT_SLICES, ENDPOINTS, PODS, SERVICES};
 
-/// The controller. A key names a Service.
+/// The EndpointSlice controller. Its work queue keys identify Services.
 pub struct Endpoints;
 
 impl Controller for Endpoints {
@@ -56,7 +57,8 @@ fn kubernetes() -> Key {
     Key::new("default", "kubernetes")
 }
 
-/// The addresses of the API servers that are up; the old ones when none is (nobody could write it then).
+/// Publishes the addresses of the running API servers. If all are down, no controller runs and the old addresses
+/// remain.
 fn write_kubernetes(context: &Context, key: &Key, service: &Object) {
     let port = &service["spec"]["ports"][0]["targetPort"];
     let addresses: Vec<String> = context.api_servers().map(|machine| machine.address().to_owned()).collect();
@@ -116,7 +118,7 @@ fn write_slice(context: &Context, service: &Object) {
     put(context, &key, slice);
 }
 
-/// A pod that is being deleted is not ready, but serves as long as it is Ready.
+/// Builds the endpoint for `pod`. A terminating pod is not `ready`, but is `serving` for as long as it is Ready.
 fn endpoint(pod: &Value) -> Value {
     let (serving, terminating) = (is_ready(pod), is_deleting(pod));
     json!({

@@ -1,4 +1,4 @@
-//! Events as objects: repeated ones count up, old ones go.
+//! Records Kubernetes Events, aggregating repeats and pruning the oldest.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,26 +8,30 @@ use super::read::{fingerprint, name, namespace, text, uid};
 use crate::store::resources::{EVENTS, NODES};
 use crate::store::{Store, clock, meta};
 
-/// How many events are kept; the oldest go first (a real server keeps them for an hour).
+/// The maximum number of Events to keep. A real API server expires them after an hour instead.
 const KEPT: usize = 2000;
 
+/// The contents of an Event to record.
 pub struct Note<'a> {
-    /// `Normal` or `Warning`.
+    /// The Event type, either `Normal` or `Warning`.
     pub kind: &'a str,
     pub reason: &'a str,
     pub message: &'a str,
-    /// Who says so: `kubelet`, `default-scheduler`, ...
+    /// The reporting component, such as `kubelet` or `default-scheduler`.
     pub component: &'a str,
 }
 
+/// Writes Events to the store and deduplicates them.
 #[derive(Default)]
 pub struct Events {
+    /// The namespace and name of each Event, by deduplication key.
     names: HashMap<String, (String, String)>,
+    /// Deduplication keys, oldest first.
     order: VecDeque<String>,
 }
 
 impl Events {
-    /// Records a note about an object: a new event, or one more on the count of the same one.
+    /// Records an Event about `object`, or increments the count of an identical Event.
     pub fn record(&mut self, store: &Store, about: &Value, note: &Note<'_>) {
         let involved = reference(store, about);
         let id = format!("{}|{}|{}|{}", text(&involved, "/uid"), note.reason, note.message, note.component);
@@ -75,7 +79,7 @@ impl Events {
     }
 }
 
-/// The `involvedObject` of an event about an object. Nodes are named by their name where a uid stands, as kubelets do.
+/// Builds the `involvedObject` reference for `object`. Like the kubelet, it uses a node's name as its UID.
 fn reference(store: &Store, object: &Value) -> Value {
     let kind = text(object, "/kind");
     let mut involved = json!({

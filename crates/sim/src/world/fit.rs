@@ -1,4 +1,4 @@
-//! What a node has left for a pod, and which pods and volumes must or must not be together.
+//! Scheduler filters for resource requests, volumes, pod anti-affinity and topology spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::store::resources::{CSI_NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VO
 
 const APART: &str = "/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution";
 
-/// What a quantity is worth, in millionths; texts that are no quantity are worth nothing.
+/// Parses a Kubernetes quantity into millionths of a unit. Returns 0 if the quantity is invalid.
 fn micro(quantity: &Value) -> i128 {
     const SUFFIXES: [(&str, i128); 15] = [
         ("Ki", 1 << 10),
@@ -42,7 +42,7 @@ fn micro(quantity: &Value) -> i128 {
     if *by > 0 { value * by } else { value / -by }
 }
 
-/// What all containers of a pod ask for of one resource.
+/// Sums the requests for `resource` over the pod's containers.
 fn request(pod: &Value, resource: &str) -> i128 {
     items(pod, "/spec/containers")
         .iter()
@@ -50,7 +50,7 @@ fn request(pod: &Value, resource: &str) -> i128 {
         .sum()
 }
 
-/// The first resource of which a node has too little, in kube-scheduler's words.
+/// Returns kube-scheduler's message for the first resource that `node` lacks for `pod`, or `None` if the pod fits.
 pub fn shortage(pod: &Value, node: &Value, present: impl Fn() -> Vec<Object>) -> Option<String> {
     let containers = items(pod, "/spec/containers").iter();
     let asked = containers.filter_map(|container| container["resources"]["requests"].as_object());
@@ -70,21 +70,22 @@ pub fn shortage(pod: &Value, node: &Value, present: impl Fn() -> Vec<Object>) ->
     None
 }
 
+/// The PersistentVolumes that a pod uses.
 pub struct Volumes {
     names: BTreeSet<String>,
-    /// Those that a node affinity ties to some nodes.
+    /// The volume objects, whose node affinity may restrict the pod to certain nodes.
     tied: Vec<Object>,
 }
 
 impl Volumes {
-    /// Those behind the claims of a pod.
+    /// Looks up the volumes bound to the pod's claims.
     pub fn of(pod: &Value, context: &Context) -> Self {
         let names = claimed_volumes(pod, context);
         let tied = names.iter().filter_map(|name| context.get(&PERSISTENT_VOLUMES, &Key::cluster(name)));
         Self { tied: tied.collect(), names }
     }
 
-    /// What keeps the volumes off a node, in kube-scheduler's words: where they are, or how many it can have.
+    /// Returns kube-scheduler's message if the volumes' node affinity or the node's attachment limit rules out `node`.
     pub fn obstacle(&self, node: &Value, context: &Context) -> Option<String> {
         if self.names.is_empty() {
             return None;
@@ -103,7 +104,7 @@ impl Volumes {
     }
 }
 
-/// The names of the volumes behind the claims of a pod.
+/// Returns the names of the volumes bound to the pod's claims.
 pub fn claimed_volumes(pod: &Value, context: &Context) -> BTreeSet<String> {
     let claims = items(pod, "/spec/volumes").iter().map(|v| text(v, "/persistentVolumeClaim/claimName"));
     let volume = |claim: &str| {
@@ -113,11 +114,11 @@ pub fn claimed_volumes(pod: &Value, context: &Context) -> BTreeSet<String> {
     claims.filter(|claim| !claim.is_empty()).filter_map(volume).collect()
 }
 
-/// How many volumes of the simulated driver a node can have, when its CSINode says so.
+/// Returns the node's volume attachment limit, if its CSINode reports one.
 fn volume_limit(node: &str, context: &Context) -> Option<usize> {
     let found = context.get(&CSI_NODES, &Key::cluster(node))?;
     let drivers = items(&found, "/spec/drivers").iter();
-    // a captured node has the drivers of its cluster
+    // A captured node lists the drivers of its source cluster instead of the simulated one.
     let driver = drivers.clone().find(|driver| text(driver, "/name") == DRIVER);
     let driver =
         driver.or_else(|| drivers.clone().find(|driver| int(driver, "/allocatable/count").is_some()))?;
@@ -130,11 +131,12 @@ fn reaches(volume: &Value, node: &Value) -> bool {
     required.is_null() || accepts_node(&as_pod, node)
 }
 
+/// Returns whether the pod has required pod anti-affinity terms.
 pub fn keeps_apart(pod: &Value) -> bool {
     !items(pod, APART).is_empty()
 }
 
-/// The namespaces from whose pods a pod keeps away.
+/// Returns the namespaces that the pod's anti-affinity terms apply to.
 pub fn homes(pod: &Value) -> BTreeSet<String> {
     items(pod, APART).iter().flat_map(|term| homes_of(term, pod)).collect()
 }
@@ -145,8 +147,10 @@ fn homes_of(term: &Value, pod: &Value) -> Vec<String> {
     if listed.is_empty() { vec![namespace(pod).to_owned()] } else { listed }
 }
 
-/// Places that a pod may not share, as label and value of nodes: those of the pods that it avoids, and those of the pods
-/// that avoid its namespace (`avoiding`) and mean it.
+/// Returns the topology domains that anti-affinity rules out for `pod`, as node label keys and values.
+///
+/// This covers the pod's own terms and the terms of other pods that select it. `anti_affinity_pods` lists the pods
+/// whose terms apply to the pod's namespace.
 pub fn rivals(
     pod: &Value,
     context: &Context,
@@ -180,16 +184,17 @@ pub fn rivals(
     places
 }
 
-/// A hard topology spread constraint of a pod, and how many pods of its kind each place has.
+/// A `DoNotSchedule` topology spread constraint, with the number of matching pods in each domain.
 pub struct Spread {
     key: String,
     counts: BTreeMap<String, i64>,
-    /// 1 when the pod itself is of the kind that it counts.
+    /// 1 if the pod being scheduled matches the constraint's selector, otherwise 0.
     own: i64,
     most: i64,
 }
 
 impl Spread {
+    /// Returns the pod's `DoNotSchedule` constraints.
     pub fn all(pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Vec<Self> {
         let rules = items(pod, "/spec/topologySpreadConstraints").iter();
         let hard = rules.filter(|rule| rule["whenUnsatisfiable"] == "DoNotSchedule");
@@ -223,7 +228,8 @@ impl Spread {
         }
     }
 
-    /// Whether a pod on this node would be one too many of its kind there.
+    /// Returns whether placing the pod on `node` would exceed `maxSkew`. Also true if the node lacks the topology
+    /// label.
     pub fn is_crowded(&self, node: &Value) -> bool {
         let Some(here) = labels(node)[self.key.as_str()].as_str() else { return true };
         let least = self.counts.values().min().copied().unwrap_or_default();

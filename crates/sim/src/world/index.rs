@@ -1,4 +1,4 @@
-//! Pods by namespace, node and owner, nodes, and every kind of object by owner: what controllers look up most.
+//! Lookup tables for the controllers: nodes, pods by namespace, node and owner, and objects of any kind by owner.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,7 +8,7 @@ use super::landscape::Landscape;
 use super::read::{Key, controller_uid, is_active, is_terminal, items, name, node_of, text};
 use crate::store::{Change, ChangeKind, Object, resources, resources::Resource};
 
-/// Folded from the store's changes; as new as the last change taken.
+/// An index of the store, current as of the last change applied to it.
 #[derive(Default)]
 pub struct Index {
     pub landscape: Landscape,
@@ -17,17 +17,17 @@ pub struct Index {
     by_owner: HashMap<String, BTreeSet<(&'static str, Key)>>,
     loads: HashMap<String, usize>,
     by_load: BTreeSet<(usize, String)>,
-    /// How many active pods each controller has on each node, by its uid.
+    /// The number of active pods per node, by controller UID.
     company: HashMap<String, HashMap<String, usize>>,
-    /// Volumes by the node that they are attached to.
+    /// The attached volumes of each node.
     attached: HashMap<String, BTreeSet<String>>,
-    /// The last numbers of the addresses that the pods of a node have in its network.
+    /// The last octets of the pod IPs in use on each node.
     addresses: HashMap<String, BTreeSet<u8>>,
 }
 
 impl Index {
-    /// Takes a change in. What is replaced or gone is taken out as the index has it, so that a change may be older
-    /// than what was read already.
+    /// Applies a change from the store. A replaced or deleted pod is removed as it was indexed, so `change` may be
+    /// older than the indexed state.
     pub fn fold(&mut self, change: &Change) {
         self.forget(change.resource, change.previous.as_ref().unwrap_or(&change.object));
         if change.kind != ChangeKind::Deleted {
@@ -35,6 +35,7 @@ impl Index {
         }
     }
 
+    /// Adds an object to the index.
     pub fn take(&mut self, resource: &'static Resource, object: &Object) {
         for owner in owners(object) {
             self.by_owner.entry(owner).or_default().insert((resource.plural, Key::of(object)));
@@ -117,26 +118,27 @@ impl Index {
         self.by_load.insert((*load, node.to_owned()));
     }
 
-    /// Every node that is or was there with the number of pods that take room on it, the emptiest first.
+    /// Iterates over all current and former nodes with their number of non-terminal pods, emptiest first.
     pub fn nodes_by_load(&self) -> impl Iterator<Item = (usize, &str)> {
         self.by_load.iter().map(|(load, node)| (*load, node.as_str()))
     }
 
-    /// How many pods take room on a node.
+    /// Returns the number of non-terminal pods on `node`.
     pub fn load(&self, node: &str) -> usize {
         self.loads.get(node).copied().unwrap_or_default()
     }
 
-    /// How many active pods a controller has on each node that has any.
+    /// Returns the number of active pods per node for the controller with the given UID. Nodes with none are omitted.
     pub fn company(&self, controller: &str) -> Option<&HashMap<String, usize>> {
         self.company.get(controller)
     }
 
+    /// Returns the names of the volumes attached to `node`.
     pub fn attached_to(&self, node: &str) -> Option<&BTreeSet<String>> {
         self.attached.get(node)
     }
 
-    /// The last number of an address in a node's network that none of its pods has.
+    /// Returns the lowest unused last octet in the node's pod network, or `None` if the network is full.
     pub fn free_address(&self, node: &str) -> Option<u8> {
         let used = self.addresses.get(node);
         (2..=254).find(|last| used.is_none_or(|used| !used.contains(last)))
@@ -146,6 +148,7 @@ impl Index {
         self.pods.get(key)
     }
 
+    /// Iterates over the pods in `namespace`, sorted by name.
     pub fn pods_in(&self, namespace: &str) -> impl Iterator<Item = &Object> {
         let wanted = namespace.to_owned();
         self.pods
@@ -154,15 +157,17 @@ impl Index {
             .map(|(_, pod)| pod)
     }
 
+    /// Iterates over the pods bound to `node`.
     pub fn pods_on(&self, node: &str) -> impl Iterator<Item = &Object> {
         self.by_node.get(node).into_iter().flatten().filter_map(|key| self.pods.get(key))
     }
 
+    /// Iterates over the pods owned by the object with UID `owner`.
     pub fn pods_of(&self, owner: &str) -> impl Iterator<Item = &Object> {
         self.owned_by(owner).filter(|(plural, _)| *plural == "pods").filter_map(|(_, key)| self.pods.get(key))
     }
 
-    /// Every object that names an owner: plural of its kind, and key.
+    /// Iterates over the objects owned by the object with UID `owner`, as plural resource name and key.
     pub fn owned_by(&self, owner: &str) -> impl Iterator<Item = &(&'static str, Key)> {
         self.by_owner.get(owner).into_iter().flatten()
     }
@@ -172,18 +177,19 @@ fn owners(object: &Value) -> impl Iterator<Item = String> {
     items(object, "/metadata/ownerReferences").iter().map(|owner| text(owner, "/uid").to_owned())
 }
 
-/// The last number of the address that a pod has in its node's network.
+/// Returns the last octet of the pod's IP, or `None` if it has no IP or uses the host network.
 fn address(pod: &Value) -> Option<u8> {
     let own = text(pod, "/status/podIP").rsplit('.').next().filter(|_| pod["spec"]["hostNetwork"] != true);
     own?.parse().ok()
 }
 
-/// The node and the volume of an attachment.
+/// Returns the node name and volume name of a VolumeAttachment.
 fn attachment(object: &Value) -> (String, String) {
     let part = |pointer| text(object, pointer).to_owned();
     (part("/spec/nodeName"), part("/spec/source/persistentVolumeName"))
 }
 
+/// Returns 1 if the pod counts toward its node's pod capacity, otherwise 0.
 fn takes_room(pod: &Value) -> isize {
     isize::from(!is_terminal(pod))
 }

@@ -1,7 +1,7 @@
-//! Jobs: pods until enough of them have succeeded, or too many have failed.
+//! Simulated Job controller. Creates pods until enough have succeeded or too many have failed.
 //!
-//! A finalizer keeps each pod until it is counted, so that one that is deleted in the midst of its work counts as failed
-//! (`isPodFailed`): with a `backoffLimit` of 0 an eviction ends the Job.
+//! A finalizer keeps each pod until it has been counted, so a pod deleted while running counts as failed (upstream's
+//! `isPodFailed`). With a `backoffLimit` of 0, a single eviction therefore fails the Job.
 
 use serde_json::{Value, json};
 
@@ -16,12 +16,13 @@ use crate::store::resources::{JOBS, PODS};
 use crate::store::{Object, meta};
 
 const COMPONENT: &str = "job-controller";
-/// Holds a pod until the controller has counted it.
+/// The finalizer that keeps a pod until the controller has counted it.
 const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
-/// The controller. A key names a Job.
+/// The Job controller. Its work queue keys identify Jobs.
 pub struct Jobs;
 
+/// The pod counts reported in a Job's status.
 struct Progress {
     active: i64,
     ready: i64,
@@ -58,7 +59,7 @@ impl Controller for Jobs {
     }
 }
 
-/// Makes the pods that are missing and writes how far the Job is.
+/// Creates missing pods, or deletes the active ones once the backoff limit is exceeded, and updates the Job's status.
 fn advance(context: &mut Context, key: &Key, job: &Object, pods: &[Object], ended: &[Object]) {
     let progress = progress(job, pods, ended);
     let completions = int(job, "/spec/completions").unwrap_or(1);
@@ -78,15 +79,16 @@ fn advance(context: &mut Context, key: &Key, job: &Object, pods: &[Object], ende
     write_status(context, key, job, &progress, completions, is_failed);
 }
 
-/// Whether a pod has ended, or will before its work is done, and is not counted yet. Where only failed pods are replaced,
-/// a deleted one is waited for.
+/// Returns whether `pod` has finished or is being deleted, and has not been counted yet. If the Job replaces only
+/// failed pods, a deleted pod counts only once it has terminated.
 fn is_to_be_counted(job: &Value, pod: &Value) -> bool {
     let waits = job["spec"]["podReplacementPolicy"] == "Failed" || !job["spec"]["podFailurePolicy"].is_null();
     let has_ended = is_terminal(pod) || (is_deleting(pod) && !waits);
     finalizers(pod).contains(&TRACKING) && has_ended
 }
 
-/// Whether the Job's policy leaves a failure out that a disruption has caused.
+/// Returns whether an `Ignore` rule in the Job's `podFailurePolicy` matches a condition of the pod, such as
+/// `DisruptionTarget`.
 fn is_forgiven(job: &Value, pod: &Value) -> bool {
     let rules = job["spec"]["podFailurePolicy"]["rules"].as_array().map(Vec::as_slice).unwrap_or_default();
     rules.iter().filter(|rule| rule["action"] == "Ignore").any(|rule| {
@@ -109,7 +111,7 @@ fn progress(job: &Value, pods: &[Object], ended: &[Object]) -> Progress {
     }
 }
 
-/// Lets pods go that are counted.
+/// Removes the tracking finalizer from `pods`.
 fn release(context: &Context, pods: &[Object]) {
     for pod in pods {
         let rest: Vec<String> =

@@ -1,4 +1,4 @@
-//! Kubelets: one per machine. They start, ready, crash, restart and stop pods, and report their node.
+//! Simulated kubelets, one per machine. They drive the pod lifecycle and report node status.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,19 +16,21 @@ use crate::store::resources::{NODES, PODS};
 use crate::store::{ChangeKind, Object};
 
 const COMPONENT: &str = "kubelet";
-/// How long a crashing container runs.
+/// How long a crash-looping container runs before it exits.
 const CRASH_AFTER: Duration = Duration::from_secs(2);
-/// The longest wait between two starts of a crashing container.
+/// The maximum back-off between restarts of a crash-looping container.
 const LONGEST_BACK_OFF: Duration = Duration::from_mins(5);
 
-/// All kubelets. A key without a namespace names a node, one with a namespace a pod.
+/// The kubelets of all machines. A work queue key identifies a pod if it has a namespace, and a node otherwise.
 #[derive(Default)]
 pub struct Kubelets {
+    /// When each starting kubelet comes up, by node name.
     starting: HashMap<String, Instant>,
+    /// Runtime state by pod UID.
     pods: HashMap<String, Local>,
 }
 
-/// What a kubelet knows of a pod and no object says.
+/// Per-pod state that the kubelet keeps in memory and that no API object records.
 #[derive(Default)]
 struct Local {
     start_at: Option<Instant>,
@@ -36,7 +38,7 @@ struct Local {
     end_at: Option<Instant>,
     crash_at: Option<Instant>,
     stop_at: Option<Instant>,
-    /// The containers are gone (a reboot) and are to be started again.
+    /// Whether a reboot killed the containers and they have yet to be restarted.
     is_interrupted: bool,
 }
 
@@ -87,7 +89,7 @@ impl Controller for Kubelets {
     }
 }
 
-/// Whether a pod runs well and goes on doing so: most are, and need no look.
+/// Returns whether the pod is Ready and expected to keep running. Most pods are, and need no sync.
 fn is_at_rest(pod: &Value) -> bool {
     let runs_on = pods::span(pod, "runs").is_none() && !pods::crashes(pod);
     runs_on && phase(pod) == "Running" && is_ready(pod) && !is_deleting(pod)
@@ -115,7 +117,8 @@ impl Kubelets {
         }
     }
 
-    /// After a boot no container runs: what was there is to be started again, what was ending has ended.
+    /// Handles the loss of all containers after a boot. Running pods restart, or fail if their restart policy is
+    /// `Never`, and terminating pods stop immediately.
     fn find_containers_gone(&mut self, node: &str, context: &mut Context) {
         let now = context.stamp("");
         let pods: Vec<Object> =
@@ -160,7 +163,8 @@ impl Kubelets {
     }
 }
 
-/// Whether the moment has come; otherwise the pod is looked at then.
+/// Returns whether the timer in `slot` has expired, and clears it if so. Otherwise requeues the pod for when it
+/// expires. An unset timer starts with the duration `after`.
 fn is_due(context: &mut Context, key: &Key, slot: &mut Option<Instant>, after: Duration) -> bool {
     let at = *slot.get_or_insert_with(|| context.moment(after));
     if at > Instant::now() {
@@ -171,7 +175,7 @@ fn is_due(context: &mut Context, key: &Key, slot: &mut Option<Instant>, after: D
     true
 }
 
-/// How long a stage of a pod takes: as the pod says, else as usual.
+/// Returns the duration of a lifecycle stage, based on the pod's annotation or else `default`.
 fn takes(context: &Context, pod: &Value, stage: &str, usual: Duration) -> Duration {
     context.varied(pod, stage, pods::span(pod, stage).unwrap_or(usual))
 }
@@ -192,7 +196,8 @@ fn start(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
     }
 }
 
-/// The containers of a pod run; while time stands still they are Ready too, unless they crash.
+/// Marks the pod's containers as running. While the cluster is settling they also become Ready, unless the pod
+/// crash-loops.
 pub fn run(context: &Context, pod: &mut Value) {
     let (host, address) = addresses(context, pod);
     let now = stamp(context, pod);
@@ -202,14 +207,14 @@ pub fn run(context: &Context, pod: &mut Value) {
     }
 }
 
-/// Gives a pod the addresses that it has on its node, whatever it had.
+/// Replaces the pod's host IP and pod IP with addresses from its node.
 pub fn address(context: &Context, pod: &mut Value) {
     pod["status"]["podIP"] = Value::Null;
     let (host, address) = addresses(context, pod);
     pods::address(pod, &host, &address);
 }
 
-/// The node's address, and the pod's.
+/// Returns the host IP and the pod IP for `pod`.
 fn addresses(context: &Context, pod: &Value) -> (String, String) {
     let node = node_of(pod);
     let host = context.machines.get(node).map_or("", |machine| machine.address()).to_owned();
@@ -218,7 +223,7 @@ fn addresses(context: &Context, pod: &Value) -> (String, String) {
     (host, address)
 }
 
-/// While time stands still a pod started when it was made.
+/// Returns the timestamp for a status change. While the cluster is settling, this is the pod's creation time.
 fn stamp(context: &Context, pod: &Value) -> String {
     if context.is_settling() {
         text(pod, "/metadata/creationTimestamp").to_owned()
@@ -227,7 +232,7 @@ fn stamp(context: &Context, pod: &Value) -> String {
     }
 }
 
-/// An address of the node's pod network that no pod of the node has; a pod keeps the one it has.
+/// Returns the pod's current IP, or else an unused one from the node's pod network.
 fn free_address(context: &Context, node: &str, pod: &Value) -> String {
     let own = text(pod, "/status/podIP");
     if !own.is_empty() {
@@ -245,7 +250,7 @@ fn make_ready(context: &mut Context, key: &Key, pod: &Object, local: &mut Local)
     }
 }
 
-/// Ends a pod whose work is done.
+/// Marks the pod as Succeeded once the duration in its `runs` annotation has elapsed.
 fn end(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
     let Some(length) = pods::span(pod, "runs") else { return };
     if is_due(context, key, &mut local.end_at, length) {
@@ -254,7 +259,7 @@ fn end(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
     }
 }
 
-/// A crashing pod: two seconds up, then down until the back-off is over.
+/// Advances a crash loop, in which the container runs for `CRASH_AFTER` and then waits out its back-off.
 fn crash(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
     let count = pods::restarts(pod);
     let back_off = back_off(count);
@@ -287,13 +292,13 @@ fn crash(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
     }
 }
 
-/// 10 s, doubled with each restart, five minutes at most.
+/// Returns the restart back-off, which starts at 10s and doubles with each restart up to `MAX_BACK_OFF`.
 fn back_off(restarts: i64) -> Duration {
     let doublings = u32::try_from(restarts.clamp(0, 5)).unwrap_or_default();
     (Duration::from_secs(10) * 2_u32.pow(doublings)).min(LONGEST_BACK_OFF)
 }
 
-/// Ends a pod that is being deleted, after its containers have stopped or the grace period is over, whichever is first.
+/// Removes a terminating pod once its containers have stopped or its grace period has expired, whichever comes first.
 fn stop(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
     let grace = int(pod, "/metadata/deletionGracePeriodSeconds").unwrap_or_default();
     let grace = Duration::from_secs(u64::try_from(grace).unwrap_or_default());

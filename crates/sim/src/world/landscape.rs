@@ -1,4 +1,5 @@
-//! Which node a pod goes to: kube-scheduler's filters and its liking for empty nodes, over nodes that are kept in mind.
+//! Node selection for the simulated scheduler. Applies kube-scheduler's filters to cached nodes and prefers the least
+//! loaded.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;
@@ -13,22 +14,24 @@ use super::select::{accepts_node, labels, named_nodes, repelling_taint, soft_tai
 use crate::scenario::ZONE;
 use crate::store::Object;
 
-/// So many nodes that would do are compared, no more (`numFeasibleNodesToFind` has the same least number).
+/// The number of feasible nodes after which the search stops. Matches the minimum of upstream's
+/// `numFeasibleNodesToFind`.
 const ENOUGH: usize = 100;
 
-/// Why nodes do not take a pod, each with the number of nodes.
+/// The reasons why a pod is unschedulable, each with the number of nodes it applies to.
 pub type Reasons = BTreeMap<String, usize>;
 
-/// Nodes, and the bound pods that keep others away.
+/// The scheduler's cache of nodes and of bound pods with anti-affinity.
 #[derive(Default)]
 pub struct Landscape {
     nodes: BTreeMap<String, Object>,
+    /// The number of nodes in each zone.
     zones: HashMap<String, usize>,
-    /// Bound pods that keep others away, by the namespaces of those.
+    /// Bound pods with required anti-affinity, by the namespaces that their terms apply to.
     avoiding: HashMap<String, BTreeSet<Key>>,
 }
 
-/// What a pod asks of its node, read once for all nodes.
+/// A pod's scheduling constraints, computed once and checked against each node.
 struct Needs<'a> {
     pod: &'a Value,
     tolerates_cordon: bool,
@@ -42,6 +45,7 @@ impl Landscape {
         &self.nodes
     }
 
+    /// Adds a node to the cache.
     pub fn take_node(&mut self, node: &Object) {
         if let Some(zone) = zone(node) {
             *self.zones.entry(zone.to_owned()).or_default() += 1;
@@ -49,7 +53,7 @@ impl Landscape {
         self.nodes.insert(name(node).to_owned(), node.clone());
     }
 
-    /// Takes a node out that is gone or written anew.
+    /// Removes a node that was deleted or is about to be reinserted.
     pub fn forget_node(&mut self, node: &str) {
         let Some(zone) = self.nodes.remove(node).and_then(|node| zone(&node).map(str::to_owned)) else {
             return;
@@ -62,6 +66,7 @@ impl Landscape {
         }
     }
 
+    /// Records a bound pod if it has required anti-affinity.
     pub fn remember(&mut self, pod: &Object) {
         if keeps_apart(pod) {
             for home in homes(pod) {
@@ -70,6 +75,7 @@ impl Landscape {
         }
     }
 
+    /// Removes a pod recorded by `insert_pod`.
     pub fn forget(&mut self, pod: &Object) {
         if keeps_apart(pod) {
             for home in homes(pod) {
@@ -80,12 +86,14 @@ impl Landscape {
         }
     }
 
-    /// The node with the fewest soft taints that the pod does not tolerate (the scheduler weighs them most), of these the one
-    /// with the fewest pods of the same owner, then the one in the zone with the fewest, then the one with the
-    /// fewest pods; or why there is none.
+    /// Selects a node for `pod`, or returns the reasons why none is feasible.
+    ///
+    /// Nodes are ranked first by untolerated `PreferNoSchedule` taints, which kube-scheduler weighs most heavily. Ties
+    /// go to the node with the fewest pods of the same owner, then to the zone with the fewest, then to the node with
+    /// the fewest pods overall.
     pub fn choose(&self, pod: &Value, context: &Context) -> Result<String, Reasons> {
         let needs = Needs::of(pod, context, self);
-        // a pod of a DaemonSet names its node: the others need no look, unless to say why there is no place
+        // A DaemonSet pod names its node. The other nodes are checked only to explain why the pod is unschedulable.
         if let Some(names) = named_nodes(&pod["spec"]) {
             let named = names.iter().map(|name| (context.index.load(name), *name));
             if let Ok(node) = self.best(&needs, named, context) {
@@ -121,7 +129,7 @@ impl Landscape {
                 best = Some((company, name));
             }
             found += 1;
-            // the emptiest node without a sibling, in the emptiest zone: none can be better
+            // Candidates come emptiest first, so no later node can beat one with no siblings in the emptiest zone.
             if company == (0, 0, least_in_a_zone.unwrap_or_default()) || found == ENOUGH {
                 break;
             }
@@ -156,7 +164,8 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// What keeps the pod off a node with so many pods, in the order and words of kube-scheduler's filters.
+    /// Returns why the pod cannot run on `node`, which already has `count` pods. The order of the filters and their
+    /// messages match kube-scheduler.
     fn obstacle(&self, node: &Object, count: usize, context: &Context) -> Option<String> {
         let spec = &self.pod["spec"];
         if node["spec"]["unschedulable"] == true && !self.tolerates_cordon {

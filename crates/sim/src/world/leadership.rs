@@ -1,5 +1,5 @@
-//! Leader leases of the controller manager and the scheduler: renewed by one control plane, taken over by another when
-//! the leader's machine is lost.
+//! Simulated leader election for kube-controller-manager and kube-scheduler. One control-plane node renews each Lease,
+//! and another acquires it if the leader's machine goes down.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::store::{Object, clock};
 
 const HOME: &str = "kube-system";
 const LEASE_NAMES: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
-/// How often a leader renews (`leader-elect-retry-period`).
+/// How often a leader renews its Lease (`leader-elect-retry-period`).
 const RENEW: Duration = Duration::from_secs(2);
 
-/// The electors. A key names a lease.
+/// Runs leader election for both components. Its work queue keys identify Leases.
 #[derive(Default)]
 pub struct Leadership {
     renewed: HashMap<String, Instant>,
@@ -38,7 +38,7 @@ impl Controller for Leadership {
 
     fn observe(&mut self, _change: &Change, _desk: &mut Context) {}
 
-    /// While nobody could renew, nobody could take over either: the holder has its whole time again.
+    /// Gives each holder a full lease duration again, since no candidate could renew or acquire during the outage.
     fn resume(&mut self, context: &mut Context) {
         self.renewed.clear();
         self.begin(context);
@@ -69,12 +69,12 @@ impl Controller for Leadership {
     }
 }
 
-/// A leader runs where a kubelet runs its static pod.
+/// Returns whether the machine is up and its kubelet is running the static pods.
 fn is_working(context: &Context, machine: &Machine) -> bool {
     is_serving(machine) && context.kubelets.contains(machine.name())
 }
 
-/// A control plane that works; not the same one for every lease.
+/// Picks a running control-plane node to acquire `lease`, spreading the Leases across nodes.
 fn successor(context: &Context, lease: &str) -> Option<String> {
     let able: Vec<&str> =
         context.api_servers().filter(|m| is_working(context, m)).map(Machine::name).collect();

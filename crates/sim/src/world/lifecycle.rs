@@ -1,5 +1,7 @@
-//! The node lifecycle controller: a node whose kubelet is silent becomes Unknown after the grace period, taints follow
-//! conditions and cordons, pods that do not tolerate them are deleted; pods of nodes that are gone are removed.
+//! Simulated node lifecycle controller.
+//!
+//! Marks a node Unknown when its heartbeats stop for the grace period, keeps taints in sync with conditions and
+//! cordons, and deletes pods that do not tolerate those taints or whose node no longer exists.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,16 +18,19 @@ use crate::store::resources::{LEASES, NODES, PODS};
 use crate::store::{ChangeKind, Object, clock};
 
 const COMPONENT: &str = "node-controller";
-/// How long pods of a node that is gone are left alone (`quarantineTime` of the pod garbage collector).
+/// How long pods outlive their deleted node (the pod garbage collector's `quarantineTime`).
 const QUARANTINE: Duration = Duration::from_secs(40);
-/// What becomes Unknown with a silent kubelet.
+/// The node conditions that become Unknown when the kubelet stops reporting.
 const REPORTED: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
-/// The controller. A key without a namespace names a node, one with a namespace a pod.
+/// The node lifecycle controller. A work queue key identifies a pod if it has a namespace, and a node otherwise.
 #[derive(Default)]
 pub struct Lifecycle {
+    /// When each node's Lease was last renewed.
     heard: HashMap<String, Instant>,
+    /// When the toleration of each pod on a tainted node expires, by pod UID.
     evict_at: HashMap<String, Instant>,
+    /// When the quarantine of each pod on a deleted node ends, by pod UID.
     orphaned: HashMap<String, Instant>,
 }
 
@@ -64,7 +69,7 @@ impl Controller for Lifecycle {
         }
     }
 
-    /// After an absence every kubelet gets the whole grace period again.
+    /// Restarts the grace period of every node after a control-plane outage.
     fn resume(&mut self, context: &mut Context) {
         let now = Instant::now();
         for (node, heard) in &mut self.heard {
@@ -75,7 +80,8 @@ impl Controller for Lifecycle {
 }
 
 impl Lifecycle {
-    /// Whether a pod may stay where it is, and was never asked to go: most are, and need no look.
+    /// Returns whether the pod's node has no `NoExecute` taint and no deletion is scheduled for the pod. Most pods
+    /// qualify, and need no sync.
     fn is_at_rest(&self, pod: &Object, context: &Context) -> bool {
         let node = context.index.landscape.nodes().get(node_of(pod));
         let is_calm =
@@ -105,7 +111,8 @@ impl Lifecycle {
         }
     }
 
-    /// Whether the kubelet has been silent for the grace period; if not, the node is looked at when it may be.
+    /// Returns whether the node has had no heartbeat for the grace period. If not, requeues it for when the period
+    /// ends.
     fn is_silent(&mut self, key: &Key, context: &mut Context) -> bool {
         if context.is_settling() {
             return !context.kubelets.contains(&key.name);
@@ -129,7 +136,7 @@ impl Lifecycle {
             return;
         };
         self.orphaned.remove(uid(pod));
-        // the collector of pods: the machine is off by somebody's word, so nobody is waited for
+        // Like the pod garbage collector, do not wait for the kubelet of a node that was declared out of service.
         if is_out_of_service(&node) && !is_active(pod) {
             context.delete_now(key, uid(pod));
             return;
@@ -157,7 +164,7 @@ fn mark_pods(context: &mut Context, node: &str) {
     }
 }
 
-/// Conditions become Unknown, pods are no longer Ready.
+/// Sets the node's conditions to Unknown and marks its pods as not Ready.
 fn lose(context: &mut Context, key: &Key, node: &Object) {
     let now = context.stamp(&key.name);
     context.modify(&NODES, key, |node| {
@@ -186,7 +193,8 @@ fn lose(context: &mut Context, key: &Key, node: &Object) {
     }
 }
 
-/// The taints that a node is to have: foreign ones as they are, its own by cordon and condition.
+/// Returns the taints that `node` should have. Those managed by this controller follow the cordon and the Ready
+/// condition, and all others are kept.
 fn taints(context: &Context, node: &Value) -> Vec<Value> {
     let present = items(node, "/spec/taints");
     let ready = condition(node, "Ready").map_or("Unknown", |ready| text(ready, "/status"));
@@ -228,7 +236,8 @@ fn set_taints(node: &mut Value, taints: Vec<Value>) {
     }
 }
 
-/// How long a pod bears the NoExecute taints of its node: none when for ever, zero when it does not tolerate one.
+/// Returns how long `pod` tolerates the `NoExecute` taints of `node`: `None` if indefinitely, and zero if any of them
+/// is not tolerated.
 fn patience(pod: &Value, node: &Value) -> Option<Duration> {
     let tolerations = items(pod, "/spec/tolerations");
     let mut least = None::<Duration>;

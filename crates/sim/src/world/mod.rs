@@ -1,10 +1,11 @@
-//! The clocked part of the simulated cluster: controllers, kubelets, scheduler, and the scenario's own script.
+//! The time-driven part of the simulated cluster: controllers, kubelets, the scheduler and the scenario's script.
 //!
-//! One task runs all of them. It takes every change of the store into an index, hands it to each controller, which
-//! marks what it wants to look at (now or at a moment), and then lets the controllers look, one object at a time. So a
-//! controller's own writes are always in the index before anything else is decided, nothing polls, and a test with
-//! tokio's paused clock is repeatable. While the control plane is away (no quorum, no API server) nothing is looked at;
-//! what was marked is looked at afterwards.
+//! A single task runs all of them. It applies each store change to an index and passes it to every controller, which
+//! enqueues the objects to sync, either immediately or at a later time. The controllers then sync one object at a time.
+//! As a result, a controller's writes are indexed before the next decision, nothing polls, and tests that use tokio's
+//! paused clock are deterministic.
+//!
+//! While the control plane is down (no quorum or no API server), queued work waits until it recovers.
 
 pub mod attachments;
 mod autoscaler;
@@ -59,26 +60,27 @@ use super::pace::Pace;
 use super::scenario::{Action, Scenario};
 use super::store::{Change, ChangeKind, Store, Subscription};
 
-/// Part of the world that reacts to changes and to the clock.
+/// A simulated component that reacts to store changes and timers.
 pub trait Controller: Send {
     fn name(&self) -> &'static str;
-    /// Marks what a change makes worth a look.
+    /// Enqueues the objects that `change` affects.
     fn observe(&mut self, change: &Change, context: &mut Context);
-    /// Looks at what was marked and acts.
+    /// Reconciles the object identified by `key`.
     fn sync(&mut self, key: &Key, context: &mut Context);
-    /// Whether a look at this object would only count what others do: while time stands still it comes when they have done it.
+    /// Returns whether syncing `key` would only aggregate the work of other controllers. While the cluster is settling,
+    /// such syncs run after that work.
     fn only_counts(&self, _key: &Key, _desk: &Context) -> bool {
         false
     }
-    /// Marks everything that does not follow from the objects of the store: called once, before anything else.
+    /// Enqueues initial work that no object in the store would trigger. Called once, before any other hook.
     fn begin(&mut self, _desk: &mut Context) {}
-    /// A machine went down or up. Called also while the control plane is away.
+    /// Called when a machine powers on or off, even while the control plane is down.
     fn power(&mut self, _machine: &Machine, _desk: &mut Context) {}
-    /// The control plane is back, or a fault has ended.
+    /// Called when the control plane recovers or an injected fault ends.
     fn resume(&mut self, _desk: &mut Context) {}
 }
 
-/// A running world. Dropping the handle does not end it; its cancellation token does.
+/// A handle to the running simulation. Dropping it does not stop the simulation; use the cancellation token for that.
 #[derive(Clone)]
 pub struct World {
     actions: mpsc::Sender<Action>,
@@ -86,19 +88,19 @@ pub struct World {
 }
 
 impl World {
-    /// Lets something happen now, as an event of the scenario would.
+    /// Applies `action` now, as if it were a scenario event.
     pub async fn act(&self, action: Action) {
         let _ = self.actions.send(action).await;
     }
 
-    /// Whether a fault keeps every API server from answering.
+    /// Returns a receiver that is `true` while an injected fault takes down every API server.
     pub fn api_down(&self) -> watch::Receiver<bool> {
         self.api_down.clone()
     }
 }
 
-/// Starts the controllers over the objects of `store` on the current tokio runtime. Faults of the API that the
-/// scenario's events ask for go into `faults`.
+/// Spawns the controllers for `store` on the current tokio runtime. API faults injected by the scenario's events are
+/// added to `faults`.
 pub fn start(
     store: Store,
     machines: &[Machine],
@@ -120,7 +122,7 @@ pub fn start(
     let outside =
         Outside { power: power_changes(machines), quorum, actions: inbox, api_down: api_down_sender };
     tokio::spawn(async move {
-        // a large cluster is served while its controllers read it
+        // Initialize inside the task so that a large cluster can be served while the controllers read it.
         let engine = Engine::new(context, script);
         cancel.run_until_cancelled(engine.run(outside)).await;
     });
@@ -129,7 +131,7 @@ pub fn start(
 
 type PowerChanges = Pin<Box<dyn Stream<Item = String> + Send>>;
 
-/// What reaches the world from outside the store.
+/// The channels that connect the engine to everything other than the store.
 struct Outside {
     power: PowerChanges,
     quorum: Pin<Box<dyn Stream<Item = bool> + Send>>,
@@ -145,6 +147,7 @@ fn power_changes(machines: &[Machine]) -> PowerChanges {
     Box::pin(stream::select_all(all).chain(stream::pending()))
 }
 
+/// The event loop that drives the controllers.
 struct Engine {
     context: Context,
     controllers: Vec<Box<dyn Controller>>,
@@ -179,7 +182,7 @@ impl Engine {
         engine
     }
 
-    /// Every controller looks at everything once, as after a restart.
+    /// Starts the controllers and replays every object to them, as after a restart.
     fn begin(&mut self) {
         for (place, controller) in self.controllers.iter_mut().enumerate() {
             self.context.current = place;
@@ -188,6 +191,7 @@ impl Engine {
         self.read_again();
     }
 
+    /// Rebuilds the index, resubscribes to the store and replays every object as added.
     fn read_again(&mut self) {
         let revision = self.context.store.revision();
         self.context.read_all();
@@ -207,7 +211,7 @@ impl Engine {
         }
     }
 
-    /// Takes every change in that there is.
+    /// Applies all pending store changes.
     fn catch_up(&mut self) {
         loop {
             match self.changes.as_mut().map(Subscription::try_next) {
@@ -223,7 +227,7 @@ impl Engine {
         self.announce(change);
     }
 
-    /// Lets one controller look at one object.
+    /// Runs one controller's sync for one object.
     fn look(&mut self, (place, key): Item) {
         self.context.current = place;
         self.controllers[place].sync(&key, &mut self.context);
@@ -233,7 +237,8 @@ impl Engine {
         loop {
             self.catch_up();
             self.script.run_due(&mut self.context);
-            // after the script: what it has just ended would otherwise be noticed only at the next change from outside
+            // Check after running the script. Otherwise an outage that it just ended would go unnoticed until the next
+            // external change.
             self.look_at_control_plane();
             self.start_kubelets_anew();
             self.context.work.wake(Instant::now());
@@ -241,7 +246,7 @@ impl Engine {
                 && let Some(item) = self.context.work.pop()
             {
                 self.look(item);
-                // lets other tasks of the runtime in between two looks
+                // Yield to other tasks between syncs.
                 tokio::task::consume_budget().await;
                 continue;
             }
@@ -252,7 +257,7 @@ impl Engine {
         }
     }
 
-    /// Sleeps until something reaches the world.
+    /// Waits for a store change, an external input or the next timer.
     async fn wait(&mut self, outside: &mut Outside) {
         let work_due = self.context.work.next_due().filter(|_| self.was_up);
         let due = [work_due, self.script.next_due()].into_iter().flatten().min();
@@ -270,7 +275,7 @@ impl Engine {
         }
     }
 
-    /// Kubelets that are to start again while their machine runs on.
+    /// Restarts the kubelets that are due for a restart without a reboot.
     fn start_kubelets_anew(&mut self) {
         for node in std::mem::take(&mut self.context.starting_anew) {
             self.power_changed(&node);
@@ -285,6 +290,7 @@ impl Engine {
         }
     }
 
+    /// Updates `was_up`, and resumes the controllers if the control plane has recovered or a fault has ended.
     fn look_at_control_plane(&mut self) {
         let is_up = self.context.is_control_plane_up();
         let returned = is_up && !self.was_up;

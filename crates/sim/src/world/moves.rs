@@ -1,4 +1,4 @@
-//! Operators that move a pod because a request to evict it asked for that (see `api::webhook`).
+//! Simulated operators that migrate or restart a pod in response to an eviction request (see `api::webhook`).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use crate::api::webhook::Way;
 use crate::store::resources::PODS;
 use crate::store::{ChangeKind, Object};
 
-/// Annotation of a pod that takes over from another: the name of that one.
+/// The annotation on a replacement pod that names the pod it replaces.
 const SUCCESSOR_OF: &str = "sim.pitstop.dev/successor-of";
-/// How long a move takes when nothing is said.
+/// How long a move takes if the pod does not specify a duration.
 const USUAL: Duration = Duration::from_secs(10);
-/// How often an operator looks whether a pod may be restarted now.
+/// How often an operator checks whether it can restart a pod.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The operators. A key names a pod that is to move.
+/// The controller for these operators. Its work queue keys identify pods to move.
 #[derive(Default)]
 pub struct Moves {
-    /// When the move of a pod is over, by its uid.
+    /// When each move completes, by pod UID.
     due: HashMap<String, Instant>,
 }
 
@@ -60,7 +60,7 @@ impl Controller for Moves {
 }
 
 impl Moves {
-    /// Whether the time of the move is over; it begins with the first look.
+    /// Returns whether the move's duration has elapsed, and requeues the pod if not. The first call starts the timer.
     fn is_over(&mut self, key: &Key, pod: &Object, context: &mut Context) -> bool {
         let takes = pods::span(pod, "takes").unwrap_or(USUAL);
         let due = *self.due.entry(uid(pod).to_owned()).or_insert_with(|| context.moment(takes));
@@ -70,7 +70,7 @@ impl Moves {
         due <= Instant::now()
     }
 
-    /// A successor on another node takes over, then the pod ends by itself.
+    /// Creates a replacement on another node, and completes and deletes `pod` once the replacement has taken over.
     fn migrate(&mut self, key: &Key, pod: &Object, context: &mut Context) {
         let successor = context
             .index
@@ -95,7 +95,7 @@ impl Moves {
         }
     }
 
-    /// The pod is deleted when every other one of its owner is ready.
+    /// Deletes `pod` once all other pods of its owner are Ready.
     fn restart(&mut self, key: &Key, pod: &Object, context: &mut Context) {
         if !self.is_over(key, pod, context) {
             return;
@@ -109,7 +109,8 @@ impl Moves {
     }
 }
 
-/// The same pod anew, kept away from the node of the old one as KubeVirt does it: by anti-affinity to its labels.
+/// Builds a replacement for `pod`. Like KubeVirt, it uses anti-affinity to the old pod's labels to avoid that pod's
+/// node.
 fn successor_of(pod: &Value) -> Value {
     let base = name(pod).rsplit_once('-').map_or(name(pod), |(base, _)| base);
     let mut metadata = json!({

@@ -1,4 +1,4 @@
-//! What a kubelet says about its node: registration, heartbeats, reboots, cordons.
+//! Node status reporting by the simulated kubelets: registration, heartbeats, reboots and cordons.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::store::resources::{CSI_NODES, LEASES, NODES, PODS};
 use crate::store::{ChangeKind, Object, clock};
 
 const COMPONENT: &str = "kubelet";
-/// How often a kubelet reports a status that has not changed (`nodeStatusReportFrequency`).
+/// How often a kubelet reports an unchanged status (`nodeStatusReportFrequency`).
 const REPORT: Duration = Duration::from_mins(5);
-/// From the first start of a kubelet that joins until its node has a network.
+/// The time from a joining kubelet's first start until its node's network is ready.
 const JOINS: Duration = Duration::from_secs(8);
 
-/// Renews the lease of a node; reports its status when that is due. Nothing when the Node object is gone: a kubelet
-/// registers only when it starts.
+/// Renews the node's Lease and reports its status if that is due. Does nothing if the Node was deleted, because a
+/// kubelet registers only at startup.
 pub fn beat(context: &mut Context, name: &str) {
     let Some(node) = context.get(&NODES, &Key::cluster(name)) else { return };
     let ahead =
@@ -38,7 +38,7 @@ pub fn beat(context: &mut Context, name: &str) {
     }
 }
 
-/// Posts healthy conditions.
+/// Posts healthy conditions for `node`.
 fn report(context: &mut Context, node: &Object) {
     let now = context.stamp("");
     let was_ready = is_ready(node);
@@ -53,7 +53,7 @@ fn report(context: &mut Context, node: &Object) {
     }
 }
 
-/// A kubelet that cannot reach its container runtime: the node is not ready, nor are its pods.
+/// Simulates a kubelet that cannot reach its container runtime. The node and its pods become not Ready.
 pub fn falter(context: &mut Context, name: &str) {
     let Some(node) = context.get(&NODES, &Key::cluster(name)) else { return };
     context.kubelets.remove(name);
@@ -73,8 +73,10 @@ pub fn falter(context: &mut Context, name: &str) {
     }
 }
 
-/// A kubelet has started after a boot or anew: it registers the node if need be, reports its boot and its software, and
-/// says so. Returns how long it is until it can report more: a node that has just joined has no network yet.
+/// Handles a kubelet start. Registers the node if necessary, reports its boot ID and software versions, and records the
+/// startup Events.
+///
+/// For a node that has just joined, returns how long it takes until its network is up and it can report Ready.
 pub fn start(context: &mut Context, name: &str) -> Option<Duration> {
     let machine = context.machines.get(name).cloned()?;
     let boot_id = machine.boot_id();
@@ -115,13 +117,13 @@ pub fn start(context: &mut Context, name: &str) -> Option<Duration> {
     None
 }
 
-/// Whether the machine was not there from the start: nothing is set up on its disk when it registers.
+/// Returns whether the machine is a spare or a replacement, and so has nothing set up on its disk when it registers.
 fn is_fresh(context: &Context, name: &str) -> bool {
     let is_another = context.machines.get(name).is_some_and(|machine| machine.power().borrow().computer > 1);
     is_another || context.specs.get(name).is_some_and(NodeSpec::is_spare)
 }
 
-/// The Ready condition of a node that has just joined.
+/// Builds the Ready condition of a newly joined node whose network is not ready.
 fn no_network(now: &str) -> Value {
     json!({
         "type": "Ready", "status": "False", "reason": "KubeletNotReady", "lastHeartbeatTime": now,
@@ -130,7 +132,7 @@ fn no_network(now: &str) -> Value {
     })
 }
 
-/// Versions as the node has them now; static pods of another version are made anew.
+/// Reports the node's kubelet, kernel and OS versions. A kubelet upgrade also recreates the static pods.
 fn report_software(context: &mut Context, node: &Object) {
     let name = text(node, "/metadata/name");
     let Some(spec) = context.specs.get(name) else { return };
@@ -143,7 +145,7 @@ fn report_software(context: &mut Context, node: &Object) {
     if facts.iter().all(is_known) {
         return;
     }
-    // where kubeadm says the version of the control plane, the manifests stay as they are
+    // If kubeadm sets the control-plane version, a kubelet upgrade leaves the manifests unchanged.
     let is_upgraded = !is_known(&facts[0]) && spec.control_plane_version.is_none();
     context.modify(&NODES, &Key::of(node), |node| {
         for (field, value) in facts {
@@ -169,12 +171,12 @@ fn register(context: &mut Context, name: &str) -> Option<Object> {
     Some(node)
 }
 
-/// The place of a node among all, which gives its pod network.
+/// Returns the node's index in the cluster, which determines its pod network.
 pub fn place(context: &Context, name: &str) -> usize {
     context.places.get(name).copied().unwrap_or_default()
 }
 
-/// Says that a node was cordoned or uncordoned.
+/// Records an Event if `change` cordoned or uncordoned a node.
 pub fn tell_of_cordon(context: &mut Context, change: &super::Change) {
     let cordoned = |node: &Value| node["spec"]["unschedulable"] == true;
     let Some(previous) = &change.previous else { return };
@@ -187,7 +189,7 @@ pub fn tell_of_cordon(context: &mut Context, change: &super::Change) {
     context.tell(&change.object, reason, &message, COMPONENT);
 }
 
-/// How many pods fit on a node.
+/// Returns the node's allocatable pod count, or 110 if it reports none.
 pub fn capacity(node: &Value) -> usize {
     let pods = &node["status"]["allocatable"]["pods"];
     let count = pods.as_str().and_then(|text| text.parse().ok()).or_else(|| int(pods, ""));

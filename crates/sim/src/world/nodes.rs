@@ -1,4 +1,4 @@
-//! Nodes as their kubelets register them, and their heartbeats.
+//! Builders for the Node, CSINode and Lease objects that a kubelet registers.
 
 use serde_json::{Value, json};
 
@@ -7,10 +7,12 @@ use crate::machine::Machine;
 use crate::scenario::{ClusterSpec, NodeSpec};
 use crate::store::{Change, ChangeKind};
 
+/// The namespace of the node heartbeat Leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
+/// The label and taint key of control-plane nodes.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// A Node object, Ready, as the kubelet of `machine` registers it. `place` numbers the nodes and gives the pod network.
+/// Builds the Ready Node that the kubelet of `machine` registers. `index` determines its pod network.
 pub fn object(spec: &NodeSpec, machine: &Machine, cluster: &ClusterSpec, place: usize, now: &str) -> Value {
     let mut labels = json!({
         "beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
@@ -107,7 +109,7 @@ fn images(spec: &NodeSpec, cluster: &ClusterSpec) -> Vec<Value> {
     names.into_iter().map(|(name, size)| json!({ "names": [name], "sizeBytes": size })).collect()
 }
 
-/// What the storage drivers of a node offer, as its kubelet says it: how many volumes can be attached, when that is known.
+/// Builds the CSINode for `node`. `volumes` is the attachment limit, if there is one.
 pub fn csi_node(node: &Value, volumes: Option<u32>) -> Value {
     let name = &node["metadata"]["name"];
     let mut driver = json!({ "name": DRIVER, "nodeID": name, "topologyKeys": null });
@@ -123,7 +125,7 @@ pub fn csi_node(node: &Value, volumes: Option<u32>) -> Value {
     })
 }
 
-/// Whether a change of a node may change which pods it takes.
+/// Returns whether a change to a node can affect which pods may run on it.
 pub fn is_news_for_pods(change: &Change) -> bool {
     fn fate(node: &Value) -> (&Value, &Value) {
         (&node["spec"], &node["metadata"]["labels"])
@@ -132,17 +134,17 @@ pub fn is_news_for_pods(change: &Change) -> bool {
         || change.previous.as_ref().is_none_or(|previous| fate(previous) != fate(&change.object))
 }
 
-/// The network of a node's pods, a /24.
+/// Returns the /24 pod CIDR of the node at `index`.
 pub fn pod_network(place: usize) -> String {
     format!("{}.0/24", pod_prefix(place))
 }
 
-/// The first three numbers of the addresses of a node's pods.
+/// Returns the first three octets of the pod IPs of the node at `index`.
 pub fn pod_prefix(place: usize) -> String {
     format!("127.{}.{}", 244 + place / 256 % 8, place % 256)
 }
 
-/// The conditions that a healthy kubelet reports.
+/// Returns the conditions that a healthy kubelet reports.
 pub fn healthy_conditions(now: &str) -> Value {
     let one = |kind: &str, status: &str, reason: &str, message: &str| {
         json!({
@@ -164,6 +166,7 @@ pub fn healthy_conditions(now: &str) -> Value {
     ])
 }
 
+/// Builds the heartbeat Lease for `node`.
 pub fn lease(node: &Value, renewed: &str) -> Value {
     let name = &node["metadata"]["name"];
     json!({

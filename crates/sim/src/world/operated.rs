@@ -1,4 +1,4 @@
-//! Operators of which only the pods are known: a pod that is gone is made again under its name.
+//! A stand-in for operators that are known only by their pods. Recreates each deleted pod under the same name.
 
 use serde_json::{Value, json};
 
@@ -8,12 +8,13 @@ use super::{Change, Controller, pods};
 use crate::store::ChangeKind;
 use crate::store::resources::PODS;
 
-/// Annotation of the pods of such an operator.
+/// The annotation that marks a pod as managed by such an operator.
 pub const OPERATED: &str = "sim.pitstop.dev/operated";
 
-/// The operators. A key names a pod.
+/// The controller that recreates operator-managed pods. Its work queue keys identify pods.
 #[derive(Default)]
 pub struct Operated {
+    /// The replacements for deleted pods that have yet to be created.
     gone: std::collections::HashMap<Key, Value>,
 }
 

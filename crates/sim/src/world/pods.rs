@@ -1,4 +1,4 @@
-//! Pods: how they are made of a template, and what their status says at each stage of their life.
+//! Builds pods from templates and writes their status at each stage of the lifecycle.
 
 use std::time::Duration;
 
@@ -9,29 +9,29 @@ use super::read::{Key, annotation, items, set_condition, text};
 use crate::scenario::Span;
 use crate::store::resources::{PRIORITY_CLASSES, Resource};
 
-/// Prefix of the annotations by which a pod says how it behaves in the simulated world: `start`, `ready`, `stop`, `runs`
-/// (lengths of time), `crash` (`true`), `restarts` (a number to begin with).
+/// The prefix of the annotations that control a pod's simulated behavior: `start`, `ready`, `stop` and `runs`
+/// (durations), `crash` (`true`) and `restarts` (the initial count).
 pub const BEHAVIOUR: &str = "sim.pitstop.dev/";
 
-/// Annotation of a pod that its operator is to move: how, in a word of [`crate::api::webhook::Way`].
+/// The annotation that requests a move by the pod's operator. Its value is one of the strategies in `api::webhook`.
 pub const MOVE: &str = "sim.pitstop.dev/move";
-/// Annotation that says how long the move takes.
+/// The annotation that sets how long the move takes.
 pub const TAKES: &str = "sim.pitstop.dev/takes";
 
-/// Annotation with the lines that a pod's containers write, in turn.
+/// The annotation with the log lines that the pod's containers cycle through.
 pub const LOG: &str = "sim.pitstop.dev/log";
 
-/// How long a stage of a pod takes, when the pod says so.
+/// Returns the duration that the pod's annotations set for `stage`, if any.
 pub fn span(pod: &Value, stage: &str) -> Option<Duration> {
     Span::parse(annotation(pod, &format!("{BEHAVIOUR}{stage}"))).map(Duration::from)
 }
 
-/// Whether the pod's containers crash again and again.
+/// Returns whether the pod is annotated to crash-loop.
 pub fn crashes(pod: &Value) -> bool {
     annotation(pod, &format!("{BEHAVIOUR}crash")) == "true"
 }
 
-/// A pod as a controller makes it of its template; `name` ends in `-` when the server is to complete it.
+/// Builds a pod from the template of `owner`. A `name` that ends in `-` is used as `generateName`.
 pub fn from_template(context: &Context, resource: &Resource, owner: &Value, name: &str) -> Value {
     let template = &owner["spec"]["template"];
     let mut metadata = json!({
@@ -55,7 +55,7 @@ pub fn from_template(context: &Context, resource: &Resource, owner: &Value, name
     pod
 }
 
-/// Fills in what the server's defaults and admission plugins would.
+/// Applies the defaults that the API server and its admission plugins would set.
 pub fn complete_spec(context: &Context, spec: &mut Value) {
     for (field, value) in [
         ("restartPolicy", json!("Always")),
@@ -91,7 +91,7 @@ pub fn complete_spec(context: &Context, spec: &mut Value) {
     }
 }
 
-/// The containers run: phase Running, not Ready yet.
+/// Sets the pod's phase to Running, with its containers started but not yet Ready.
 pub fn run(pod: &mut Value, host: &str, address: &str, now: &str) {
     let restarts = restarts(pod);
     let statuses: Vec<Value> = items(pod, "/spec/containers")
@@ -116,7 +116,7 @@ pub fn run(pod: &mut Value, host: &str, address: &str, now: &str) {
     set_ready(pod, false, now);
 }
 
-/// Writes the addresses of the node and of the pod.
+/// Sets the host IP and the pod IP in the pod's status.
 pub fn address(pod: &mut Value, host: &str, address: &str) {
     let status = &mut pod["status"];
     status["hostIP"] = host.into();
@@ -125,7 +125,7 @@ pub fn address(pod: &mut Value, host: &str, address: &str) {
     status["podIPs"] = json!([{ "ip": address }]);
 }
 
-/// The containers become Ready or cease to be.
+/// Sets the readiness of the pod and its containers.
 pub fn set_ready(pod: &mut Value, is_ready: bool, now: &str) {
     for status in pod["status"]["containerStatuses"].as_array_mut().into_iter().flatten() {
         status["ready"] = is_ready.into();
@@ -145,7 +145,7 @@ pub fn set_ready(pod: &mut Value, is_ready: bool, now: &str) {
     drop_nulls(pod);
 }
 
-/// Conditions of a Ready pod have no reason and no message.
+/// Removes null fields from the conditions, since those of a Ready pod have no reason or message.
 fn drop_nulls(pod: &mut Value) {
     for condition in pod["status"]["conditions"].as_array_mut().into_iter().flatten() {
         if let Some(fields) = condition.as_object_mut() {
@@ -154,7 +154,7 @@ fn drop_nulls(pod: &mut Value) {
     }
 }
 
-/// The containers were ended from outside (a reboot): they are to be made anew, one restart more.
+/// Marks the containers as killed by a reboot and waiting to be recreated, and increments their restart count.
 pub fn interrupt(pod: &mut Value, now: &str) {
     let count = restarts(pod) + 1;
     let ended = json!({ "terminated": {
@@ -163,7 +163,7 @@ pub fn interrupt(pod: &mut Value, now: &str) {
     set_ready(pod, false, now);
 }
 
-/// A container has crashed; the kubelet waits for `back_off` before it starts it again.
+/// Puts the containers in `CrashLoopBackOff` with a restart count of `count`.
 pub fn crash(pod: &mut Value, count: i64, back_off: Duration, now: &str) {
     let (minutes, seconds) = (back_off.as_secs() / 60, back_off.as_secs() % 60);
     let length = if minutes > 0 { format!("{minutes}m{seconds}s") } else { format!("{seconds}s") };
@@ -192,7 +192,7 @@ fn wait_as(pod: &mut Value, count: i64, ended: &Value, waiting: &Value) {
     pod["status"]["containerStatuses"] = statuses.into();
 }
 
-/// The containers have ended for good: phase Succeeded or Failed.
+/// Marks the containers as terminated and sets the pod's phase to Succeeded or Failed.
 pub fn finish(pod: &mut Value, succeeded: bool, now: &str) {
     let count = restarts(pod);
     let started = text(pod, "/status/startTime").to_owned();
@@ -213,7 +213,7 @@ pub fn finish(pod: &mut Value, succeeded: bool, now: &str) {
     }
 }
 
-/// How often the containers were restarted.
+/// Returns the highest restart count among the containers, or the `restarts` annotation if they have no status yet.
 pub fn restarts(pod: &Value) -> i64 {
     items(pod, "/status/containerStatuses")
         .iter()
@@ -232,6 +232,7 @@ fn container_status(container: &Value, restarts: i64, state: &Value) -> Value {
     })
 }
 
+/// Replaces the container statuses, preserving each container's `lastState`.
 fn carry_last_state(pod: &mut Value, mut statuses: Vec<Value>) {
     for (next, before) in statuses.iter_mut().zip(items(pod, "/status/containerStatuses")) {
         next["lastState"] = before["lastState"].clone();

@@ -1,4 +1,4 @@
-//! Reading Kubernetes objects that are plain JSON: one name per question, so that controllers read like prose.
+//! Accessors and helpers for Kubernetes objects stored as plain JSON.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 pub use crate::store::meta::{finalizers, is_deleting, name, namespace, uid};
 
-/// Namespace and name of an object; the namespace is empty for cluster-scoped kinds.
+/// The namespace and name of an object. The namespace is empty for cluster-scoped resources.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
     pub namespace: String,
@@ -18,11 +18,12 @@ impl Key {
         Self { namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
+    /// Returns the key of `object`.
     pub fn of(object: &Value) -> Self {
         Self::new(namespace(object), name(object))
     }
 
-    /// The key of a cluster-scoped object.
+    /// Returns the key of a cluster-scoped object.
     pub fn cluster(name: &str) -> Self {
         Self::new("", name)
     }
@@ -38,7 +39,8 @@ impl fmt::Display for Key {
     }
 }
 
-/// The value at a JSON pointer. `Value::pointer` makes strings for each part, which a large cluster pays for.
+/// Looks up a JSON pointer. Avoids `Value::pointer` when possible, because its allocation per segment is costly on
+/// large clusters.
 fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     if pointer.contains('~') {
         return object.pointer(pointer);
@@ -50,45 +52,47 @@ fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     })
 }
 
-/// Text at a JSON pointer, empty when absent.
+/// Returns the string at a JSON pointer, or an empty string if there is none.
 pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     at(object, pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Whole number at a JSON pointer.
+/// Returns the integer at a JSON pointer.
 pub fn int(object: &Value, pointer: &str) -> Option<i64> {
     at(object, pointer).and_then(Value::as_i64)
 }
 
-/// Array at a JSON pointer, empty when absent.
+/// Returns the array at a JSON pointer, or an empty slice if there is none.
 pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     at(object, pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
+/// Returns the value of an annotation, or an empty string if it is not set.
 pub fn annotation<'a>(object: &'a Value, key: &str) -> &'a str {
     object["metadata"]["annotations"][key].as_str().unwrap_or_default()
 }
 
-/// The owner that controls the object.
+/// Returns the owner reference of the object's controller.
 pub fn controller_of(object: &Value) -> Option<&Value> {
     items(object, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == Value::Bool(true))
 }
 
-/// The uid of the owner that controls the object, empty when there is none.
+/// Returns the UID of the object's controller, or an empty string if it has none.
 pub fn controller_uid(object: &Value) -> &str {
     controller_of(object).map_or("", |owner| text(owner, "/uid"))
 }
 
-/// A condition of the status by its type.
+/// Returns the status condition of type `kind`.
 pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     items(object, "/status/conditions").iter().find(|condition| condition["type"] == kind)
 }
 
+/// Returns whether the condition of type `kind` has the status `True`.
 pub fn has_condition(object: &Value, kind: &str) -> bool {
     condition(object, kind).is_some_and(|condition| condition["status"] == "True")
 }
 
-/// Whether a pod or node is Ready.
+/// Returns whether a pod or node is Ready.
 pub fn is_ready(object: &Value) -> bool {
     has_condition(object, "Ready")
 }
@@ -97,36 +101,37 @@ pub fn phase(pod: &Value) -> &str {
     text(pod, "/status/phase")
 }
 
-/// Whether a pod has ended: Succeeded or Failed.
+/// Returns whether the pod's phase is Succeeded or Failed.
 pub fn is_terminal(pod: &Value) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-/// Neither ended nor being deleted.
+/// Returns whether the pod is neither terminal nor being deleted.
 pub fn is_active(pod: &Value) -> bool {
     !is_terminal(pod) && !is_deleting(pod)
 }
 
-/// Node that a pod is bound to, empty when to none.
+/// Returns the name of the pod's node, or an empty string if it is unscheduled.
 pub fn node_of(pod: &Value) -> &str {
     text(pod, "/spec/nodeName")
 }
 
+/// Returns whether the pod is the mirror of a static pod.
 pub fn is_mirror(pod: &Value) -> bool {
     !annotation(pod, "kubernetes.io/config.mirror").is_empty()
 }
 
-/// `spec.replicas`, 1 when absent.
+/// Returns `spec.replicas`, which defaults to 1.
 pub fn replicas(object: &Value) -> i64 {
     int(object, "/spec/replicas").unwrap_or(1)
 }
 
-/// `metadata.generation`, 0 when absent.
+/// Returns `metadata.generation`, or 0 if it is not set.
 pub fn generation(object: &Value) -> i64 {
     int(object, "/metadata/generation").unwrap_or_default()
 }
 
-/// Sets a condition of the status as `meta.SetStatusCondition` does: the time of transition moves with the status only.
+/// Sets a status condition like `meta.SetStatusCondition`, updating `lastTransitionTime` only if the status changes.
 pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
     let kind = condition["type"].clone();
     let status = &mut object["status"];
@@ -152,7 +157,8 @@ pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
     }
 }
 
-/// A number or percentage of `total`, rounded up or down as `intstr.GetScaledValueFromIntOrPercent` does.
+/// Resolves an integer or a percentage of `total`, like `intstr.GetScaledValueFromIntOrPercent`. Fails if `amount` is
+/// neither.
 pub fn scaled(amount: &Value, total: i64, up: bool) -> Result<i64, String> {
     if let Some(count) = amount.as_i64() {
         return Ok(count);
@@ -164,12 +170,12 @@ pub fn scaled(amount: &Value, total: i64, up: bool) -> Result<i64, String> {
     Ok(if up { (product + 99).div_euclid(100) } else { product.div_euclid(100) })
 }
 
-/// A number that depends on the text only, for choices that look random and repeat.
+/// Returns the 32-bit FNV-1a hash of `text`, for choices that should appear random but be reproducible.
 pub fn fingerprint(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// Letters that depend on the text only, as in the hashes that controllers add to names.
+/// Returns a hash of `text` with `count` characters, in the style of the suffixes that controllers add to names.
 pub fn letters(text: &str, count: usize) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut number = (u64::from(fingerprint(text)) << 32) | u64::from(fingerprint(&format!("{text}.")));

@@ -1,5 +1,5 @@
-//! Operators that hold a budget over a pod until it may go, as Longhorn does: the budget is taken away while the pod's node
-//! is cordoned, and made again when pods may run there.
+//! Simulated operators that, like Longhorn, protect a pod with a PDB until it is safe to evict. They delete the PDB
+//! while the pod's node is cordoned and recreate it once the node is schedulable.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,13 @@ use crate::scenario::Release;
 use crate::store::ChangeKind;
 use crate::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS, VOLUME_ATTACHMENTS};
 
-/// Annotation of a budget that its operator releases: when, in a word of [`Release`].
+/// The annotation on a PDB that its operator deletes on cordon. Its value names the `Release` condition.
 pub const RELEASE: &str = "sim.pitstop.dev/release";
 
-/// The operators. A key names a budget.
+/// The controller for these operators. Its work queue keys identify PDBs.
 #[derive(Default)]
 pub struct Releases {
-    /// Every such budget as it was made, whether it is there now or not.
+    /// The manifest of each managed PDB, kept even while the PDB is deleted.
     budgets: BTreeMap<Key, Value>,
 }
 

@@ -1,4 +1,5 @@
-//! ReplicaSets: as many pods as wanted; who goes first on the way down (`controller_utils.go` `ActivePodsWithRanks`).
+//! Simulated ReplicaSet controller. Scale-down follows the order of `ActivePodsWithRanks` in upstream's
+//! `controller_utils.go`.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,7 @@ use crate::store::resources::{PODS, REPLICA_SETS};
 
 const COMPONENT: &str = "replicaset-controller";
 
-/// The controller. A key names a ReplicaSet.
+/// The ReplicaSet controller. Its work queue keys identify ReplicaSets.
 pub struct ReplicaSets;
 
 impl Controller for ReplicaSets {
@@ -43,13 +44,14 @@ impl Controller for ReplicaSets {
     }
 }
 
-/// Whether nothing was written that a controller acts on: its own word on the status needs no second look.
+/// Returns whether `change` left the generation and deletion state untouched. A controller need not sync again after
+/// its own status update.
 pub fn is_status_only(change: &Change) -> bool {
     let told = |object: &Object| (generation(object), is_deleting(object));
     change.previous.as_ref().is_some_and(|previous| told(previous) == told(&change.object))
 }
 
-/// Marks the object itself, or the owner of that kind of a changed pod.
+/// Enqueues the changed object if it is a `resource`, or its controller if it is a pod controlled by a `resource`.
 pub fn mark_owner(
     change: &Change,
     context: &mut Context,
@@ -62,12 +64,14 @@ pub fn mark_owner(
     }
 }
 
+/// Enqueues the controller of `object` if it is of the given `kind`.
 pub fn mark_owner_of(object: &Value, context: &mut Context, kind: &str) {
     if let Some(owner) = controller_of(object).filter(|owner| text(owner, "/kind") == kind) {
         context.mark(Key::new(text(object, "/metadata/namespace"), text(owner, "/name")));
     }
 }
 
+/// Creates or deletes pods to match `spec.replicas`.
 fn adjust(context: &mut Context, set: &Object, pods: &[Object]) {
     let wanted = usize::try_from(replicas(set)).unwrap_or_default();
     if pods.len() < wanted {
@@ -85,7 +89,7 @@ fn adjust(context: &mut Context, set: &Object, pods: &[Object]) {
     }
 }
 
-/// Sorts pods so that those to be deleted first come first.
+/// Sorts pods into the order in which a scale-down deletes them.
 pub fn sort_victims(pods: &mut [Object]) {
     let mut together: HashMap<String, usize> = HashMap::new();
     for pod in pods.iter() {
@@ -133,7 +137,7 @@ fn write_status(context: &mut Context, key: &Key, set: &Object) {
     });
 }
 
-/// Pods that have been Ready for `minReadySeconds`; the owner is looked at again when the next one has.
+/// Counts the pods that have been Ready for `minReadySeconds`, and requeues the owner for when the next one qualifies.
 pub fn available(context: &mut Context, key: &Key, owner: &Value, pods: &[Object]) -> usize {
     let least = owner["spec"]["minReadySeconds"].as_u64().unwrap_or_default();
     let ready = pods.iter().filter(|pod| is_ready(pod));
@@ -150,7 +154,7 @@ pub fn available(context: &mut Context, key: &Key, owner: &Value, pods: &[Object
     ages.iter().filter(|age| **age >= least).count()
 }
 
-/// Whether an owner of that uid controls the object.
+/// Returns whether `owner` is the controller of `object`.
 pub fn is_owned_by(object: &Value, owner: &Value) -> bool {
     controller_uid(object) == uid(owner)
 }

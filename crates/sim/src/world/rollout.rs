@@ -1,28 +1,28 @@
-//! The arithmetic of a Deployment's rolling update (`pkg/controller/deployment/rolling.go`), apart from any store.
+//! Replica arithmetic for a Deployment's rolling update, following upstream's `pkg/controller/deployment/rolling.go`.
 
 use serde_json::Value;
 
 use super::read::scaled;
 
-/// How a Deployment is replaced: by how many pods over and under the wanted number.
+/// How far a rolling update may go above or below the desired replica count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// `maxSurge`, resolved: rounded up.
+    /// `maxSurge` as a pod count, rounded up.
     pub surge: i64,
-    /// `maxUnavailable`, resolved: rounded down; 1 when both would be 0.
+    /// `maxUnavailable` as a pod count, rounded down. Set to 1 if both limits would be 0.
     pub unavailable: i64,
 }
 
-/// A ReplicaSet as the arithmetic sees it.
+/// The replica counts of a ReplicaSet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Set {
-    /// `spec.replicas`.
+    /// The value of `spec.replicas`.
     pub wanted: i64,
-    /// `status.availableReplicas`.
+    /// The value of `status.availableReplicas`.
     pub available: i64,
 }
 
-/// Resolves `maxSurge` and `maxUnavailable`, 25 % each when absent (`ResolveFenceposts`).
+/// Resolves `maxSurge` and `maxUnavailable` like upstream's `ResolveFenceposts`. Both default to 25%.
 pub fn room(strategy: &Value, replicas: i64) -> Room {
     let share = Value::from("25%");
     let rolling = &strategy["rollingUpdate"];
@@ -33,7 +33,7 @@ pub fn room(strategy: &Value, replicas: i64) -> Room {
     Room { surge, unavailable: if is_stuck { 1 } else { unavailable.min(replicas.max(1)) } }
 }
 
-/// To how many the new ReplicaSet may go.
+/// Returns the size to scale the new ReplicaSet to. `total` is the sum of the desired replicas of all ReplicaSets.
 pub fn grow(replicas: i64, room: Room, new: &Set, total: i64) -> i64 {
     if new.wanted >= replicas {
         return replicas;
@@ -45,8 +45,8 @@ pub fn grow(replicas: i64, room: Room, new: &Set, total: i64) -> i64 {
     new.wanted + (most - total).min(replicas - new.wanted)
 }
 
-/// To how many each old ReplicaSet is to go: unavailable pods first, then as many available ones as the budget of the
-/// strategy leaves.
+/// Returns the size to scale each old ReplicaSet to. Removes unavailable pods first, then as many available pods as
+/// `maxUnavailable` allows.
 pub fn shrink(replicas: i64, room: Room, new: &Set, old: &[Set]) -> Vec<i64> {
     let mut wanted: Vec<i64> = old.iter().map(|set| set.wanted).collect();
     let total: i64 = new.wanted + wanted.iter().sum::<i64>();

@@ -1,4 +1,5 @@
-//! How many pods the controllers of some pods want: the lookup order of the disruption controller.
+//! Finds the desired replica count of the controllers that own a set of pods, in the same order as the disruption
+//! controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +10,11 @@ use super::read::{Key, controller_of, name, namespace, replicas, text, uid};
 use crate::store::Object;
 use crate::store::resources::{DEPLOYMENTS, REPLICA_SETS, Resource};
 
+/// Looks up the owners of pods.
 pub trait Scales {
-    /// The kind behind an `apiVersion` and `kind`.
+    /// Returns the resource registered for `api_version` and `kind`.
     fn kind(&self, api_version: &str, kind: &str) -> Option<&'static Resource>;
+    /// Returns the owner object stored under `key`.
     fn owner(&self, resource: &'static Resource, key: &Key) -> Option<Object>;
 }
 
@@ -25,7 +28,8 @@ impl Scales for Context {
     }
 }
 
-/// The sum of `spec.replicas` over the distinct controllers of the pods, and the names of pods without one.
+/// Returns the sum of `spec.replicas` over the pods' distinct controllers, and the names of the pods that have no
+/// controller. Fails if a controller is missing or has no scale subresource.
 pub fn expected_scale(scales: &impl Scales, pods: &[Object]) -> Result<(i64, Vec<String>), String> {
     let mut unmanaged = Vec::new();
     let mut wanted: BTreeMap<String, i64> = BTreeMap::new();
@@ -45,7 +49,8 @@ pub fn expected_scale(scales: &impl Scales, pods: &[Object]) -> Result<(i64, Vec
     Ok((wanted.values().sum(), unmanaged))
 }
 
-/// The controller that decides, and how many it wants: a Deployment for its ReplicaSets, else the owner itself.
+/// Returns the UID and replica count of `owner`, or of its Deployment if it is a managed ReplicaSet. Returns `None` if
+/// the owner no longer exists.
 fn scale_of(scales: &impl Scales, owner: &Value, namespace: &str) -> Result<Option<(String, i64)>, String> {
     let (version, kind) = (text(owner, "/apiVersion"), text(owner, "/kind"));
     let Some(resource) = scales.kind(version, kind) else {

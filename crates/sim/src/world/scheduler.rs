@@ -1,4 +1,4 @@
-//! The scheduler: binds pods to nodes that accept them, and says why none does, in kube-scheduler's words.
+//! Simulated scheduler. Binds pods to feasible nodes and reports failures with kube-scheduler's messages.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,10 @@ use crate::store::{ChangeKind, Object};
 
 const COMPONENT: &str = "default-scheduler";
 
-/// The scheduler. A key names a pod.
+/// The scheduler. Its work queue keys identify pods.
 #[derive(Default)]
 pub struct Scheduler {
+    /// Pods to retry when a node, pod or volume change may have made them schedulable.
     waiting: BTreeSet<Key>,
 }
 
@@ -81,14 +82,14 @@ fn is_unbound(pod: &Value) -> bool {
     node_of(pod).is_empty() && !is_deleting(pod) && !is_terminal(pod)
 }
 
-/// `0/6 nodes are available: 3 node(s) were unschedulable, ...`.
+/// Formats a scheduling failure, such as `0/6 nodes are available: 3 node(s) were unschedulable, ...`.
 fn explain(total: usize, reasons: &Reasons) -> String {
     if total == 0 {
         return "no nodes available to schedule pods".to_owned();
     }
     let mut all: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     all.sort();
-    // nodes of which a pod could be preempted to no avail, as against those where preemption cannot change anything
+    // Count the nodes where preemption could help but finds no victims. On all others it cannot help.
     let full: usize = [
         "Too many pods",
         "Insufficient cpu",
@@ -123,7 +124,7 @@ fn bind(context: &mut Context, key: &Key, pod: &Object, node: &str) {
     context.tell(pod, "Scheduled", &format!("Successfully assigned {key} to {node}"), COMPONENT);
 }
 
-/// What a binding changes in a pod.
+/// Applies a binding to `pod` by setting its node name and its `PodScheduled` condition.
 pub fn assign(pod: &mut Value, node: &str, now: &str) {
     pod["spec"]["nodeName"] = node.into();
     set_condition(pod, json!({ "type": "PodScheduled", "status": "True" }), now);

@@ -1,4 +1,4 @@
-//! The scenario's own hand: what happens at a moment, and what somebody lets happen now.
+//! Runs a scenario's timed events and the actions injected at runtime.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,39 +15,43 @@ use crate::scenario::{Action, Event, NodeSpec, Scenario, Span};
 use crate::store::clock;
 use crate::store::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, PODS, STATEFUL_SETS};
 
+/// An entry in the script's schedule.
 #[derive(Clone, Debug)]
 enum Deed {
     Act(Action),
     ApiUp,
-    /// The disruption controller works again.
+    /// Ends a stall of the disruption controller.
     Unstall,
-    /// A node's kubelet is no longer ready.
+    /// Makes a node's kubelet report NotReady.
     Falter {
         node: String,
         every: Span,
         left: Option<u32>,
     },
-    /// It starts again, and its containers with it.
+    /// Restarts a node's kubelet and its containers.
     Recover(String),
 }
 
-/// What is yet to happen, by the moment.
+/// The pending tasks of a scenario, ordered by due time.
 pub struct Script {
     events: Vec<Event>,
     deeds: BTreeMap<(Instant, usize), Deed>,
+    /// Orders the tasks that are due at the same instant.
     count: usize,
 }
 
 impl Script {
-    /// The events of a scenario; their clock starts with the first look.
+    /// Creates a script from the scenario's events. Their times are relative to the first call of `run_due`.
     pub fn new(scenario: &Scenario) -> Self {
         Self { events: scenario.events.clone(), deeds: BTreeMap::new(), count: 0 }
     }
 
+    /// Returns when the next task is due.
     pub fn next_due(&self) -> Option<Instant> {
         self.deeds.first_key_value().map(|((at, _), _)| *at)
     }
 
+    /// Schedules any new events, then runs every task that is due.
     pub fn run_due(&mut self, context: &mut Context) {
         for event in std::mem::take(&mut self.events) {
             self.later(context, event.at.0, Deed::Act(event.action));
@@ -80,7 +84,7 @@ impl Script {
         self.deeds.insert((context.moment(after), self.count), deed);
     }
 
-    /// One loss of readiness, its end, and the next loss.
+    /// Makes a node NotReady, then schedules its recovery and its next failure.
     fn falter(&mut self, node: String, every: Span, left: Option<u32>, context: &mut Context) {
         if left == Some(0) || !context.machines.get(&node).is_some_and(is_serving) {
             return;
@@ -91,6 +95,7 @@ impl Script {
         self.later(context, every.0, Deed::Falter { node, every, left });
     }
 
+    /// Applies `action` now, and schedules its end if it has a duration.
     pub fn act(&mut self, action: &Action, context: &mut Context) {
         match action {
             Action::ApiDown { length } => {
@@ -152,7 +157,7 @@ impl Script {
     }
 }
 
-/// What somebody does through the API.
+/// Applies an action that modifies API objects or a node's software.
 fn change_objects(action: &Action, context: &mut Context) {
     match action {
         Action::Cordon { node } => {
@@ -203,7 +208,7 @@ fn change_objects(action: &Action, context: &mut Context) {
     }
 }
 
-/// New static pods; kube-proxy follows when every control plane has them, as kubeadm's last node does it.
+/// Upgrades a node's static pods. As with kubeadm, kube-proxy is upgraded along with the last control-plane node.
 fn upgrade_control_plane(node: &str, version: &str, context: &mut Context) {
     if let Some(spec) = context.specs.get_mut(node) {
         spec.control_plane_version = Some(version.to_owned());
@@ -218,7 +223,8 @@ fn upgrade_control_plane(node: &str, version: &str, context: &mut Context) {
     }
 }
 
-/// Another version, kernel or system from the kubelet's next start on, or at once.
+/// Changes a node's kubelet version, kernel or OS. Takes effect at the next kubelet start, or immediately if `restart`
+/// is set.
 fn change_software(action: &Action, context: &mut Context) {
     let Action::Software { node, version, kernel, os, restart } = action else { return };
     if let Some(spec) = context.specs.get_mut(node) {

@@ -1,15 +1,15 @@
-//! Label selectors, node selectors, taints: what fits what.
+//! Matching of label selectors, node selectors, node affinity and taints.
 
 use serde_json::Value;
 
 use super::read::{items, text};
 
-/// The terms of a pod's required node affinity.
+/// The JSON pointer to the required node affinity terms in a pod spec.
 const NODE_TERMS: &str =
     "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
-/// Whether a `LabelSelector` matches the labels of an object. An absent selector matches nothing, `{}` everything; an
-/// unknown operator makes the selector invalid, which matches nothing.
+/// Returns whether a `LabelSelector` matches `labels`. A missing selector matches nothing and `{}` matches everything.
+/// A selector with an unknown operator is invalid and matches nothing.
 pub fn matches(selector: &Value, labels: &Value) -> bool {
     let Some(selector) = selector.as_object() else { return false };
     let by_label = selector
@@ -23,12 +23,13 @@ pub fn matches(selector: &Value, labels: &Value) -> bool {
             .is_none_or(|all| all.iter().all(|expression| expression_holds(expression, labels)))
 }
 
-/// Labels of an object, null when it has none.
+/// Returns the object's labels, or null if it has none.
 pub fn labels(object: &Value) -> &Value {
     &object["metadata"]["labels"]
 }
 
-/// Whether the labels contain every pair of a plain selector such as `nodeSelector` or a Service's selector.
+/// Returns whether `labels` contains every pair in an equality selector, such as a `nodeSelector` or a Service's
+/// selector.
 pub fn contains(labels: &Value, wanted: &Value) -> bool {
     wanted.as_object().is_none_or(|wanted| wanted.iter().all(|(key, value)| labels.get(key) == Some(value)))
 }
@@ -53,7 +54,7 @@ fn compare(value: Option<&Value>, expression: &Value) -> Option<(i64, i64)> {
     Some((have, limit))
 }
 
-/// Whether a pod's `nodeSelector` and required node affinity accept a node.
+/// Returns whether `node` satisfies the pod's `nodeSelector` and required node affinity.
 pub fn accepts_node(pod_spec: &Value, node: &Value) -> bool {
     if !contains(labels(node), &pod_spec["nodeSelector"]) {
         return false;
@@ -69,7 +70,7 @@ fn term_accepts(term: &Value, node: &Value) -> bool {
         && fields.iter().all(|field| field_holds(field, node))
 }
 
-/// `metadata.name` is the only field that nodes are selected by.
+/// Evaluates a `matchFields` requirement. Nodes can be selected only by `metadata.name`.
 fn field_holds(field: &Value, node: &Value) -> bool {
     let is_listed = items(field, "/values").contains(&node["metadata"]["name"]);
     text(field, "/key") == "metadata.name"
@@ -80,7 +81,7 @@ fn field_holds(field: &Value, node: &Value) -> bool {
         }
 }
 
-/// The only nodes that a pod's affinity accepts, when it names them.
+/// Returns the node names that the pod's affinity restricts it to, or `None` unless every term lists names.
 pub fn named_nodes(pod_spec: &Value) -> Option<Vec<&str>> {
     let terms = items(pod_spec, NODE_TERMS);
     let named = |term| items(term, "/matchFields").iter().find(|field| text(field, "/operator") == "In");
@@ -91,11 +92,12 @@ pub fn named_nodes(pod_spec: &Value) -> Option<Vec<&str>> {
     (!terms.is_empty()).then_some(names)
 }
 
+/// Returns whether any of `tolerations` tolerates `taint`.
 pub fn tolerates(tolerations: &[Value], taint: &Value) -> bool {
     tolerations.iter().any(|toleration| toleration_covers(toleration, taint))
 }
 
-/// Whether a toleration tolerates a taint (an empty effect or key covers every one).
+/// Returns whether `toleration` tolerates `taint`. An empty effect or key matches any.
 pub fn toleration_covers(toleration: &Value, taint: &Value) -> bool {
     let covers = |field: &str| {
         let wanted = toleration[field].as_str().unwrap_or_default();
@@ -107,7 +109,7 @@ pub fn toleration_covers(toleration: &Value, taint: &Value) -> bool {
     covers("effect") && covers("key") && (exists || value)
 }
 
-/// The first taint of a node that keeps the pod away: effect NoSchedule or NoExecute and not tolerated.
+/// Returns the node's first `NoSchedule` or `NoExecute` taint that the pod does not tolerate.
 pub fn repelling_taint<'a>(pod_spec: &Value, node: &'a Value) -> Option<&'a Value> {
     items(node, "/spec/taints")
         .iter()
@@ -115,7 +117,7 @@ pub fn repelling_taint<'a>(pod_spec: &Value, node: &'a Value) -> Option<&'a Valu
         .find(|taint| !tolerates(items(pod_spec, "/tolerations"), taint))
 }
 
-/// How many taints of a node only make others preferable: effect PreferNoSchedule and not tolerated.
+/// Counts the node's `PreferNoSchedule` taints that the pod does not tolerate.
 pub fn soft_taints(pod_spec: &Value, node: &Value) -> usize {
     items(node, "/spec/taints")
         .iter()

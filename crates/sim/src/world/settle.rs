@@ -1,7 +1,7 @@
-//! Brings a populated store to rest, with time standing still: what a scenario describes becomes a cluster that has been
-//! up for long, some machines of which have been off for long.
+//! Runs the controllers to a steady state with the clock stopped. This turns a scenario into a cluster that appears to
+//! have been running, or partly powered off, for a long time.
 //!
-//! A new pod is bound and runs before it is stored: one write each, where a living cluster makes four.
+//! Each new pod is bound and started before it is stored, which takes one write instead of the four in a live cluster.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +17,17 @@ use crate::scenario::Scenario;
 use crate::store::Store;
 use crate::store::resources::PODS;
 
-/// How many pods are made between two words about it.
+/// The number of pods created between progress reports.
 const TOLD_EVERY: usize = 500;
 
-/// Runs the controllers until nothing more happens. `tell` hears now and then how many pods have been made.
+/// Runs the controllers until no work remains. Periodically calls `on_progress` with the number of pods created.
 pub fn settle(store: &Store, machines: &[Machine], scenario: &Scenario, tell: &dyn Fn(usize)) {
     let is_off: BTreeSet<&str> =
         machines.iter().filter(|machine| !machine.is_on()).map(Machine::name).collect();
     let lasting = scenario.node_specs().into_iter().filter(|spec| !spec.is_spare());
     let all: BTreeSet<String> = lasting.map(|spec| spec.name).collect();
     let on: BTreeSet<String> = all.iter().filter(|name| !is_off.contains(name.as_str())).cloned().collect();
-    // what a lost machine left behind stands in a captured cluster already
+    // A captured cluster already contains the pods left on its lost machines.
     let mut stages = if scenario.captured.is_some() { vec![on.clone()] } else { vec![all] };
     if on != stages[0] {
         stages.push(on);
@@ -39,11 +39,11 @@ pub fn settle(store: &Store, machines: &[Machine], scenario: &Scenario, tell: &d
     }
 }
 
-/// Pods that one owner wants, made one by one.
+/// A batch of identical pods for one owner, created one at a time.
 pub struct Newborn {
     pod: Value,
     count: usize,
-    /// The status of a sister that runs: theirs, but for the addresses.
+    /// The status of a running pod from this batch. The others reuse it with their own addresses.
     status: Option<Value>,
 }
 
@@ -52,8 +52,8 @@ impl Newborn {
         Self { pod, count, status: None }
     }
 
-    /// The next of them, as it has been for long: on its node, running. One for which there is no room, or whose containers
-    /// crash, is left to the controllers.
+    /// Returns the next pod, already bound and running. Pods that are unschedulable or crash-loop are left for the
+    /// controllers to handle.
     fn next(&mut self, context: &mut Context) -> Value {
         self.count -= 1;
         let mut pod = if self.count == 0 { self.pod.take() } else { self.pod.clone() };

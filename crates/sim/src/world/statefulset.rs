@@ -1,4 +1,5 @@
-//! StatefulSets: pods with fixed names, one after the other; a name is used again only when its old pod is gone.
+//! Simulated StatefulSet controller. Creates pods in ordinal order and reuses a name only after its previous pod is
+//! gone.
 
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use crate::store::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
 const COMPONENT: &str = "statefulset-controller";
 const REVISION: &str = "controller-revision-hash";
 
-/// The controller. A key names a StatefulSet.
+/// The StatefulSet controller. Its work queue keys identify StatefulSets.
 pub struct StatefulSets;
 
 impl Controller for StatefulSets {
@@ -36,7 +37,7 @@ impl Controller for StatefulSets {
     }
 }
 
-/// The name of the template's revision.
+/// Returns the revision name of the current pod template.
 pub fn revision(set: &Value) -> String {
     format!("{}-{}", name(set), letters(&set["spec"]["template"].to_string(), 10))
 }
@@ -45,7 +46,8 @@ fn ordinal(set: &Value, pod: &Value) -> Option<i64> {
     name(pod).strip_prefix(name(set))?.strip_prefix('-')?.parse().ok()
 }
 
-/// One step towards what is wanted: in order and one at a time, unless the set is Parallel.
+/// Takes the next step toward the desired pods. Acts on one pod at a time, in order, unless the pod management policy
+/// is `Parallel`.
 fn step(context: &mut Context, set: &Object, pods: &[Object]) {
     let first = int(set, "/spec/ordinals/start").unwrap_or_default();
     let last = first + replicas(set);
@@ -87,7 +89,7 @@ fn step(context: &mut Context, set: &Object, pods: &[Object]) {
     }
 }
 
-/// Replaces one pod of an old revision, from the highest number down to the partition.
+/// Deletes the next outdated pod, working from the highest ordinal down to the partition.
 fn update(context: &mut Context, set: &Object, pods: &[Object], first: i64, last: i64) {
     if text(set, "/spec/updateStrategy/type") == "OnDelete" {
         return;
@@ -126,7 +128,7 @@ fn create(context: &mut Context, set: &Object, number: i64) {
     }
 }
 
-/// The claim of a pod: made once, found again by each later pod of the name.
+/// Adds the volume for a claim template to `pod`. The claim is created once and reused by later pods of the same name.
 fn claim(context: &Context, set: &Object, pod: &mut Value, template: &Value, pod_name: &str) {
     let volume = name(template);
     let claim_name = format!("{volume}-{pod_name}");

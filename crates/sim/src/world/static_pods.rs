@@ -1,4 +1,4 @@
-//! Static pods of control planes, as kubeadm writes them, and their mirrors in the API.
+//! The control plane's static pods, as kubeadm configures them, and their mirror pods.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,16 +13,16 @@ use crate::store::resources::{NODES, PODS};
 use crate::store::{ChangeKind, Object};
 
 const HOME: &str = "kube-system";
-/// The static pods of a control plane.
+/// The static pods on a control-plane node.
 const COMPONENTS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
-/// A new kubelet takes so long at most until it has replaced the mirrors of its static pods; on two of three nodes less.
+/// The longest time an upgraded kubelet takes to replace its mirror pods. Two out of three nodes are faster.
 const RENEWAL: Duration = Duration::from_secs(90);
 
-/// The part of the kubelets that mirrors static pods. A key names a node.
+/// The part of the kubelets that maintains mirror pods. Its work queue keys identify nodes.
 #[derive(Default)]
 pub struct StaticPods {
-    /// When the mirrors that an older kubelet of a node made are replaced.
+    /// When to replace the mirror pods created by each node's previous kubelet version.
     renewals: HashMap<String, Instant>,
 }
 
@@ -71,8 +71,11 @@ impl Controller for StaticPods {
 }
 
 impl StaticPods {
-    /// A kubelet of another minor gives the same manifests other hashes, and starts their containers anew. Where nothing but its
-    /// version says that of the control plane, the manifests are new themselves.
+    /// Restarts the static pods after a kubelet minor upgrade, which changes their manifest hashes, and schedules the
+    /// replacement of their mirror pods.
+    ///
+    /// Does nothing if the control-plane version follows the kubelet's, because the manifests themselves change in that
+    /// case.
     fn begin_anew(&mut self, node: &Object, context: &mut Context) {
         let key = Key::of(node);
         if context.specs.get(&key.name).is_none_or(|spec| spec.control_plane_version.is_none()) {
@@ -89,7 +92,7 @@ impl StaticPods {
         }
     }
 
-    /// The mirrors of such pods are replaced when their time has come.
+    /// Replaces the node's outdated mirror pods once they are due.
     fn renew_late(&mut self, node: &Object, context: &mut Context) {
         let node_name = name(node);
         if self.renewals.get(node_name).is_none_or(|at| *at > Instant::now()) {
@@ -114,7 +117,7 @@ fn mirrors(context: &Context, node: &Object) -> Vec<Object> {
     COMPONENTS.into_iter().filter_map(of).collect()
 }
 
-/// Takes away the mirrors of a node's static pods, after its manifests changed; the kubelet makes new ones.
+/// Deletes a node's mirror pods, except etcd's, after its manifests have changed. The kubelet then recreates them.
 pub fn renew(context: &mut Context, node: &str) {
     for component in COMPONENTS {
         let key = Key::new(HOME, &format!("{component}-{node}"));
@@ -124,14 +127,14 @@ pub fn renew(context: &mut Context, node: &str) {
     }
 }
 
-/// The mirror of a static pod. It is bound from the start; the kubelet makes it run.
+/// Builds the mirror pod for `component`, already bound to `node` but not yet running.
 fn mirror(context: &Context, node: &Object, component: &str) -> Value {
     let (node_name, address) = (name(node), address(node));
     let own = context.specs.get(node_name).and_then(|spec| spec.control_plane_version.as_deref());
     let version = own.unwrap_or_else(|| text(node, "/status/nodeInfo/kubeletVersion"));
     let is_first = component == "etcd" || version == context.cluster.version;
     let manifest = if is_first { String::new() } else { version.to_owned() };
-    // a member that joins an existing cluster is started in another way than the first ones
+    // A member that joins an existing cluster starts with different flags than the initial members.
     let joined = if component == "etcd" { text(node, "/metadata/uid") } else { "" };
     let kubelet = minor(node);
     let kubelet = if context.cluster.version.starts_with(&format!("{kubelet}.")) { "" } else { kubelet };

@@ -1,4 +1,4 @@
-//! What is to be done now, and what later: one queue for all controllers.
+//! The work queue that all controllers share, with support for delayed items.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
@@ -6,27 +6,30 @@ use tokio::time::Instant;
 
 use super::read::Key;
 
-/// A controller by its place, and the object it is to look at.
+/// The index of a controller and the key of the object it should sync.
 pub type Item = (usize, Key);
 
-/// Items to do now, each once, in order; and at most one timer per item.
+/// A deduplicating FIFO queue with at most one timer per item.
 #[derive(Default)]
 pub struct Work {
     ready: VecDeque<Item>,
     queued: HashSet<Item>,
     timers: BTreeMap<(Instant, u64), Item>,
+    /// The key in `timers` of each delayed item.
     armed: HashMap<Item, (Instant, u64)>,
+    /// Orders the timers that expire at the same instant.
     count: u64,
 }
 
 impl Work {
+    /// Queues `item` unless it is already queued.
     pub fn push(&mut self, item: Item) {
         if self.queued.insert(item.clone()) {
             self.ready.push_back(item);
         }
     }
 
-    /// Do it at `at`, unless it is due earlier anyway.
+    /// Schedules `item` for `due`, unless it is already scheduled for that time or earlier.
     pub fn push_at(&mut self, item: Item, at: Instant) {
         if let Some(armed) = self.armed.get(&item) {
             if armed.0 <= at {
@@ -39,7 +42,7 @@ impl Work {
         self.armed.insert(item, (at, self.count));
     }
 
-    /// Moves what is due by `now` to the queue.
+    /// Queues every item whose timer has expired by `now`.
     pub fn wake(&mut self, now: Instant) {
         while let Some(entry) = self.timers.first_entry() {
             if entry.key().0 > now {
@@ -51,12 +54,14 @@ impl Work {
         }
     }
 
+    /// Removes and returns the oldest queued item.
     pub fn pop(&mut self) -> Option<Item> {
         let item = self.ready.pop_front()?;
         self.queued.remove(&item);
         Some(item)
     }
 
+    /// Returns when the earliest timer expires.
     pub fn next_due(&self) -> Option<Instant> {
         self.timers.first_key_value().map(|((at, _), _)| *at)
     }

@@ -1,5 +1,5 @@
-//! One kubeconfig file, read as kubectl reads it: an entry that nobody uses may lack what another one needs, and of a key that is
-//! there twice the last one counts.
+//! Parses one kubeconfig file as leniently as kubectl does: unused entries may be incomplete, and the last of duplicate
+//! keys wins.
 
 use crate::domain::decode::{decode, stray};
 use ::kube::config::Kubeconfig;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{MAIN_SEPARATOR, Path};
 
-/// Reads a file; `None` = there is none. Relative paths in it start at its directory.
+/// Loads a kubeconfig file, resolving relative paths against its directory. Returns `None` if the file does not exist.
 pub(super) fn read(path: &Path) -> Result<Option<Kubeconfig>, String> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
@@ -21,7 +21,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Kubeconfig>, String> {
     Ok(Some(config))
 }
 
-/// The documents of a text as one, the earlier ones first.
+/// Parses and merges all YAML documents in `text`. Earlier documents take precedence.
 fn parse(text: &str) -> Result<Kubeconfig, String> {
     let documents = match serde_saphyr::from_multiple_with_options::<Kubeconfig>(
         text,
@@ -37,7 +37,7 @@ fn parse(text: &str) -> Result<Kubeconfig, String> {
     merged.map_err(|error| error.to_string())
 }
 
-/// Two entries of one name: which one is meant is nobody's guess.
+/// Returns an error message if two contexts, clusters or users have the same name.
 fn doubled(config: &Kubeconfig) -> Option<String> {
     let contexts = config.contexts.iter().map(|one| ("contexts", &one.name));
     let clusters = config.clusters.iter().map(|one| ("clusters", &one.name));
@@ -55,6 +55,7 @@ fn options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
     serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: budget }
 }
 
+/// Parses `text`, allowing duplicate keys and incomplete entries.
 fn lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
     let options = options(DuplicateKeyPolicy::LastWins);
     let documents: Vec<Value> =
@@ -65,7 +66,7 @@ fn lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
     let read = |mut document: Value| {
         complete(&mut document);
         serde_path_to_error::deserialize(document).map_err(|error| {
-            // the reader's own words may quote a value
+            // The parser's own message could quote a secret.
             match error.path().to_string().as_str() {
                 "." => "it is not a kubeconfig".to_owned(),
                 path => format!("{path} is of the wrong kind"),
@@ -75,6 +76,7 @@ fn lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
     documents.into_iter().map(read).collect()
 }
 
+/// Describes a YAML syntax error near a line number, with its likely cause if one is found.
 fn misspelt(text: &str, number: usize) -> String {
     let cause = |line: &str| {
         let indent = &line[..line.len() - line.trim_start().len()];
@@ -92,7 +94,7 @@ fn misspelt(text: &str, number: usize) -> String {
     }
 }
 
-/// Gives entries what they lack and what only matters when they are picked.
+/// Fills in required fields that only matter if the entry is selected, and drops incomplete extensions.
 fn complete(document: &mut Value) {
     for (list, inside) in [("contexts", "context"), ("clusters", "cluster"), ("users", "user")] {
         let entries = document.get_mut(list).and_then(Value::as_array_mut);
@@ -115,7 +117,7 @@ fn drop_empty(extensions: Option<&mut Value>) {
     }
 }
 
-/// Makes paths start at the file's directory; an empty one counts as not set.
+/// Resolves relative paths against the file's directory. Empty paths are treated as unset.
 fn settle(config: &mut Kubeconfig, file: &Path) {
     let dir = file.parent().unwrap_or(file);
     let place = |path: &mut Option<String>| {
@@ -134,7 +136,7 @@ fn settle(config: &mut Kubeconfig, file: &Path) {
         if let Some(provider) = &mut user.auth_provider {
             provider.config.insert(super::oidc::FILE.to_owned(), file.to_string_lossy().into_owned());
         }
-        // a name without a directory is looked for on PATH
+        // A bare command name is searched for on `PATH`.
         if let Some(exec) = &mut user.exec
             && exec.command.as_ref().is_some_and(|command| command.contains(MAIN_SEPARATOR))
         {

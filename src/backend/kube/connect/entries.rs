@@ -1,37 +1,37 @@
-//! Flags of kubectl that stand in the place of the kubeconfig's entries.
+//! kubectl-compatible flags that override kubeconfig entries.
 
 use super::files::Picked;
 use ::kube::config::AuthInfo;
 
-/// What flags put in the place of the kubeconfig's entries. They are for one cluster.
+/// Flags that override the kubeconfig's settings for a single cluster.
 #[derive(Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct Entries {
     /// Address of the API server
     #[arg(short, long, global = true, value_name = "URL")]
     pub server: Option<String>,
-    /// Bearer token of the user
+    /// Bearer token for the API server
     #[arg(long, global = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// File with the certificate authority of the API server
+    /// Path to the API server's CA certificate
     #[arg(long, global = true, value_name = "FILE")]
     pub certificate_authority: Option<String>,
-    /// Name that the API server's certificate must hold
+    /// Server name to verify the API server's certificate against
     #[arg(long, global = true, value_name = "NAME")]
     pub tls_server_name: Option<String>,
-    /// Do not check the API server's certificate: whoever answers gets the credentials
+    /// Skip verifying the API server's certificate, exposing the credentials to any responder
     #[arg(long, global = true)]
     pub insecure_skip_tls_verify: bool,
 }
 
 impl std::fmt::Debug for Entries {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // the token is nobody's to read
+        // Omit the token, which is a secret.
         f.debug_struct("Entries").field("server", &self.server).finish_non_exhaustive()
     }
 }
 
 impl Entries {
-    /// Puts what the flags say in the place of the kubeconfig's entries.
+    /// Applies the flags to the selected cluster and user.
     pub(super) fn replace(&self, picked: &mut Picked) {
         let cluster = &mut picked.cluster;
         let set = |entry: &mut Option<String>, flag: &Option<String>| {

@@ -1,4 +1,4 @@
-//! Finding, reading and merging kubeconfig files, and picking from them what the flags say.
+//! Finds and merges kubeconfig files, and selects the context, cluster and user from them.
 
 use super::{OP, document};
 use crate::backend::error::Error;
@@ -9,26 +9,29 @@ use ::kube::config::{AuthInfo, Cluster, Kubeconfig};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// So many names are listed; of more, some.
+/// The maximum number of names listed in a hint.
 const FEW: usize = 8;
 
+/// The source of the client configuration.
 pub(super) enum KubeconfigFound {
     Files {
-        /// Their content; the first file to set a value wins.
+        /// The merged content. The first file to set a value wins.
         config: Box<Kubeconfig>,
+        /// The comma-separated file paths, for error messages.
         source: String,
     },
-    /// No file, but this is a pod with a service account.
+    /// There is no kubeconfig, but the process runs in a pod with a service account.
     InCluster,
 }
 
-/// `--kubeconfig`, else the list in `$KUBECONFIG`, else `~/.kube/config`, else the pod's service account.
+/// Loads the configuration from `--kubeconfig`, `$KUBECONFIG`, `~/.kube/config` or the pod's service account, in that
+/// order.
 pub(super) fn find(options: &KubeOptions) -> Result<KubeconfigFound, Error> {
     let home = std::env::home_dir().map(|home| home.join(".kube").join("config"));
     find_in(options, std::env::var_os("KUBECONFIG"), home, is_pod())
 }
 
-/// The same, in a given environment: `$KUBECONFIG`, the default file, whether this is a pod.
+/// Like `find`, but takes the environment as arguments. `list` is the value of `$KUBECONFIG`.
 pub(super) fn find_in(
     options: &KubeOptions,
     list: Option<OsString>,
@@ -65,7 +68,8 @@ fn is_pod() -> bool {
         && Path::new("/var/run/secrets/kubernetes.io/serviceaccount/token").exists()
 }
 
-/// Reads and merges files. As kubectl does, a list may name files that do not exist, but not only such.
+/// Reads and merges kubeconfig files. As in kubectl, missing files are skipped unless `must_exist` is set, but at least
+/// one must exist.
 fn read(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigFound, Error> {
     let mut merged: Option<Kubeconfig> = None;
     let mut names = Vec::new();
@@ -78,7 +82,7 @@ fn read(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigFound, Error> {
             }
             continue;
         };
-        // an empty name counts as not set, so that a later file may set it
+        // Treat an empty name as unset, so that a later file can set it.
         let current_context = config.current_context.filter(|name| !name.is_empty());
         let config = Kubeconfig { current_context, ..config };
         merged = Some(match merged {
@@ -95,6 +99,7 @@ fn read(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigFound, Error> {
     Ok(KubeconfigFound::Files { config: Box::new(config), source: names.join(", ") })
 }
 
+/// The names of the entries in a kubeconfig.
 #[derive(Debug, Default)]
 pub struct KubeconfigNames {
     pub contexts: Vec<String>,
@@ -102,7 +107,7 @@ pub struct KubeconfigNames {
     pub users: Vec<String>,
 }
 
-/// Reads the names in the kubeconfig; in a pod without one there are none.
+/// Lists the contexts, clusters and users in the kubeconfig. All lists are empty for an in-cluster configuration.
 pub fn names(options: &KubeOptions) -> Result<KubeconfigNames, Error> {
     let KubeconfigFound::Files { config, .. } = find(options)? else { return Ok(KubeconfigNames::default()) };
     Ok(KubeconfigNames {
@@ -112,6 +117,7 @@ pub fn names(options: &KubeOptions) -> Result<KubeconfigNames, Error> {
     })
 }
 
+/// The context, cluster and user selected from a kubeconfig.
 pub(super) struct Picked {
     pub context_name: String,
     pub cluster_name: String,
@@ -121,7 +127,7 @@ pub(super) struct Picked {
     pub user: AuthInfo,
 }
 
-/// Picks context, cluster and user; the reason and what to do about it when one of them is not there.
+/// Selects the context, cluster and user. If one is missing, returns an error message and a hint.
 pub(super) fn pick(all: &Kubeconfig, options: &KubeOptions) -> Result<Picked, (String, String)> {
     let contexts: Vec<&str> = all.contexts.iter().map(|context| context.name.as_str()).collect();
     let clusters: Vec<&str> = all.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
@@ -181,7 +187,7 @@ fn missing(what: &str, name: &str, known: &[&str]) -> (String, String) {
     (format!("{what} \"{name}\" does not exist"), list(name, known))
 }
 
-/// The names that there are; of many, those that may have been meant, and how many there are.
+/// Lists the available names. A long list is reduced to its length plus a suggestion or a sample.
 fn list(typed: &str, known: &[&str]) -> String {
     match question(typed, known.iter().copied()) {
         _ if known.is_empty() => "there are none".to_owned(),

@@ -1,4 +1,4 @@
-//! Certificates and keys of a kubeconfig: inline or in files. What cannot be read is named with its field and its file.
+//! Loads a kubeconfig's certificates and keys, inline or from files. Errors name the field and the file.
 
 use ::kube::config::{AuthInfo, Cluster};
 use base64::Engine as _;
@@ -7,7 +7,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use secrecy::ExposeSecret;
 
-/// The content of a field, inline (in base64, which may be broken into lines) or else in a file; `None` = neither is set.
+/// Reads a field from its inline base64 data, which may span lines, or else from its file. Returns `None` if neither is
+/// set.
 fn content(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
     match (data.filter(|data| !data.trim().is_empty()), file.filter(|file| !file.is_empty())) {
         (Some(data), _) => {
@@ -24,7 +25,7 @@ fn content(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option
     }
 }
 
-/// The authority's certificates as DER; the reason in words when they cannot be read.
+/// Loads the cluster's CA certificates as DER, or `None` if none are configured.
 pub(super) fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
     let field = "certificate-authority";
     let (data, file) =
@@ -43,6 +44,7 @@ pub(super) fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, Strin
     Ok(Some(certificates))
 }
 
+/// Validates the user's client certificate and key, and replaces file references with inline data.
 pub(super) fn load(user: &mut AuthInfo) -> Result<(), String> {
     let certificate = content(
         "client-certificate",
@@ -54,7 +56,7 @@ pub(super) fn load(user: &mut AuthInfo) -> Result<(), String> {
     if let (Some(_), None) = (&certificate, &key) {
         return Err("client-certificate has no client-key beside it".to_owned());
     }
-    // a key alone proves nothing
+    // A key is useless without a certificate.
     let key = key.filter(|_| certificate.is_some());
     (user.client_certificate, user.client_key) = (None, None);
     user.client_certificate_data = certificate.map(|pem| STANDARD.encode(pem));

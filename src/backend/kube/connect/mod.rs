@@ -1,4 +1,5 @@
-//! From kubeconfig files to a client, as kubectl finds its way: files, context, cluster, user, proxy, credentials.
+//! Builds an API client from kubeconfig files, resolving the context, cluster, user, proxy and credentials as kubectl
+//! does.
 
 mod document;
 mod entries;
@@ -31,9 +32,10 @@ const CONNECT: Duration = Duration::from_secs(5);
 const OP: &str = "read the kubeconfig";
 
 impl Cluster {
-    /// Reads the kubeconfig as kubectl does and prepares a client. Asks nothing of the network (a credential plugin may).
+    /// Loads the kubeconfig and creates a client. Does not contact the API server, although obtaining credentials may
+    /// use the network.
     pub async fn connect(options: &KubeOptions) -> Result<Self, Error> {
-        // one provider for all TLS of the process; an earlier one is the same
+        // The crypto provider is process-wide. If one is already installed, it is this one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (config, who) = read(options)?;
         let target = command_target(options);
@@ -51,7 +53,7 @@ fn read(options: &KubeOptions) -> Result<(Config, UserName), Error> {
     }
 }
 
-/// Where credentials came from: a login writes newer ones there.
+/// The kubeconfig that credentials were loaded from, where a new login may store newer ones.
 pub(super) struct CredentialOrigin {
     options: KubeOptions,
     server: http::Uri,
@@ -59,36 +61,38 @@ pub(super) struct CredentialOrigin {
 
 impl CredentialOrigin {
     fn new(options: &KubeOptions, who: &UserName, config: &Config) -> Self {
-        // another current context is another cluster, and none of ours
+        // Pin the context, because the current one may later point to another cluster.
         let context = options.cluster.is_none().then(|| who.context.clone()).or(options.context.clone());
         let options = KubeOptions { context, ..options.clone() };
         Self { options, server: config.cluster_url.clone() }
     }
 
-    /// The user as the kubeconfig has it now; `None` = it cannot be read, or leads to another server.
+    /// Reloads the user from the kubeconfig. Returns `None` if it cannot be read or now points to another server.
     pub(super) fn user(&self) -> Option<AuthInfo> {
         let (config, _) = read(&self.options).ok()?;
         (config.cluster_url == self.server).then_some(config.auth_info)
     }
 }
 
-/// Makes a client with connections of its own, and the same credentials.
+/// Creates a client with the same credentials and its own connection pool.
 pub(super) type NewClient = Arc<dyn Fn() -> Result<Client, ::kube::Error> + Send + Sync>;
 
-/// A client, and how long its credentials are good.
+/// A client together with the lifetime of its credentials.
 #[derive(Clone)]
 pub(super) struct Login {
     pub client: Client,
     pub again: NewClient,
-    /// `None` = until the server refuses them.
+    /// When the credentials expire. If `None`, they are used until the server rejects them.
     pub until: Option<jiff::Timestamp>,
     pub since: Instant,
 }
 
-/// Makes a client: no retries of its own, nothing that reads a terminal but a credential plugin. `refused` = since when those
-/// credentials were in use that the server refused.
+/// Builds a client that does not retry on its own. Only a credential plugin may read from the terminal.
+///
+/// `rejected_since` is when the credentials that the server rejected were first used, if any. Older cached credentials
+/// are not reused.
 pub(super) async fn client(mut config: Config, refused: Option<Instant>) -> Result<Login, Error> {
-    // kube would repeat any request, evictions too, on 429, 503 and 504
+    // By default kube retries any request on 429, 503 and 504, including evictions.
     config.default_retry = false;
     config.connect_timeout = Some(CONNECT);
     config.read_timeout = None;
@@ -108,7 +112,7 @@ pub(super) async fn client(mut config: Config, refused: Option<Instant>) -> Resu
         }
         config.auth_info.token = Some(text.into());
     }
-    // it reads files, and an old kind of plugin runs a program
+    // Building a client blocks: it reads files, and a legacy auth provider runs a program.
     let again: NewClient = Arc::new(move || Ok(ClientBuilder::try_from(config.clone())?.build()));
     let connect = again.clone();
     let build = tokio::task::spawn_blocking(move || connect());
@@ -120,8 +124,10 @@ pub(super) async fn client(mut config: Config, refused: Option<Instant>) -> Resu
     }
 }
 
-/// A token's file counts before a token beside it, which may be stale. One that ends with a line feed, as editors write them:
-/// kubectl reads it, and a header cannot hold it.
+/// Prefers `tokenFile` over an inline token, which may be stale.
+///
+/// A token with surrounding whitespace, such as a trailing newline, is trimmed and inlined. kubectl accepts such a
+/// file, but a header cannot contain it.
 fn read_token(user: &mut AuthInfo) {
     let text =
         user.token_file.as_ref().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();

@@ -1,6 +1,7 @@
-//! Users of an identity provider (`auth-provider: {name: oidc}`), as kubectl logs them in: by the id-token while it is good, then
-//! by a new one for the refresh token. What comes back stands in the kubeconfig from then on, as many providers take each
-//! refresh token only once.
+//! Authenticates `auth-provider: {name: oidc}` users as kubectl does: with the ID token until it expires, then with a
+//! new one obtained for the refresh token.
+//!
+//! New tokens are written back to the kubeconfig, because many providers accept each refresh token only once.
 
 use super::plugin::{Credential, MARGIN, OP};
 use super::{identity, proxy};
@@ -20,7 +21,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::time::Duration;
 
-/// Where the entry stands; put there by whoever reads the file.
+/// The settings key under which the loader stores the path of the user's kubeconfig file.
 pub(super) const FILE: &str = "pitstop/file";
 const LIMIT: Duration = Duration::from_secs(15);
 
@@ -53,7 +54,9 @@ fn said<'a>(settings: &'a OidcSettings, key: &str) -> &'a str {
     settings.get(key).map_or("", |value| value.trim())
 }
 
-/// A credential that is good now. `refresh` = the newest refresh token, when an earlier one gave it.
+/// Returns a valid credential, refreshing the ID token if it has expired or was rejected.
+///
+/// `refresh_token` overrides the one in the kubeconfig if an earlier refresh returned a newer one.
 pub(super) async fn log_in(
     provider: &AuthProviderConfig,
     refresh: Option<String>,
@@ -88,6 +91,7 @@ pub(super) async fn log_in(
     Ok(Credential { renewal: Some(renewal), ..Credential::token(new.id_token, until) })
 }
 
+/// Returns the `exp` claim of a JWT, without verifying its signature.
 fn end(token: &str) -> Option<jiff::Timestamp> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?.trim_end_matches('=')).ok()?;
     let claims: Claims = serde_json::from_slice(&claims).ok()?;
@@ -95,7 +99,9 @@ fn end(token: &str) -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_second(seconds.split('.').next()?.parse().ok()?).ok()
 }
 
-/// New tokens for the refresh token. A client with a secret shows it in a header, or else in the form; a public one has none.
+/// Exchanges a refresh token for new tokens.
+///
+/// A client secret is sent with basic authentication first, then in the form. A public client sends only its ID.
 async fn exchange(settings: &OidcSettings, to: &str, refresh: &str) -> Result<OidcTokens, Error> {
     let (id, secret) = (encoded(said(settings, "client-id")), encoded(said(settings, "client-secret")));
     let form = format!("grant_type=refresh_token&refresh_token={}", encoded(refresh));
@@ -116,6 +122,7 @@ async fn exchange(settings: &OidcSettings, to: &str, refresh: &str) -> Result<Oi
     Err(failure(to, format!("the provider refused the refresh-token ({})", code.as_u16())))
 }
 
+/// Sends a request to the provider: a POST if `form` has a body and optional `Authorization` header, otherwise a GET.
 async fn ask(
     settings: &OidcSettings,
     to: &str,
@@ -137,7 +144,7 @@ async fn ask(
     config.root_cert = identity::authority(&trusted).map_err(failed)?;
     config.proxy_url =
         proxy::ProxyVariables::read().proxy_for(&uri).and_then(|proxy| proxy::complete(&proxy).parse().ok());
-    // the path is the request's own
+    // The base URL must not include the path, which is set on the request.
     config.cluster_url =
         format!("{}://{}", uri.scheme_str().unwrap_or("https"), uri.authority().map_or("", |a| a.as_str()))
             .parse()
@@ -160,7 +167,8 @@ async fn ask(
     answer.map_err(|error| failed("it cannot be reached".into()).because(root_cause(&error).to_string()))
 }
 
-/// Writes new tokens into the kubeconfig, in the place of the old ones: nothing else of the file changes.
+/// Replaces tokens in the kubeconfig, leaving the rest of the file untouched. Each entry is a key, its old value and
+/// its new value. Failures are only logged.
 fn keep(settings: &OidcSettings, tokens: [(&str, &str, &str); 2]) {
     let Some(file) = settings.get(FILE) else { return };
     let write = || {

@@ -1,9 +1,8 @@
-//! Credential plugins: programs that the kubeconfig names, and that print a token or a client certificate.
+//! Runs the kubeconfig's exec credential plugins, which print a token or a client certificate.
 //!
-//! A plugin runs once; its answer serves every client of this process until it ends or a server refuses it, as does that of an
-//! identity provider. What it says to
-//! people (`open this page, enter this code`) reaches them at once: on standard error, or in the console's log while the screen
-//! is drawn.
+//! Credentials from plugins and OIDC providers are cached for the whole process until they expire or a server rejects
+//! them. A plugin's messages to the user, such as a device code, are shown immediately: on stderr, or in the log while
+//! the console is open.
 
 use super::oidc;
 use crate::backend::error::Error;
@@ -26,28 +25,35 @@ use tokio::process::{ChildStderr, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+/// The timeout for a plugin that prints no messages while the console is open.
 const SILENT: Duration = Duration::from_mins(1);
-/// One that has said something may wait for a login in a browser, and gets more: codes for that are good for a quarter of an hour.
+/// The extra time for a plugin that printed a message and may be waiting for a browser login. Device codes are valid
+/// for 15 minutes.
 const TOLD: Duration = Duration::from_mins(14);
-/// What ends as soon as this is not used any more.
+/// Credentials that expire within this margin are not used.
 pub(super) const MARGIN: jiff::SignedDuration = jiff::SignedDuration::from_secs(10);
+/// The operation name in login errors.
 pub(super) const OP: &str = "log in";
 
+/// A token or client certificate from a plugin or OIDC provider.
 #[derive(Clone)]
 pub(super) struct Credential {
     pub user: AuthInfo,
-    /// It is good until then; `None` = until the server refuses it.
+    /// When the credential expires. If `None`, it is used until the server rejects it.
     pub until: Option<jiff::Timestamp>,
+    /// The latest OIDC refresh token.
     pub renewal: Option<String>,
     pub made: Instant,
 }
 
 impl Credential {
+    /// Creates a bearer token credential.
     pub fn token(token: String, until: Option<jiff::Timestamp>) -> Self {
         let user = AuthInfo { token: Some(token.into()), ..AuthInfo::default() };
         Self { user, until, renewal: None, made: Instant::now() }
     }
 
+    /// Replaces the user's plugin or auth provider with this credential.
     pub fn apply(self, user: &mut AuthInfo) {
         (user.exec, user.auth_provider) = (None, None);
         user.token = self.user.token;
@@ -60,10 +66,11 @@ impl Credential {
 
 type CredentialSlot = Arc<tokio::sync::Mutex<Option<Credential>>>;
 
+/// Cached credentials, keyed by the serialized plugin or provider configuration.
 static KEPT: Mutex<BTreeMap<String, CredentialSlot>> = Mutex::new(BTreeMap::new());
 static LISTENER: Mutex<Option<mpsc::Sender<String>>> = Mutex::new(None);
 
-/// From now on the terminal belongs to a screen: plugins neither read nor write it, and what they say comes out here.
+/// Detaches credential plugins from the terminal, and returns a channel that receives their stderr lines.
 pub fn hear_plugins() -> mpsc::Receiver<String> {
     let (to, from) = mpsc::channel(64);
     *LISTENER.lock() = Some(to);
@@ -75,9 +82,10 @@ fn listener() -> Option<mpsc::Sender<String>> {
     listener.clone().filter(|to| !to.is_closed())
 }
 
-/// What the user's plugin or identity provider gives: kept, or made anew; `None` = the user has neither, or something that
-/// counts before it. `refused` = when the credential was taken into use that a server refused: an older one does not serve any
-/// more.
+/// Returns a cached or new credential from the user's plugin or OIDC provider.
+///
+/// Returns `None` if the user has neither, or has a static credential that takes precedence. `rejected_since` is when a
+/// rejected credential was first used, and cached credentials older than that are discarded.
 pub(super) async fn credential(
     user: &AuthInfo,
     refused: Option<Instant>,
@@ -216,6 +224,7 @@ fn unstarted(failure: impl Fn(&str) -> Error, exec: &ExecConfig, error: &std::io
     }
 }
 
+/// Forwards the plugin's stderr to the console, and collects it for error messages.
 async fn hear(name: &str, from: ChildStderr, to: &mpsc::Sender<String>, said: &Mutex<Vec<String>>) {
     let mut lines = BufReader::new(from).lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -223,14 +232,14 @@ async fn hear(name: &str, from: ChildStderr, to: &mpsc::Sender<String>, said: &M
         if line.is_empty() {
             continue;
         }
-        // a screen that is closing needs no words
+        // The receiver is gone if the console is closing.
         let _ = to.send(format!("{name}: {line}")).await;
         said.lock().push(line);
     }
 }
 
-/// What a plugin printed for people in the place of a credential (`session expired, run …`). Anything else may hold a token, and
-/// is not shown.
+/// Extracts a message such as `session expired, run ...` that a plugin printed instead of a credential. Output that is
+/// not prose may contain a token and is not returned.
 fn told(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;

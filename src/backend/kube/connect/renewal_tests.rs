@@ -1,4 +1,4 @@
-//! Credentials that the server does not take any more: read again from where they came, and the request sent once more.
+//! Tests that rejected credentials are reloaded from their source and the request is retried once.
 
 use super::super::*;
 use crate::backend::kube::Cluster;
@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-/// A server that takes one token only.
+/// An API server that accepts exactly one token.
 struct TokenServer {
     address: String,
     token: Arc<Mutex<String>>,
-    /// The tokens that it was shown, in order.
+    /// The tokens received so far, in order.
     shown: Arc<Mutex<Vec<String>>>,
 }
 
@@ -76,7 +76,8 @@ async fn connect(path: &Path) -> Cluster {
     Cluster::connect(&options).await.unwrap()
 }
 
-/// Works with the first token; then the server wants the second, which `login` provides.
+/// Connects with the first token, switches the server to the second, and asserts that the client recovers after `login`
+/// provides it.
 async fn outlives(user: impl Fn(&Path) -> String, login: impl Fn(&Path, &TokenServer)) {
     let gate = TokenServer::open().await;
     let dir = tempfile::tempdir().unwrap();
@@ -136,7 +137,7 @@ async fn without_a_new_login_it_is_tried_once_and_said() {
         assert!(error.message.contains("token of user \"u\" (401)"), "{error}");
     }
     assert_eq!(gate.shown().len(), 4, "the credentials are not read again for every request");
-    // a kubeconfig that leads to another server by now is none of ours
+    // Credentials are not reloaded from a kubeconfig that now points to another server.
     write(&path, &gate.kubeconfig("lab", "{token: second}").replace(&gate.address, "127.0.0.1:2"));
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(6)).await;
@@ -145,7 +146,7 @@ async fn without_a_new_login_it_is_tried_once_and_said() {
     assert!(gate.shown().iter().all(|token| token == "first"));
 }
 
-/// An id-token that ends so many seconds from now.
+/// Returns an ID token that expires in the given number of seconds.
 fn id_token(from_now: i64) -> String {
     use base64::Engine as _;
     let end = jiff::Timestamp::now().as_second() + from_now;
@@ -153,6 +154,7 @@ fn id_token(from_now: i64) -> String {
     format!("e30.{claims}.sig{from_now}")
 }
 
+/// Starts a mock OIDC provider that rotates refresh tokens, and returns its issuer URL.
 async fn provider(new: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());

@@ -1,4 +1,4 @@
-//! Kubeconfig loading: what is picked, what is said when something is missing, and what goes over a real socket.
+//! Tests for kubeconfig selection, error messages, and requests over a real socket.
 
 use super::*;
 use crate::domain::report::FailureKind;
@@ -153,7 +153,8 @@ async fn a_credential_plugin_that_fails_is_told_without_its_output() {
     assert!(words.contains("with sh") && !words.contains("s3cret"), "{words}");
 }
 
-/// Answers each connection's first request with a fixed text and keeps what was asked.
+/// Starts a server that sends a fixed response to the first request on each connection. Returns its address and the
+/// received requests.
 async fn server(answer: &'static str) -> (String, tokio::sync::mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -211,7 +212,7 @@ async fn a_refused_token_names_the_user() {
 
 #[tokio::test]
 async fn an_unreachable_server_is_named_with_its_port() {
-    // bound, so that no other test gets the port, and nobody listens
+    // Bind without listening, so that no other test can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -255,7 +256,8 @@ async fn a_certificate_of_another_authority_is_an_identity_matter() {
     assert!(error.message.contains(&address) && error.hint.is_some(), "{error}");
 }
 
-/// An API server on loopback with a certificate of `authority` for `kubernetes`, which names `peers` as endpoints.
+/// Starts a loopback API server whose certificate is signed by `authority` for `kubernetes`, and which lists `peers` as
+/// its endpoints.
 async fn tls_server(
     authority: &rcgen::CertifiedIssuer<'static, rcgen::KeyPair>,
     peers: std::sync::Arc<std::sync::Mutex<Vec<u16>>>,

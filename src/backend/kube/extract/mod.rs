@@ -1,7 +1,8 @@
-//! What is read of a cluster to make a copy of it: lists only, and of each object only what scheduling and maintenance use.
+//! Exports a cluster for simulation, using only list requests and keeping only the fields that scheduling and
+//! maintenance need.
 //!
-//! No secret, environment or command line can be in a copy, because no shape here names one; Secrets and ConfigMaps are
-//! not read at all. To add a kind: an entry in [`SOURCES`].
+//! An export cannot contain secrets, environment variables or command lines, because no field mask includes them.
+//! Secrets and ConfigMaps are never read. To add a kind, add an entry to `SOURCES`.
 
 mod shape;
 
@@ -16,16 +17,16 @@ use serde_json::Value;
 
 const PAGE: &str = "500";
 
-/// A kind of object that is read.
+/// A resource kind to export.
 #[derive(Debug, Clone, Copy)]
 pub struct ListSource {
-    /// What is done, in words: `list nodes`.
+    /// The operation name for errors, such as `list nodes`.
     op: &'static str,
-    /// `apiVersion` of the objects.
+    /// The `apiVersion` of the objects.
     pub version: &'static str,
     pub kind: &'static str,
     pub plural: &'static str,
-    /// What is kept beside `metadata`, as a [`KeptShape`] is written. `PODS` stands for the spec of pods.
+    /// The fields to keep in addition to `metadata`, in `FieldMask` syntax. `PODS` is a placeholder for the pod spec.
     keep: &'static str,
 }
 
@@ -47,6 +48,7 @@ const PODS: &str = "spec(containers(name image ports(containerPort hostPort prot
                     terminationGracePeriodSeconds resourceClaims(name) \
                     volumes(name emptyDir(medium) persistentVolumeClaim(claimName) ephemeral(none)))";
 
+/// The source for pods.
 pub const OF_PODS: ListSource = source(
     "list pods",
     "v1",
@@ -57,6 +59,7 @@ pub const OF_PODS: ListSource = source(
      lastState(terminated(reason exitCode finishedAt))))",
 );
 
+/// The source for the `Killing` Events of pods.
 pub const OF_EVENTS: ListSource = source(
     "list events of pods",
     "v1",
@@ -65,7 +68,7 @@ pub const OF_EVENTS: ListSource = source(
     "involvedObject(kind namespace name) lastTimestamp eventTime",
 );
 
-/// Everything else, in the order in which it is written.
+/// The sources for all other kinds, in the order they are written.
 pub const SOURCES: &[ListSource] = &[
     source(
         "list custom resource definitions",
@@ -216,7 +219,7 @@ pub const SOURCES: &[ListSource] = &[
 const WEBHOOKS: &str = "webhooks(name rules failurePolicy namespaceSelector objectSelector timeoutSeconds sideEffects \
                         admissionReviewVersions clientConfig(service(namespace name port)))";
 
-/// Annotations that scheduling and maintenance use: whole keys, or their beginnings where they end in `/`.
+/// The annotations that scheduling and maintenance use. An entry that ends in `/` is a prefix.
 const ANNOTATIONS: [&str; 28] = [
     "pitstop.dev/",
     "sim.pitstop.dev/start",
@@ -262,20 +265,22 @@ impl ListSource {
         format!("/{root}/{}/{}", self.version, self.plural)
     }
 
-    /// Its kind in words, for people: `volume claims`.
+    /// Returns the display name of the kind, such as `volume claims`.
     pub fn words(&self) -> &'static str {
         self.op.strip_prefix("list ").unwrap_or(self.op)
     }
 }
 
+/// An item produced while exporting a kind.
 pub enum Extracted {
     Object(Value),
-    /// The server has forgotten the list that was under way: what came of it so far is void.
+    /// The continue token expired and the list restarts. Discard the objects received so far.
     Anew,
 }
 
 impl Cluster {
-    /// Reads all objects of a kind, page by page. A kind that the server does not know has none.
+    /// Lists all objects of a kind in pages and passes each to `sink`. A kind that the server does not serve yields
+    /// nothing.
     pub async fn extract(
         &self,
         source: &ListSource,

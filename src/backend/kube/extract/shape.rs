@@ -1,14 +1,15 @@
-//! Which fields of an object are kept. Everything else is skipped while it is parsed: it never is in memory.
+//! Field masks, which drop unwanted fields during deserialization so that they are never stored.
 //!
-//! A shape is written as `metadata(name labels) spec(containers(name image))`: a field by itself is kept whole, one with
-//! brackets only in what they name. Lists are seen through. `annotations` keeps those of [`super::ANNOTATIONS`] only.
+//! A mask is written as `metadata(name labels) spec(containers(name image))`. A bare field is kept entirely, and a
+//! field with parentheses keeps only the listed children. Masks apply to each element of a list. `annotations` keeps
+//! only the keys in `ALLOWED_ANNOTATIONS`.
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What is kept of a value.
+/// Selects the parts of a JSON value to keep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeptShape {
     Whole,
@@ -17,6 +18,7 @@ pub enum KeptShape {
 }
 
 impl KeptShape {
+    /// Parses a mask from the syntax described in the module documentation.
     pub fn of(text: &str) -> Self {
         let spaced = text.replace('(', " ( ").replace(')', " ) ");
         Self::fields(&mut spaced.split_whitespace().peekable())
@@ -37,6 +39,7 @@ impl KeptShape {
         Self::Fields(fields)
     }
 
+    /// Wraps an item mask into a mask for a list response, keeping the continue token.
     pub(super) fn page(self) -> Self {
         let token = Self::of("continue");
         Self::Fields([("metadata".to_owned(), token), ("items".to_owned(), self)].into())
@@ -62,7 +65,7 @@ impl<'de> DeserializeSeed<'de> for &KeptShape {
     }
 }
 
-/// A field that should have fields and is a plain value is not what the shape means: it is left out.
+/// Scalars are dropped where the mask expects an object.
 impl<'de> Visitor<'de> for &KeptShape {
     type Value = Value;
 

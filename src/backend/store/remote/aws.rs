@@ -1,6 +1,7 @@
-//! Credentials for S3 where AWS's own tools look for them: the environment, then the shared files with their profiles. A profile
-//! that logs in by SSO or takes a role is left to AWS's own program. (A web identity and a task's or a machine's role are left to
-//! the client, which asks for them.)
+//! Resolves S3 credentials as the AWS tools do: from the environment, then from profiles in the shared files.
+//!
+//! Profiles that use SSO or assume a role are delegated to the AWS CLI. Web identities, task roles and instance roles
+//! are handled by the S3 client.
 
 use super::location::Scheme;
 use super::program::ByProgram;
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the shared files say of a profile.
+/// A profile from the shared credentials and config files.
 #[derive(Default, PartialEq, Eq)]
 struct Profile {
     key_id: Option<String>,
@@ -30,13 +31,13 @@ fn set(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// A client of a bucket, with everything but its HTTP.
+/// Returns an S3 client builder for `bucket` with everything configured except the HTTP client.
 pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Builder, &'static str> {
     let named = options.profile.clone().or_else(|| set("AWS_PROFILE"));
     let named = named.as_deref().unwrap_or("default");
     let profile = read(named, options.credentials.as_deref());
     let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
-    // a bucket with Object Lock takes nothing without one
+    // Buckets with Object Lock reject uploads without a checksum.
     builder = builder.with_checksum_algorithm(Checksum::SHA256);
     let region = options
         .region
@@ -57,7 +58,7 @@ pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Build
         let is_plain = endpoint.starts_with("http://");
         builder = builder.with_endpoint(endpoint).with_allow_http(is_plain);
     }
-    // what was named in the configuration wins over keys in the environment
+    // A profile or credentials file in the configuration takes precedence over keys in the environment.
     let has_keys = set("AWS_ACCESS_KEY_ID").is_some() && set("AWS_SECRET_ACCESS_KEY").is_some();
     if has_keys && options.profile.is_none() && options.credentials.is_none() {
         return Ok(builder);
@@ -108,7 +109,7 @@ fn with_role(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> 
     }
 }
 
-/// What `credential_process` and `export-credentials` print.
+/// The JSON output of `credential_process` and `export-credentials`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Printed {
@@ -118,6 +119,7 @@ struct Printed {
     expiration: Option<jiff::Timestamp>,
 }
 
+/// Parses credentials and their remaining lifetime, which defaults to one hour.
 fn printed(text: &str) -> Option<(AwsCredential, Duration)> {
     let printed: Printed = serde_json::from_str(text).ok()?;
     let holds = match printed.expiration {
@@ -132,7 +134,7 @@ fn printed(text: &str) -> Option<(AwsCredential, Duration)> {
     Some((credential, holds))
 }
 
-/// Authorities to trust instead of the machine's own.
+/// Returns the CA bundle to trust instead of the system roots, if one is configured.
 pub(super) fn ca(options: &S3Options) -> Option<PathBuf> {
     options.ca.clone().or_else(|| set("AWS_CA_BUNDLE").map(PathBuf::from))
 }
@@ -164,7 +166,8 @@ fn merge(credentials: &BTreeMap<String, String>, config: &BTreeMap<String, Strin
     }
 }
 
-/// The keys of the first section of one of these names. Indented lines belong to a nested setting and are left out.
+/// Parses the settings of the INI sections in `names`; the first value of a key wins. Indented lines belong to nested
+/// settings and are skipped.
 fn section(text: &str, names: &[&str]) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut is_in = false;

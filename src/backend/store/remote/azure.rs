@@ -1,5 +1,5 @@
-//! Credentials for Azure Blob Storage: the client's own variables and those of Azure's tools, else the login of `az`, or the
-//! machine's identity.
+//! Resolves Azure Blob Storage credentials from the environment variables of the client and the Azure tools, falling
+//! back to a managed identity or the `az` login.
 
 use super::location::Scheme;
 use super::machine;
@@ -9,7 +9,8 @@ use std::env::var;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The program does not say how long a token holds; it prints none that ends sooner.
+/// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that expires
+/// sooner.
 const HOLDS: Duration = Duration::from_mins(5);
 const CREDENTIALS: [AzureConfigKey; 5] = [
     AzureConfigKey::AccessKey,
@@ -19,7 +20,7 @@ const CREDENTIALS: [AzureConfigKey; 5] = [
     AzureConfigKey::FederatedTokenFile,
 ];
 
-/// A client of a container, with everything but its HTTP.
+/// Returns an Azure client builder for `container` with everything configured except the HTTP client.
 pub(super) fn builder(container: &str) -> MicrosoftAzureBuilder {
     let mut builder = MicrosoftAzureBuilder::from_env().with_container_name(container);
     let connection = var("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
@@ -44,7 +45,7 @@ pub(super) fn builder(container: &str) -> MicrosoftAzureBuilder {
     builder.with_credentials(Arc::new(ByProgram::new(&tool, token)))
 }
 
-/// What a connection string says: `AccountName=…;AccountKey=…;EndpointSuffix=core.windows.net`.
+/// Parses a connection string such as `AccountName=…;AccountKey=…;EndpointSuffix=core.windows.net`.
 fn connected(text: &str) -> Vec<(AzureConfigKey, String)> {
     let value = |name: &str| {
         text.split(';')

@@ -1,4 +1,4 @@
-//! To a bucket: in parts, read back, then the sidecar.
+//! Copies a file to an object store: uploads it in parts, verifies it by reading it back, then writes the sidecar.
 
 use super::client::Connector;
 use super::location::Scheme;
@@ -17,7 +17,8 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// One part of an upload; S3 takes 5 MiB at least, and 10,000 parts at most: 80 GB are enough for an etcd.
+/// The size of one upload part. S3 requires at least 5 MiB per part and allows 10,000 parts, so this permits about 80
+/// GB, which is ample for etcd.
 const PART: usize = 8 * 1024 * 1024;
 const AT_ONCE: usize = 3;
 const QUIET: Duration = Duration::from_secs(30);
@@ -35,7 +36,7 @@ fn retries() -> RetryConfig {
     }
 }
 
-/// A client; nothing is contacted yet.
+/// Builds a client for `bucket` without sending any request.
 pub(super) fn open(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStore>, Error> {
     let connector = Connector { ca: aws::ca(s3) };
     let none = |why: &str| fault::no_credentials(bucket, why);
@@ -61,7 +62,7 @@ pub(super) fn open(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStor
     built.map_err(|error| fault::of("open", bucket, &error))
 }
 
-/// Sends, reads back, and only then writes the sidecar.
+/// Uploads a file, verifies it by reading it back, and only then writes its sidecar.
 pub(super) async fn copy(
     original: &Original<'_>,
     bucket: &Bucket,
@@ -76,7 +77,7 @@ pub(super) async fn copy(
     let at = format!("{bucket}/{}", original.name);
     match cancel.run_until_cancelled(transfer.there(&sidecar)).await.ok_or_else(cancelled)?? {
         None => {}
-        // an earlier try sent it: it counts when it is read back whole now
+        // An earlier attempt uploaded this file. Accept it if it still verifies.
         Some(known) if known == original.sidecar => {
             let compared = cancel.run_until_cancelled(transfer.compare(&key)).await;
             compared.unwrap_or_else(|| Err(cancelled()))?;
@@ -94,7 +95,7 @@ pub(super) async fn copy(
     };
     let finished = cancel.run_until_cancelled(finishing).await.unwrap_or_else(|| Err(cancelled()));
     if let Err(error) = finished {
-        // without its sidecar it does not count; it is taken away as well where that works
+        // An object without a sidecar is not a valid copy, but try to delete it anyway.
         let _ = timeout(TIDY, store.delete(&key)).await;
         return Err(error);
     }
@@ -117,22 +118,23 @@ impl Transfer<'_> {
         (self.progress)(done, self.original.expected.size.saturating_mul(2));
     }
 
-    /// What a sidecar holds that is there already, as far as may be known. Asked with GET, not HEAD: a refusal of HEAD has
-    /// no body that says why.
+    /// Fetches an existing sidecar, or returns `None` if it is missing or access is denied.
+    ///
+    /// Uses GET rather than HEAD, because a failed HEAD has no body that explains the error.
     async fn there(&self, key: &Key) -> Result<Option<Bytes>, Error> {
         let found = async { self.store.get(key).await?.bytes().await };
         match found.await {
             Ok(text) => Ok(Some(text)),
             Err(error) => match self.fail(&error) {
                 error if error.kind == FailureKind::NotFound && !fault::is_no_bucket(&error) => Ok(None),
-                // who may not list a bucket is told this of every key that is not there
+                // Without permission to list the bucket, a missing key is reported as forbidden.
                 error if error.kind == FailureKind::Forbidden => Ok(None),
                 error => Err(error),
             },
         }
     }
 
-    /// In parts; what was sent is taken back on a failure.
+    /// Performs a multipart upload and aborts it on failure.
     async fn send(&self, key: &Key, cancel: &CancellationToken) -> Result<(), Error> {
         let opening = self.store.put_multipart(key);
         let cancelled = || Error::new(FailureKind::Cancelled, OP, self.bucket.to_string(), "cancelled");
@@ -222,7 +224,7 @@ impl Transfer<'_> {
     }
 }
 
-/// The next part of a file; empty at its end.
+/// Reads the next part of a file. The result is empty at the end of the file.
 async fn next_part(file: &mut tokio::fs::File) -> std::io::Result<Bytes> {
     let mut part = BytesMut::with_capacity(PART);
     while part.len() < PART {

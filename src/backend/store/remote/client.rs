@@ -1,5 +1,5 @@
-//! HTTP for object stores: TLS by the provider that everything else here uses, the proxies of the environment, deadlines on
-//! each step.
+//! The HTTP client for object stores. It uses the same TLS provider as the rest of pitstop, honors the proxy
+//! environment variables and applies a timeout to each step.
 
 use crate::backend::error::error_chain;
 use crate::backend::http::PooledClient;
@@ -18,12 +18,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// From the first byte of a request to the first of its answer: a part of 8 MiB must fit through a slow line.
+/// The time allowed from the start of a request to the start of its response. It must cover uploading an 8 MiB part
+/// over a slow link.
 const ANSWER: Duration = Duration::from_mins(2);
 
+/// Creates the HTTP clients that `object_store` uses.
 #[derive(Debug, Clone)]
 pub(super) struct Connector {
-    /// Authorities to trust instead of the machine's own.
+    /// A CA bundle to trust instead of the system roots.
     pub(super) ca: Option<PathBuf>,
 }
 

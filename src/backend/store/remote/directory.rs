@@ -1,4 +1,4 @@
-//! To another directory: written, flushed, read back and named as every stored file is.
+//! Copies a file to another directory, flushing and verifying it like any other stored file.
 
 use super::{Copied, OP, Original};
 use crate::backend::error::Error;
@@ -9,6 +9,8 @@ use std::path::Path;
 use tokio::io::AsyncReadExt;
 use tokio_util::sync::CancellationToken;
 
+/// Copies a file and its sidecar into `dir`. An identical existing copy is accepted, and any other file with a sidecar
+/// is never overwritten.
 pub(super) async fn copy(
     original: &Original<'_>,
     dir: &Path,
@@ -33,7 +35,7 @@ async fn copy_slowly(
     let there = dir.join(&original.name);
     if let Ok(known) = tokio::fs::read(sidecar(&there)).await {
         let at = there.display().to_string();
-        // an earlier try copied it: it counts when it is read back whole now
+        // An earlier attempt may have copied this file. Accept it if it still verifies.
         let read = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).ok();
         let is_same = read(&known).is_some_and(|known| Some(known) == read(&original.sidecar));
         if is_same && digest(&there).await.map_err(local)? == original.expected.sha256 {
@@ -65,7 +67,7 @@ async fn copy_slowly(
     Ok(Copied { at: path.display().to_string(), size })
 }
 
-/// The SHA-256 of a file, read as a whole.
+/// Computes the hex-encoded SHA-256 digest of a file.
 async fn digest(path: &Path) -> std::io::Result<String> {
     let mut file = tokio::fs::File::open(path).await?;
     let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0; 1024 * 1024]);

@@ -1,5 +1,6 @@
-//! What went wrong with an object store, in one clear sentence. Answers of a store may hold key ids and signatures:
-//! only their code is repeated, never their text.
+//! Converts object store errors into one-line messages.
+//!
+//! Responses may contain key IDs and signatures, so only their error code is reported, never their body.
 
 use super::Bucket;
 use super::location::Scheme;
@@ -9,11 +10,12 @@ use crate::domain::report::FailureKind;
 
 const NO_BUCKET: &str = "there is no such bucket";
 
+/// Returns whether `error` reports that the bucket does not exist.
 pub(super) fn is_no_bucket(error: &Error) -> bool {
     error.message == NO_BUCKET
 }
 
-/// A failed request as an error of `op`.
+/// Converts a failed request into an error for the operation `op`.
 pub(super) fn of(op: &'static str, bucket: &Bucket, error: &object_store::Error) -> Error {
     use object_store::Error as E;
     let fail = |kind, words: &str| Error::new(kind, op, bucket.to_string(), words);
@@ -27,7 +29,7 @@ pub(super) fn of(op: &'static str, bucket: &Bucket, error: &object_store::Error)
     match error {
         E::Unauthenticated { .. } => refused(),
         E::PermissionDenied { .. } if is_about_the_key(code.as_deref()) => refused(),
-        // Azure says so of a key, of a firewall and of a right alike
+        // Azure returns this code for a bad key, a firewall rule and a missing permission alike.
         E::PermissionDenied { .. } if code.as_deref() == Some("AuthorizationFailure") => fail(
             FailureKind::Unauthorized,
             "the store refused the credentials, or does not take requests from here (AuthorizationFailure)",
@@ -44,7 +46,7 @@ pub(super) fn of(op: &'static str, bucket: &Bucket, error: &object_store::Error)
         E::AlreadyExists { .. } | E::Precondition { .. } => {
             fail(FailureKind::Conflict, "an object of that name exists already; it is not overwritten")
         }
-        // from where tokens are given
+        // These errors come from the token endpoint.
         _ if is_about_the_key(code.as_deref())
             || matches!(code.as_deref(), Some("HTTP 401" | "HTTP 403")) =>
         {
@@ -60,7 +62,7 @@ fn unexpected(op: &'static str, bucket: &Bucket, error: &object_store::Error, co
         return fail(FailureKind::Unexpected, format!("the store answered {code}"));
     }
     if op == "open" {
-        // what stands in quotes may be a part of a key
+        // Quoted text may be part of a key.
         let words = root_cause(error).to_string();
         let words = short(words.split(['"', '`', '\'']).next().unwrap_or_default());
         return no_credentials(bucket, &words);
@@ -87,23 +89,24 @@ fn unexpected(op: &'static str, bucket: &Bucket, error: &object_store::Error, co
     fail(FailureKind::Unexpected, short(&words))
 }
 
-/// The credentials are missing, or not whole.
+/// Returns the error for missing or incomplete credentials.
 pub(super) fn no_credentials(bucket: &Bucket, why: &str) -> Error {
     let words = format!("the credentials are not complete: {why}");
     Error::new(FailureKind::Local, "open", bucket.to_string(), words).hint(credentials(bucket))
 }
 
-/// The first line of a text from elsewhere, and only the part that cannot hold an answer's body.
+/// Returns the first line of an external message, cut off before any XML or JSON response body.
 fn short(words: &str) -> String {
     words.split(['<', '\n', '{']).next().unwrap_or_default().trim().chars().take(200).collect()
 }
 
-/// The chain of an error as one text, for looking at only.
+/// Joins an error and its causes into one string. The result is for matching only and must not be displayed.
 fn whole(error: &object_store::Error) -> String {
     error_chain(error).map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// `<Code>X</Code>` of S3 and Azure, `"code": X` or `"error": "X"` of others, else the HTTP status.
+/// Extracts the error code from `<Code>X</Code>` (S3 and Azure) or `"error": "X"` (others), falling back to the HTTP
+/// status.
 fn code(text: &str) -> Option<String> {
     let between = |from: &str, to: &str| {
         let rest = &text[text.find(from)? + from.len()..];

@@ -1,5 +1,7 @@
-//! Credentials for Google Cloud Storage: a service account or a login in a file, which the client knows. Federated and impersonated
-//! accounts are left to Google's own program, and a machine's account to the client.
+//! Resolves Google Cloud Storage credentials.
+//!
+//! The client handles service accounts, user credential files and the instance's own service account. Federated and
+//! impersonated accounts are delegated to `gcloud`.
 
 use super::location::Scheme;
 use super::machine;
@@ -10,10 +12,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The program does not say how long a token holds; it prints none that ends sooner.
+/// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that expires
+/// sooner.
 const HOLDS: Duration = Duration::from_mins(5);
 
-/// A client of a bucket, with everything but its HTTP.
+/// Returns a GCS client builder for `bucket` with everything configured except the HTTP client.
 pub(super) fn builder(bucket: &str) -> Result<GoogleCloudStorageBuilder, &'static str> {
     let builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket);
     let has = |key| builder.get_config_value(&key).is_some();
@@ -46,7 +49,7 @@ fn login() -> Option<(PathBuf, String)> {
     };
     match std::fs::read_to_string(&path) {
         Ok(text) => Some((path, text)),
-        // what was named has to be there: the client says that it is not
+        // An explicitly configured file must exist, so let the client report the error.
         Err(_) => var("GOOGLE_APPLICATION_CREDENTIALS").is_ok().then(|| (path, String::new())),
     }
 }

@@ -1,32 +1,35 @@
-//! Places by their address: `s3://bucket/prefix`, `gs://…`, `az://container/…`, `file:///dir`, or a directory.
+//! Parses storage locations: `s3://bucket/prefix`, `gs://…`, `az://container/…`, `file:///dir` or a directory path.
 
 use serde::{Deserialize, Deserializer, de};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+/// A destination for copies of stored files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    /// A directory of this machine (or mounted on it).
+    /// A local or mounted directory.
     Directory(PathBuf),
     Bucket(Bucket),
 }
 
-/// A bucket and the beginning of the names in it.
+/// A bucket and a key prefix within it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
     pub scheme: Scheme,
     pub name: String,
-    /// What the names begin with, without slashes at its ends; may be empty.
+    /// The key prefix, without leading or trailing slashes. May be empty.
     pub prefix: String,
 }
 
-/// The object stores that are known.
+/// A supported object store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
-    /// Amazon S3 and what speaks its protocol.
+    /// Amazon S3 or a compatible store.
     S3,
+    /// Google Cloud Storage.
     Gs,
+    /// Azure Blob Storage.
     Az,
 }
 
@@ -41,6 +44,7 @@ impl fmt::Display for Scheme {
 }
 
 impl Bucket {
+    /// Returns the object key for the file `name`, including the prefix.
     pub fn key(&self, name: &str) -> String {
         if self.prefix.is_empty() { name.to_owned() } else { format!("{}/{name}", self.prefix) }
     }
@@ -67,13 +71,13 @@ impl FromStr for Location {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((scheme, rest)) = text.split_once("://") else {
-            // s3:/backups, S3:backups, s3//backups: a store with a sign missing, and no directory of that name
+            // Treat `s3:/backups`, `S3:backups` and `s3//backups` as mistyped URLs rather than directories.
             let scheme = text.split_once('/').map(|(first, _)| first.to_ascii_lowercase());
             let is_store = text.split_once(':').is_some_and(|(before, _)| !before.contains(['/', '.']))
                 || matches!(scheme.as_deref(), Some("s3" | "gs" | "az"));
             return match text {
                 "" => Err("a place is needed".into()),
-                // it may hold a key, and is not repeated
+                // The input may contain a key, so do not echo it.
                 _ if is_store => {
                     Err("a store is s3://bucket/prefix, with a colon and two slashes; a directory of that name is ./NAME"
                         .into())
@@ -94,7 +98,7 @@ impl FromStr for Location {
             }
         };
         if rest.contains(['@', '?', '#']) {
-            // a mistyped address may hold a key: it is not repeated
+            // A mistyped URL may contain a key, so do not echo it.
             return Err(format!(
                 "a {scheme}:// address is {scheme}://bucket/prefix; credentials come from the environment or a file"
             ));

@@ -1,5 +1,7 @@
-//! In whose cloud this machine runs, by what its firmware says: only there a metadata service is asked for credentials. Elsewhere
-//! nobody answers at its address, or somebody else.
+//! Detects the cloud provider from this machine's firmware (DMI) data.
+//!
+//! A metadata service is queried for credentials only in its own cloud. Anywhere else its address is unreachable or
+//! belongs to an untrusted host.
 
 use super::location::Scheme;
 use std::path::Path;
@@ -9,10 +11,11 @@ const MARKS: [(Scheme, &str, &str); 5] = [
     (Scheme::S3, "bios_version", "amazon"),
     (Scheme::Gs, "sys_vendor", "google"),
     (Scheme::Gs, "product_name", "google"),
-    // of every machine at Azure, and of no other by Microsoft
+    // Every Azure VM has this tag, and no other Microsoft machine does.
     (Scheme::Az, "chassis_asset_tag", "7783-7084-3265-9085-8269-3286-77"),
 ];
 
+/// Returns whether this machine runs in the cloud that provides `scheme`.
 pub(super) fn is_at(scheme: Scheme) -> bool {
     says(Path::new("/sys/class/dmi/id"), scheme)
 }
@@ -38,7 +41,7 @@ mod tests {
         assert_eq!(of("bios_version", "4.11.amazon"), [true, false, false]);
         assert_eq!(of("product_name", "Google Compute Engine"), [false, true, false]);
         assert_eq!(of("chassis_asset_tag", "7783-7084-3265-9085-8269-3286-77"), [false, false, true]);
-        // a laptop, and a virtual machine on one
+        // A laptop, and a VM running on a laptop.
         assert_eq!(of("sys_vendor", "LENOVO"), [false; 3]);
         assert_eq!(of("sys_vendor", "Microsoft Corporation"), [false; 3]);
     }

@@ -1,7 +1,7 @@
-//! Copies of stored files elsewhere: a bucket of an object store, or another directory.
+//! Copies stored files to an object store or another directory.
 //!
-//! A copy counts when its sidecar stands beside it. The file goes first; it is read back as a whole and compared; only
-//! then is the sidecar written, read back and compared. A bucket never shows a file whose upload was cut off.
+//! A copy is valid only once its sidecar exists. The file is uploaded, read back and compared first; only then is the
+//! sidecar written and verified in the same way. An interrupted upload never becomes visible in a bucket.
 
 mod aws;
 mod azure;
@@ -25,45 +25,46 @@ use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
-/// What is said of S3 beyond its address, where the environment and the AWS files do not say it.
+/// S3 settings that override the environment and the AWS configuration files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct S3Options {
-    /// `https://host:port` of a compatible store; default: Amazon's own.
+    /// The `https://host:port` of an S3-compatible store. Defaults to Amazon S3.
     pub endpoint: Option<String>,
-    /// Region; default: `AWS_REGION`, the profile's, `us-east-1`.
+    /// The region. Defaults to `AWS_REGION`, then the profile's region, then `us-east-1`.
     pub region: Option<String>,
-    /// Profile in the file of credentials; default: `AWS_PROFILE`, `default`.
+    /// The profile in the credentials file. Defaults to `AWS_PROFILE`, then `default`.
     pub profile: Option<String>,
-    /// File of credentials; default: `AWS_SHARED_CREDENTIALS_FILE`, `~/.aws/credentials`.
+    /// The credentials file. Defaults to `AWS_SHARED_CREDENTIALS_FILE`, then `~/.aws/credentials`.
     pub credentials: Option<PathBuf>,
-    /// PEM file of the authorities to trust instead of the machine's own; default: `AWS_CA_BUNDLE`.
+    /// A PEM file of CAs to trust instead of the system roots. Defaults to `AWS_CA_BUNDLE`.
     pub ca: Option<PathBuf>,
 }
 
+/// The destination and settings for copying stored files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
     pub to: Location,
-    /// How S3 is reached, when it is that.
+    /// The settings to use if the destination is S3.
     pub s3: S3Options,
 }
 
-/// A copy that was read back and found equal.
+/// A copy that was read back and matched its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Copied {
-    /// Where it is: a URL, or a path.
+    /// The URL or path of the copy.
     pub at: String,
     pub size: u64,
 }
 
-/// What a sidecar says of its file, whatever else it says.
+/// The digest and size from a sidecar of any kind.
 #[derive(Debug, Clone, Deserialize)]
 struct ExpectedFile {
     sha256: String,
     size: u64,
 }
 
-/// A stored file with its sidecar, about to be copied.
+/// A stored file and its sidecar, ready to be copied.
 struct Original<'a> {
     path: &'a Path,
     name: String,
@@ -90,9 +91,10 @@ impl<'a> Original<'a> {
 }
 
 impl Upload {
-    /// Copies a stored file and its sidecar, and compares what arrived. Nothing is overwritten. On a failure, and when
-    /// cancelled, what was sent does not count: it has no sidecar, and is removed where that is possible. `progress`
-    /// gets the bytes sent and read back, and twice the size.
+    /// Copies a stored file and its sidecar and verifies the result. Existing files are never overwritten.
+    ///
+    /// After a failure or cancellation, the partial copy has no sidecar and is removed if possible. `progress` receives
+    /// the bytes sent plus the bytes read back, and a total of twice the file size.
     pub async fn copy(
         &self,
         file: &Path,

@@ -1,5 +1,7 @@
-//! Credentials that a program prints: a cloud's own command line tool, which knows logins, roles and sessions, or the one that a
-//! profile names. Kept in memory until shortly before their end; nothing of them is ever in an error.
+//! Obtains credentials from an external command: a cloud provider's CLI, which handles logins, roles and sessions, or
+//! the command set in a profile.
+//!
+//! Credentials are cached in memory until shortly before they expire and never appear in errors.
 
 use crate::backend::process::{self, ProcessError};
 use crate::domain::secret::scrub;
@@ -15,9 +17,10 @@ use zeroize::Zeroizing;
 const LIMIT: Duration = Duration::from_mins(1);
 const MARGIN: Duration = Duration::from_mins(2);
 
-/// What was read of a program's output: the credentials, and how long they hold.
+/// Parses a command's output into credentials and their lifetime.
 pub(super) type Read<C> = fn(&str) -> Option<(C, Duration)>;
 
+/// A credential provider that runs a command and caches the result.
 pub(super) struct ByProgram<C> {
     argv: Vec<String>,
     environment: Vec<(&'static str, String)>,
@@ -31,7 +34,7 @@ impl<C> fmt::Debug for ByProgram<C> {
     }
 }
 
-/// Why a program gave none, in words.
+/// The error returned when a command provides no credentials.
 #[derive(Debug)]
 pub(super) struct NotGiven(String);
 
@@ -49,6 +52,7 @@ impl<C> ByProgram<C> {
         Self { argv, environment: Vec::new(), read, kept: Mutex::default() }
     }
 
+    /// Sets an environment variable for the command, unless `value` is `None`.
     pub(super) fn with(mut self, name: &'static str, value: Option<String>) -> Self {
         self.environment.extend(value.map(|value| (name, value)));
         self

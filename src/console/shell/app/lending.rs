@@ -1,4 +1,4 @@
-//! The terminal is left to another program for a while, and taken back.
+//! Runs subprocesses from the event loop, handing over the terminal to those that are interactive.
 
 use super::super::guest::{self, NodeShell};
 use super::super::outside::Outside;
@@ -15,6 +15,7 @@ where
     B::Error: std::fmt::Display,
     O: Outside,
 {
+    /// Suspends the console and opens an interactive shell on `node`.
     pub(super) fn open_shell(&mut self, node: NodeName) {
         let row = self.model.known.cluster.nodes.get(&node).cloned();
         let (hosts, policy) = (self.executor.hosts(), self.model.setup.policy.clone());
@@ -25,6 +26,7 @@ where
         });
     }
 
+    /// Runs a simulation in a child process with `args` and sends the result to the event loop.
     pub(super) fn rehearse(&self, words: Vec<String>) {
         let mut globals = vec!["--context".to_owned(), self.model.setup.policy.context.clone()];
         for (flag, path) in [("--kubeconfig", &self.kubeconfig), ("--config", &self.config)] {
@@ -46,7 +48,7 @@ where
         }
     }
 
-    /// The shell has ended: the console is as it was.
+    /// Resumes the console after the node shell has exited.
     pub(super) fn come_back(&mut self, ended: Result<(), Report>) {
         if let Some(guest) = self.guest.take() {
             self.take_back(Msg::ShellEnded(guest.node, ended));
@@ -55,7 +57,7 @@ where
 
     fn take_back(&mut self, told: Msg) {
         let taken = self.outside.take_back(self.model.setup.has_mouse);
-        // drawn as a whole next time (`Terminal::clear` would ask where the cursor is, and not every terminal answers)
+        // Force a full redraw. `Terminal::clear` would query the cursor position, which not every terminal reports.
         self.screen.swap_buffers();
         let cleared = self.screen.backend_mut().clear().map_err(|error| io::Error::other(error.to_string()));
         if let Err(error) = taken.and(cleared) {

@@ -1,4 +1,6 @@
-//! Dialogs that ask. Cancel has the focus; what confirms is said in words and drawn dimmed until it is armed.
+//! Draws confirmation dialogs.
+//!
+//! Cancel has the focus. The confirming key is spelled out, and dimmed until the dialog is armed.
 
 use super::facts;
 use super::sheet::{Sheet, room};
@@ -23,13 +25,14 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
-/// Columns of the text of a dialog that asks.
+/// The maximum text width of a confirmation dialog.
 pub(super) const WIDTH: u16 = 78;
-/// Columns of `[ Cancel ] Esc` and the blanks after it.
+/// The width of `[ Cancel ] Esc` and the padding after it.
 const CANCEL: u16 = 18;
+/// Below this height, options are laid out in two columns.
 const TIGHT: u16 = 22;
 
-/// Why the nodes cannot be rebooted, or should not be now.
+/// Returns the reason the nodes cannot or should not be rebooted now, if any.
 fn hindered(model: &Model, confirm: &Confirm) -> Option<String> {
     let request = &confirm.request;
     if !request.kind.rules().reboots || confirm.earlier.is_some() {
@@ -40,6 +43,7 @@ fn hindered(model: &Model, confirm: &Confirm) -> Option<String> {
     silent.or_else(|| request.nodes.iter().find_map(|node| refusal(model, node)))
 }
 
+/// Draws the dialog that confirms the start of a run.
 pub fn confirm(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, confirm: &Confirm) {
     let room = room(area, WIDTH);
     let armed = confirm.prompt.is_armed(model.now);
@@ -82,7 +86,7 @@ pub fn confirm(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, c
     all.splice(0..0, rehearsed);
     let pinned = asking(look, buf, area, &confirm.title, &all, bottom, confirm.scroll);
     spots(look, pinned, named.is_none());
-    // beneath the words about the keys; in pairs two stand beside each other
+    // Skip the hint line above the options. The compact layout has no hint, and two options per row.
     let (across, skip) = if tight { (2, 0) } else { (1, 1) };
     for at in 0..confirm.choices.len() {
         let row = rows(pinned).nth(first + skip + at / across);
@@ -93,7 +97,7 @@ pub fn confirm(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, c
     }
 }
 
-/// What can be clicked in the last line: Cancel; and the key that confirms, where a key is enough.
+/// Makes Cancel clickable, and the confirming key too if `has_key` is set.
 pub(super) fn spots(look: &FrameStyle, pinned: Rect, has_key: bool) {
     let Some(row) = rows(pinned).last() else { return };
     let (cancel, confirm) = split_left(row, CANCEL);
@@ -103,6 +107,7 @@ pub(super) fn spots(look: &FrameStyle, pinned: Rect, has_key: bool) {
     }
 }
 
+/// Draws the dialog that confirms a command on a run.
 pub fn ask(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ask: &StepQuestion) {
     let room = room(area, WIDTH);
     let armed = ask.prompt.is_armed(model.now);
@@ -118,6 +123,7 @@ pub fn ask(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ask: 
     spots(look, pinned, true);
 }
 
+/// Draws the quit confirmation, which lists the active runs and what they have changed.
 pub fn quit(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, quit: &QuitAsk) {
     let room = room(area, WIDTH);
     let mut facts = Vec::new();
@@ -147,6 +153,7 @@ pub fn quit(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, quit
     spots(look, pinned, true);
 }
 
+/// Draws a prompt with a scrollable list of facts above the `bottom` lines, and returns the area of those lines.
 pub(super) fn asking(
     look: &FrameStyle,
     buf: &mut Buffer,
@@ -172,6 +179,7 @@ pub(super) fn asking(
     .pinned
 }
 
+/// Renders a warning followed by a blank line, or nothing if there is no notice.
 pub(super) fn notice<'a>(look: &FrameStyle, notice: Option<&str>, room: usize) -> Vec<Line<'a>> {
     let Some(notice) = notice else { return Vec::new() };
     wrap(&format!("{} {notice}", look.glyphs.warn), room)
@@ -207,7 +215,7 @@ fn choices<'a>(look: &FrameStyle, confirm: &Confirm, room: usize) -> Vec<Line<'a
     lines
 }
 
-/// The same where lines are few: two beside each other.
+/// Renders the options two per line, without descriptions.
 fn choices_in_pairs<'a>(look: &FrameStyle, confirm: &Confirm, room: usize) -> Vec<Line<'a>> {
     let pair = |(pair, chunk): (usize, &[Choice])| {
         let mut spans = Vec::new();
@@ -225,6 +233,7 @@ fn choices_in_pairs<'a>(look: &FrameStyle, confirm: &Confirm, room: usize) -> Ve
     confirm.choices.chunks(2).enumerate().map(pair).collect()
 }
 
+/// Renders the instruction to type `name` and the input field, which shows whether the text matches.
 pub(super) fn typed<'a>(
     look: &FrameStyle,
     prompt: &Prompt,
@@ -256,7 +265,7 @@ pub(super) fn typed<'a>(
     ]
 }
 
-/// `[Cancel] Esc` with the focus, and what confirms.
+/// Renders the Cancel button and the confirming key, which is dimmed until `armed`.
 pub(super) fn buttons<'a>(
     look: &FrameStyle,
     armed: bool,

@@ -1,4 +1,4 @@
-//! Draws a question that takes text.
+//! Draws a prompt that takes free text.
 
 use super::confirm::{asking, buttons, notice, spots};
 use super::sheet::room;
@@ -11,6 +11,7 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
+/// Draws the prompt for a settle time or for the reason to accept a check.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, entry: &TextQuestion) {
     let room = room(area, super::confirm::WIDTH);
     let armed = entry.prompt.is_armed(model.now);

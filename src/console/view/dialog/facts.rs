@@ -1,4 +1,4 @@
-//! Labelled lines: the label in a column of its own, the text wrapped beside it.
+//! Renders labeled facts in two columns, with the text wrapped next to its label.
 
 use super::tone;
 use crate::console::dialog::{Fact, VERDICT};
@@ -8,10 +8,10 @@ use crate::console::view::theme::Tone;
 use ratatui::style::Modifier;
 use ratatui::text::{Line, Span};
 
-/// A label column is not wider than this.
+/// The maximum width of the label column.
 const LABEL: usize = 16;
 
-/// The facts within `room` columns; what they come to stands first, without a label.
+/// Renders `facts` within `max_width` columns. Verdicts come first, without a label.
 pub fn lines<'a>(look: &FrameStyle, facts: &[Fact], room: usize) -> Vec<Line<'a>> {
     let (verdicts, facts): (Vec<&Fact>, Vec<&Fact>) = facts.iter().partition(|fact| fact.label == VERDICT);
     let labels = facts.iter().map(|fact| width(&fact.label)).max().unwrap_or(0).min(LABEL);
@@ -41,6 +41,7 @@ pub fn lines<'a>(look: &FrameStyle, facts: &[Fact], room: usize) -> Vec<Line<'a>
     lines
 }
 
+/// Renders `facts`, omitting the dimmed ones if the result would exceed `height` lines.
 pub fn fitting<'a>(look: &FrameStyle, facts: &[Fact], room: usize, height: usize) -> Vec<Line<'a>> {
     let all = lines(look, facts, room);
     if all.len() <= height {

@@ -1,4 +1,4 @@
-//! The keys, made from the same table that the keys are read by.
+//! Draws the key reference, which is generated from the keymap.
 
 use super::sheet::{Sheet, room};
 use crate::console::keymap::{self, Hint};
@@ -10,6 +10,7 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
+/// Draws the help dialog, filtered by the current search.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scroll: usize) {
     let room = room(area, 96);
     let wanted = model.searching.as_deref().unwrap_or_default().to_lowercase();
@@ -57,7 +58,7 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scro
     .draw(look, buf, area);
 }
 
-/// A key with its sentence; dimmed when it is refused now.
+/// Renders a key and its description, dimmed if the command is currently unavailable.
 fn lines<'a>(look: &FrameStyle, hint: &Hint, keys: usize, room: usize) -> Vec<Line<'a>> {
     let (key_tone, tone) =
         if hint.obstacle.is_some() { (Tone::Muted, Tone::Muted) } else { (Tone::Accent, Tone::Text) };

@@ -1,4 +1,4 @@
-//! What SSH asks, drawn: a masked field for a passphrase, and a host's key with what to compare it with.
+//! Draws the SSH prompts for a key's passphrase and for an unknown host key.
 
 use super::confirm::{buttons, notice, spots, typed};
 use super::facts;
@@ -15,7 +15,7 @@ use ratatui::text::{Line, Span};
 
 const WIDTH: u16 = 78;
 
-/// Asks for a passphrase. What is typed stands as dots.
+/// Draws the passphrase prompt with its input masked.
 pub fn passphrase(look: &FrameStyle, buf: &mut Buffer, area: Rect, asked: &Passphrase) {
     let room = room(area, WIDTH);
     let facts = [
@@ -44,6 +44,7 @@ pub fn passphrase(look: &FrameStyle, buf: &mut Buffer, area: Rect, asked: &Passp
     spots(look, sheet.draw(look, buf, area).pinned, false);
 }
 
+/// Draws the prompt to trust an unknown host key.
 pub fn trust(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, asked: &Trust) {
     let room = room(area, WIDTH);
     let armed = asked.prompt.is_armed(model.now);

@@ -1,4 +1,4 @@
-//! Dialogs over the panes: the topmost one of the stack, in a box that says which keys it takes.
+//! Draws dialogs over the panes.
 
 mod confirm;
 mod entry;
@@ -21,6 +21,7 @@ use crate::console::model::Model;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 
+/// Draws the topmost dialog, if any.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let Some(dialog) = model.dialog() else { return };
     match dialog {

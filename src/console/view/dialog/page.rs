@@ -1,4 +1,4 @@
-//! All that is known of something, and messages that must be seen.
+//! Draws detail pages and message boxes.
 
 use super::facts;
 use super::sheet::{Sheet, room};
@@ -12,7 +12,7 @@ use crate::domain::log::Level;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 
-/// A page about something; its words are of this moment.
+/// Draws a detail page from the current state of the model.
 pub fn page(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, shown: &Page) {
     let room = room(area, 100);
     let body = facts::lines(look, &page::facts(model, &shown.subject), room);
@@ -26,6 +26,7 @@ pub fn page(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, show
         .draw(look, buf, area);
 }
 
+/// Draws a message that the user must dismiss.
 pub fn message(look: &FrameStyle, buf: &mut Buffer, area: Rect, message: &Message) {
     let room = room(area, 78);
     let (tone, glyph) = match message.level {

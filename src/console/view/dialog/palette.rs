@@ -1,4 +1,4 @@
-//! The command line, above the footer, with what it can be completed to.
+//! Draws the command line and its suggestions.
 
 use super::sheet::frame;
 use crate::console::dialog::PaletteDialog;
@@ -15,6 +15,7 @@ use ratatui::text::{Line, Span};
 
 const MOST: usize = 8;
 
+/// Draws the command line at the bottom of `area`.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, palette: &PaletteDialog) {
     let offers = suggestions(model, &palette.text);
     let shown = offers.len().min(MOST).min(usize::from(area.height.saturating_sub(4)));

@@ -1,4 +1,4 @@
-//! Pods as a list over the panes.
+//! Draws the pod list.
 
 use super::facts;
 use super::sheet::frame;
@@ -20,6 +20,7 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
+/// Draws the pod list over the panes, below a summary of the node if the list is for one.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, browse: &Browse) {
     look.spot(area, Spot::Dialog);
     frame(look, buf, area, &title(model, browse), Tone::Accent);
@@ -95,7 +96,7 @@ fn list(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, browse: 
     }
     let selected = browse.list.position(&browse.keys);
     let range = window(selected, browse.keys.len(), usize::from(area.height.saturating_sub(1)));
-    // its own node is no news
+    // The NODE column is redundant when listing the pods of one node.
     let is_wanted =
         |column: &&Column<PodRow>| column.title != "NODE" || !matches!(browse.scope, BrowseScope::Node(_));
     let columns: Vec<&Column<PodRow>> = COLUMNS.iter().filter(is_wanted).collect();

@@ -1,4 +1,4 @@
-//! The box of a dialog: a frame with a title over the panes, a body, and keys at the bottom that are always visible.
+//! The box shared by dialogs: a titled frame, a scrollable body and a footer that is always visible.
 
 use crate::console::keymap::{Code, Key};
 use crate::console::layout::{inset, split_bottom, split_top};
@@ -11,30 +11,32 @@ use ratatui::layout::Rect;
 use ratatui::style::Style;
 use ratatui::text::{Line, Span};
 
+/// The contents of a dialog box.
 #[derive(Debug)]
 pub struct Sheet<'a> {
     pub title: String,
     pub tone: Tone,
     pub body: Vec<Line<'a>>,
-    /// First line of the body shown; `None` = cannot be scrolled.
+    /// The first visible line of the body, or `None` if it cannot be scrolled.
     pub scroll: Option<usize>,
+    /// Whether the dialog needs an answer. Prompts show their scroll hint on the body's last row.
     pub asks: bool,
-    /// Pinned to the bottom: what is typed, the keys.
+    /// Lines pinned to the bottom, such as input fields and key hints.
     pub bottom: Vec<Line<'a>>,
-    /// Columns inside the frame that the body was made for.
+    /// The text width that the body was wrapped to.
     pub room: usize,
 }
 
-/// Blank columns between frame and text.
+/// The number of blank columns between the frame and the text.
 const MARGIN: u16 = 2;
 
-/// The columns that a sheet has for its text.
+/// Returns the width available for a sheet's text in `area`, capped at `max`.
 pub fn room(area: Rect, most: u16) -> usize {
     usize::from(area.width.min(most + 2 * (MARGIN + 1)).saturating_sub(2 * (MARGIN + 1)))
 }
 
 impl Sheet<'_> {
-    /// Draws it in the middle of `area`; the places of the body and of what is pinned, and the first line shown.
+    /// Draws the sheet centered in `area` and returns its layout.
     pub fn draw(self, look: &FrameStyle, buf: &mut Buffer, area: Rect) -> SheetLayout {
         let bottom = columns(self.bottom.len());
         let gap = u16::from(bottom > 0);
@@ -54,7 +56,7 @@ impl Sheet<'_> {
             width: place.width.saturating_sub(2),
             height: place.height.saturating_sub(2),
         };
-        // blank rows above and below go first when space is short
+        // When space is short, the blank rows at the top and bottom are dropped first.
         let needed = columns(self.body.len()).saturating_add(bottom + gap);
         let air = u16::from(inner.height >= needed.saturating_add(2));
         let (_, inner) = split_top(inner, air);
@@ -71,16 +73,16 @@ impl Sheet<'_> {
     }
 }
 
-/// Where the parts of a sheet stand.
+/// The areas of a sheet after it has been drawn.
 #[derive(Debug, Clone, Copy)]
 pub struct SheetLayout {
     pub body: Rect,
-    /// Its first line that is shown.
+    /// The first visible line of the body.
     pub from: usize,
     pub pinned: Rect,
 }
 
-/// The lines that fit; where some do not, the last row says so. The first line shown.
+/// Draws the lines that fit, with an indicator if some are hidden. Returns the index of the first visible line.
 fn put_body(
     look: &FrameStyle,
     buf: &mut Buffer,
@@ -91,7 +93,7 @@ fn put_body(
 ) -> usize {
     let tall = usize::from(area.height);
     let total = lines.len();
-    // a question's last row is taken by the words about the others
+    // In a prompt, the scroll indicator takes up the last row.
     let words = usize::from(asks && total > tall);
     let from = scroll.unwrap_or(0).min((total + words).saturating_sub(tall));
     let below = total.saturating_sub(from + tall);
@@ -101,7 +103,7 @@ fn put_body(
     }
     let last = Rect { y: area.bottom() - 1, height: 1, ..area };
     if scroll.is_some() && !asks {
-        // above the text, so that no line of it is lost
+        // Draw the position above the body so that it hides no text.
         let words = format!(" {}-{} of {total} ", from + 1, from + tall);
         let above = Rect { y: area.y.saturating_sub(1), height: 1, ..area };
         look.put_right(buf, above, look.line(Tone::Muted, words));
@@ -118,6 +120,7 @@ fn put_body(
     from
 }
 
+/// Clears `rect` and draws a titled border around it.
 pub fn frame(look: &FrameStyle, buf: &mut Buffer, place: Rect, title: &str, tone: Tone) {
     wipe(buf, place);
     if place.width < 4 || place.height < 2 {
@@ -139,6 +142,7 @@ pub fn frame(look: &FrameStyle, buf: &mut Buffer, place: Rect, title: &str, tone
     look.put(buf, Rect { x: place.x + 2, width: wide, ..place }, title);
 }
 
+/// Resets the content and style of every cell in `rect`.
 pub fn wipe(buf: &mut Buffer, place: Rect) {
     let place = place.intersection(buf.area);
     for y in place.top()..place.bottom() {

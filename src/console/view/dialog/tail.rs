@@ -1,4 +1,4 @@
-//! The log of a container, over the panes.
+//! Draws the container log viewer.
 
 use super::sheet::frame;
 use crate::console::layout::{inset, rows, split_bottom};
@@ -13,6 +13,7 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 use std::collections::VecDeque;
 
+/// Draws the log viewer over the panes.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, tail: &Tail) {
     look.spot(area, Spot::Dialog);
     let container = tail.container.as_deref().map(|name| format!(", container {name}")).unwrap_or_default();
@@ -45,7 +46,7 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, tail
     }
 }
 
-/// The wrapped lines that fill a height: up from the last one, and on below it where there are too few.
+/// Wraps the lines before `end` to fill `height` rows, continuing past `end` if there are too few.
 fn fill(lines: &[(u64, &str)], end: usize, wide: usize, tall: usize) -> VecDeque<String> {
     let mut shown = VecDeque::new();
     for (_, line) in lines.iter().take(end).rev() {

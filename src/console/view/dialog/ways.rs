@@ -1,4 +1,4 @@
-//! Why a budget blocks, and the ways out, the safest first.
+//! Draws the remedy page, which explains why a PDB blocks and lists the remedies, safest first.
 
 use super::sheet::{Sheet, room};
 use crate::console::dialog::BudgetWays;
@@ -18,6 +18,7 @@ use ratatui::text::{Line, Span};
 
 const EVIDENCE: usize = 5;
 
+/// Draws the remedy page, or a placeholder until the diagnosis arrives.
 pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, shown: &BudgetWays) {
     let room = room(area, 110);
     let mut body = Vec::new();
@@ -50,7 +51,7 @@ pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, show
         "1-9 choose   a solve all   Esc close"
     };
     let bottom = vec![look.line(Tone::Muted, keys)];
-    // the chosen way stays in sight
+    // Keep the selected remedy visible.
     let tall = usize::from(area.height).saturating_sub(6).max(1);
     let scroll = shown.scroll.max((at_line + 2).saturating_sub(tall));
     let title = format!("{} blocks: ways out", shown.budget);
@@ -110,7 +111,7 @@ fn why<'a>(look: &FrameStyle, analysis: &Analysis, room: usize) -> Vec<Line<'a>>
     lines
 }
 
-/// `▸ 2 surge +1         none: there is one pod more …`; a way that cannot be taken is dimmed and says why.
+/// Renders one remedy with its key and effect. A remedy that cannot run is dimmed and shows why.
 fn way<'a>(look: &FrameStyle, offer: &Offer, is_chosen: bool, room: usize) -> Line<'a> {
     let key = key(offer.remedy).unwrap_or(' ');
     let cursor = if is_chosen { look.glyphs.selected } else { " " };

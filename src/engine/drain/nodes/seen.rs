@@ -1,4 +1,4 @@
-//! What a drain sees: pods, budgets and nodes as they change, and what it has to ask for to judge them.
+//! Handles a drain's pod, PDB and node events, and fetches the data needed to interpret them.
 
 use super::Drain;
 use crate::domain::feed::Delta;
@@ -9,7 +9,8 @@ use crate::engine::drain::feeds::{FeedNews, FeedWord};
 use tokio::time::Instant;
 
 impl Drain<'_> {
-    /// Learns which pods serve admission webhooks, so that they go after the others. Who may not read it is told so.
+    /// Fetches which pods serve admission webhooks, so that they are evicted after the others. Only warns if access is
+    /// forbidden.
     pub(super) async fn read_admission(&mut self) -> Result<(), Report> {
         let cluster = &self.job.backends().cluster;
         let read = self.job.patiently("reading the admission webhooks", || cluster.admission()).await;
@@ -25,7 +26,8 @@ impl Drain<'_> {
         Ok(())
     }
 
-    /// Keeps the words of a source in trouble; what cannot pass by itself ends the drain.
+    /// Returns the change in a watch event. Transient errors are recorded for `source`, and permanent ones end the
+    /// drain.
     pub(super) async fn heard<R>(
         &mut self,
         source: &'static str,
@@ -48,7 +50,7 @@ impl Drain<'_> {
                 }
                 Ok(None)
             }
-            // another certificate authority is another server: that does not pass by itself
+            // A different certificate authority means a different server, which is not transient.
             FailureKind::Forbidden | FailureKind::Unauthorized | FailureKind::Identity => Err(error.into()),
             _ => {
                 self.trouble.insert(source, error.to_string());
@@ -57,6 +59,7 @@ impl Drain<'_> {
         }
     }
 
+    /// Applies a batch of pod events to the per-node drains.
     pub(super) async fn pods_changed(&mut self, words: Vec<FeedNews<PodRow>>) -> Result<(), Report> {
         for (drain, word) in words {
             let Some(delta) = self.heard("pods", word).await? else { continue };
@@ -89,6 +92,7 @@ impl Drain<'_> {
         Ok(())
     }
 
+    /// Fetches and caches whether the DaemonSet that owns the pod exists.
     pub(super) async fn look_up(&mut self, row: &PodRow) -> Result<(), Report> {
         let Some(owner) = &row.owner else { return Ok(()) };
         let key = (row.key.namespace.clone(), owner.name.clone());
@@ -102,6 +106,7 @@ impl Drain<'_> {
         Ok(())
     }
 
+    /// Applies a batch of node events, failing any node that can no longer be drained.
     pub(super) async fn nodes_changed(&mut self, words: Vec<FeedNews<NodeRow>>) -> Result<(), Report> {
         for (drain, word) in words {
             let Some(delta) = self.heard("the nodes", word).await? else { continue };
@@ -118,6 +123,7 @@ impl Drain<'_> {
         Ok(())
     }
 
+    /// Records a node's readiness. Fails if the node was deleted, replaced or uncordoned.
     pub(super) fn node_changed(&mut self, at: usize, row: Option<NodeRow>) -> Result<(), Report> {
         let name = &self.nodes[at];
         let Some(row) = row else {

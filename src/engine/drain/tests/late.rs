@@ -1,4 +1,5 @@
-//! Answers that come after the pod has gone, what counts as moved over several attempts, and pods that are left by a word.
+//! Tests for responses that arrive after the pod is gone, counting evictions across attempts, and pods that the user
+//! skips.
 
 use super::*;
 

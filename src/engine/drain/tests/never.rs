@@ -1,4 +1,4 @@
-//! Budgets that never let a pod go: the server is asked all the same, and its answer is what counts.
+//! Tests for PDBs that never allow an eviction. The request is still sent, and the server's response decides.
 
 use super::*;
 use crate::engine::drain::ledger::SLOW;

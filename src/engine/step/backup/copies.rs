@@ -1,4 +1,4 @@
-//! Copies elsewhere, and what is too old to keep.
+//! Uploads backups and prunes old ones.
 
 use super::pace::StreamProgress;
 use crate::backend::error::Error;
@@ -10,7 +10,7 @@ use crate::engine::job::Job;
 use futures::FutureExt;
 use std::path::{Path, PathBuf};
 
-/// Copies one file to where copies go; in words where it is then.
+/// Uploads `file`, verifies the copy and returns a message with its location.
 pub(super) async fn copy(job: &Job, upload: &Upload, file: &Path) -> Result<String, Report> {
     let to = &upload.to;
     let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -21,7 +21,7 @@ pub(super) async fn copy(job: &Job, upload: &Upload, file: &Path) -> Result<Stri
     Ok(format!("copied to {}, read back and equal", copied.at))
 }
 
-/// Removes what is beyond the number to keep; in words what went. Never a reason to fail.
+/// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
 pub(super) async fn clear_up(job: &Job, cluster_id: &str, good: &Path) -> Option<String> {
     let settings = &job.backends().settings;
     let (dir, keep) = (settings.snapshot_dir.clone(), settings.backup.keep);

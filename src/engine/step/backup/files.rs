@@ -1,4 +1,4 @@
-//! What a control plane cannot be rebuilt without and etcd does not hold: its certificates and configuration.
+//! Archives the certificates and configuration that are needed to rebuild a control plane but are not stored in etcd.
 
 use super::pace::StreamProgress;
 use super::{BackupReport, RECENT};
@@ -15,15 +15,18 @@ use crate::engine::job::Job;
 use futures::FutureExt;
 use std::path::{Path, PathBuf};
 
+/// Namespace and name of the kubeadm `ConfigMap`.
 const KUBEADM: (&str, &str) = ("kube-system", "kubeadm-config");
 
+/// Size in bytes from which kubeadm's old backups on a host are reported.
 const WORTH_A_WORD: u64 = 64 * 1024 * 1024;
 
-/// What kubeadm stores in the API, by its name in an archive.
+/// The archive entry name and contents of an API object that kubeadm stores.
 type Object = (String, String);
 
-/// Stores an archive of the host to be rebooted, or before a roll of every control plane in it. Missing files are said, and do not
-/// fail the step.
+/// Archives the host that will be rebooted or, before a roll, every control-plane host in it.
+///
+/// Returns the stored paths. Files that cannot be archived cause a warning, not a failure.
 pub(super) async fn save(job: &Job, account: &mut BackupReport) -> Result<Vec<PathBuf>, Report> {
     let plan = &job.shared.plan;
     if !plan.kind.rules().reboots {
@@ -69,7 +72,8 @@ fn is_recent(path: &Path) -> bool {
     file.len() > 0 && age.is_some_and(|age| age <= RECENT)
 }
 
-/// The ConfigMap; nothing where there is none, as without kubeadm.
+/// Fetches the kubeadm `ConfigMap`. Returns `None` if it cannot be read or does not exist, as on clusters without
+/// kubeadm.
 async fn config_map(job: &Job, account: &mut BackupReport) -> Option<Object> {
     let (namespace, name) = KUBEADM;
     match job.backends().cluster.config_map(namespace, name).await {
@@ -81,6 +85,7 @@ async fn config_map(job: &Job, account: &mut BackupReport) -> Option<Object> {
     }
 }
 
+/// Archives the files of `node` and returns a summary and the archive's path. Returns `None` if SSH is not configured.
 async fn archive(
     job: &Job,
     node: &NodeName,
@@ -94,7 +99,7 @@ async fn archive(
     let request = hosts.archive(&row, contents, dir, progress, &job.cancel, job.permit()).boxed();
     let what = contents.paths.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
     let file = job.change(&Change::File(format!("archive {what} of {node}")), request).await?;
-    // those of a roll are made anew when its step is tried again
+    // The archives of a roll are not checkpointed, so a retry recreates them.
     if job.step.node.is_some() {
         let path = file.path.clone();
         job.save(|checkpoint| checkpoint.archive = Some(path))?;
@@ -115,6 +120,7 @@ async fn archive(
     Ok(Some((words, file.path)))
 }
 
+/// Stores the kubeadm `ConfigMap` alone, for when no host archive could be made.
 async fn store_object(
     job: &Job,
     node: &NodeName,

@@ -1,4 +1,5 @@
-//! A verified etcd snapshot off the node, and the files that a control plane cannot be rebuilt without.
+//! The backup step: stores a verified etcd snapshot off the node, along with the files needed to rebuild a control
+//! plane.
 
 mod copies;
 mod files;
@@ -29,11 +30,12 @@ use rustix::fs::Access;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// Plans the backup step. With `with_files`, it also archives the control-plane files of `node`.
 pub(in crate::engine) fn plan(node: Option<&NodeName>, facts: &PlanInput, with_files: bool) -> Step {
     let dir = facts.settings.snapshot_dir.display();
     let away = node.map_or_else(String::new, |node| format!(" from a member that is not on {node}"));
     let mut what = format!("take an etcd snapshot{away}, verify it, and store it in {dir}");
-    // a directory that the member's pod shares with its host
+    // Use a directory that the member's pod shares with its host.
     let beside = facts.place.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
     let mut command = crate::cmd!("etcdctl snapshot save {}/snapshot.db", beside);
     let mut unchecked = vec!["whether the snapshot can be restored".to_owned()];
@@ -57,7 +59,8 @@ pub(in crate::engine) fn plan(node: Option<&NodeName>, facts: &PlanInput, with_f
     }
 }
 
-/// Before a roll: the files of every control plane in it too, as something may go wrong with all of them.
+/// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may affect them
+/// all.
 pub(in crate::engine) fn plan_of_roll(facts: &PlanInput) -> Step {
     let step = plan(None, facts, false);
     if !facts.has_ssh {
@@ -68,7 +71,7 @@ pub(in crate::engine) fn plan_of_roll(facts: &PlanInput) -> Step {
     Step { what: format!("{}; archive {places} of every control plane beside it", step.what), ..step }
 }
 
-/// What was done, and whether any of it needs a second look.
+/// The messages that the backup step has collected, and whether any is a warning.
 #[derive(Default)]
 struct BackupReport {
     words: Vec<String>,
@@ -86,7 +89,7 @@ impl BackupReport {
     }
 }
 
-/// Takes both; a snapshot that cannot be taken fails the step, missing files are said.
+/// Runs the backup step. Fails if a snapshot cannot be taken, but only warns about missing files.
 pub(super) async fn backup(job: &Job) -> StepEnding {
     let mut account = BackupReport::default();
     let NodesSeen { nodes, doubt } = nodes(job).await?;
@@ -124,7 +127,7 @@ pub(super) async fn backup(job: &Job) -> StepEnding {
     Ok(if account.is_odd { job.found(&GateId::BackupCopy, words).await } else { Outcome::Done(words) })
 }
 
-/// The nodes. A snapshot by itself needs no API: it is for the hour in which there is none.
+/// Lists the nodes. A standalone snapshot must work during an API outage, so it can fall back to the last known nodes.
 async fn nodes(job: &Job) -> Result<NodesSeen, Report> {
     if job.shared.plan.kind == Kind::Snapshot {
         job.say("reading the nodes");
@@ -134,15 +137,17 @@ async fn nodes(job: &Job) -> Result<NodesSeen, Report> {
     Ok(NodesSeen { nodes, doubt: None })
 }
 
-/// How old the newest backup is that the cluster makes by itself; nothing where none is known or none can be read (the gate
-/// `etcd-backup` says so).
+/// Describes the cluster's newest scheduled backup.
+///
+/// Returns `None` if there is none or it cannot be read, which the `etcd-backup` check reports.
 async fn scheduled(job: &Job) -> Option<String> {
     let backups = job.backends().cluster.etcd_backups().await.ok()?;
     newest(&backups).map(|backup| format!("scheduled: {}", backup.words(now())))
 }
 
-/// The node that the files would lie on, when this program runs on one. Refused when it is the node to be rebooted and
-/// no copy goes elsewhere.
+/// Returns the node whose disk holds the snapshot directory, if pitstop is running on one.
+///
+/// Fails if that node is about to be rebooted and no copy is uploaded elsewhere.
 fn place<'a>(
     settings: &Settings,
     target: Option<&NodeName>,
@@ -192,15 +197,14 @@ fn goes_elsewhere(settings: &Settings, boot_id: &str) -> bool {
     })
 }
 
-/// What this run stored lately is not stored again when the step is tried once more, or the run resumed.
+/// A backup younger than this is reused when the step is retried or the run is resumed.
 const RECENT: Duration = Duration::from_mins(30);
 
-/// The oldest that the snapshot of this run may be when its node is rebooted. A drain that is waited for, or a run that was
-/// left over night, makes it old.
+/// Maximum age of the run's snapshot when the node is rebooted. A slow drain or a run left overnight can exceed it.
 const FRESH: Duration = Duration::from_hours(1);
 
-/// Whether the snapshot that this run took, or a newer one of the same place, is recent enough for the reboot. A backup that was
-/// left out by the engineer is nobody's promise.
+/// Fails unless this run's snapshot, or a newer one in the same directory, is recent enough for the reboot. Passes if
+/// the user skipped the backup.
 pub(super) fn still_recent(job: &Job) -> Result<(), Report> {
     let Some(taken) = job.checkpoint().snapshot_taken else { return Ok(()) };
     let age = now().since(taken);
@@ -221,12 +225,14 @@ pub(super) fn still_recent(job: &Job) -> Result<(), Report> {
         .hint(format!("take another with {}, then try this step again", crate::cmd!("pitstop snapshot"))))
 }
 
+/// Returns the snapshot at `path` if it is valid and recent enough to reuse.
 async fn taken_already(path: Option<PathBuf>) -> Option<SnapshotFile> {
     let path = path?;
     let file = tokio::task::spawn_blocking(move || store::verify(&path)).await.ok()?.ok()?;
     (now().since(file.meta.taken) <= RECENT).then_some(file)
 }
 
+/// Takes or reuses a snapshot of the main etcd cluster.
 async fn snapshot(job: &Job, rows: &[NodeRow], account: &mut BackupReport) -> Result<SnapshotFile, Report> {
     if let Some(file) = taken_already(job.checkpoint().snapshot).await {
         account.add(format!("the snapshot that this run took is there, verified: {}", file.path.display()));
@@ -248,6 +254,7 @@ async fn snapshot(job: &Job, rows: &[NodeRow], account: &mut BackupReport) -> Re
     Ok(file)
 }
 
+/// Takes or reuses a snapshot of the additional etcd cluster `name`.
 async fn snapshot_beside(
     job: &Job,
     name: &str,
@@ -299,8 +306,9 @@ async fn take(
     Ok(file)
 }
 
-/// Seals what was stored and verified, for the readers that the configuration names; those that an earlier attempt sealed stay
-/// as they are. Returns all in their order, the snapshots first.
+/// Encrypts the verified files for the configured recipients, skipping those that an earlier attempt encrypted.
+///
+/// Returns the resulting paths in the input order, so the snapshots come first.
 async fn seal_all(
     job: &Job,
     files: Vec<PathBuf>,
@@ -333,8 +341,10 @@ async fn seal_all(
     Ok(sealed)
 }
 
-/// Copies what was stored to where copies go. A copy that fails fails the step when it was what was asked for, or when
-/// the files lie on the node itself; else there is a backup, and the failure is said.
+/// Uploads the stored files, if an upload destination is configured.
+///
+/// A failed upload fails the step if the run is a standalone snapshot or the files are on a cluster node. Otherwise it
+/// is a warning, since a backup still exists.
 async fn copy_all(
     job: &Job,
     files: &[PathBuf],

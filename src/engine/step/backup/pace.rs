@@ -1,4 +1,4 @@
-//! How far a stream is, how fast, and how long it will still take.
+//! Reports the progress, rate and remaining time of a transfer.
 
 use crate::domain::run::Progress;
 use crate::domain::text::bytes;
@@ -8,11 +8,12 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Minimum interval between progress updates.
 const EVERY: Duration = Duration::from_millis(250);
-/// A rate is told from here on; before it would only jump.
+/// The rate is omitted for this long at the start, when it would fluctuate too much.
 const SETTLED: Duration = Duration::from_millis(500);
 
-/// Tells the progress of one stream, not too often.
+/// A rate-limited progress reporter for one transfer.
 pub(super) struct StreamProgress<'a> {
     job: &'a Job,
     what: String,
@@ -26,11 +27,12 @@ struct ProgressSeen {
 }
 
 impl<'a> StreamProgress<'a> {
-    /// `what` stands before the figures.
+    /// Creates a reporter whose messages start with `prefix`.
     pub(super) fn new(job: &'a Job, what: impl Into<String>) -> Self {
         Self { job, what: what.into(), seen: Mutex::default() }
     }
 
+    /// Reports that `done` of `total` bytes were transferred. Updates are throttled, except for the final one.
     pub(super) fn tell(&self, done: u64, total: Option<u64>) {
         let now = Instant::now();
         let since = {
@@ -51,7 +53,7 @@ impl<'a> StreamProgress<'a> {
     }
 }
 
-/// `12.0 MiB of 200.0 MiB, 95.3 MiB/s, 2s left`.
+/// Formats progress, for example `12.0 MiB of 200.0 MiB, 95.3 MiB/s, 2s left`.
 fn words(done: u64, total: Option<u64>, since: Duration) -> String {
     let mut words = bytes(done);
     if let Some(total) = total {

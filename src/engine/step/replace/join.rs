@@ -1,5 +1,5 @@
-//! Waits until the new machine has joined: another Node object that is Ready, and where there was an etcd member a new one that
-//! votes and answers.
+//! Waits for the replacement machine to join: a new Node object that is Ready and, if the old node had an etcd member,
+//! a new healthy voting member.
 
 use super::{lost, present};
 use crate::backend::clock::now;
@@ -16,6 +16,7 @@ use crate::engine::settings::Settings;
 use crate::engine::step::preflight::before_of;
 use std::time::Duration;
 
+/// Plans the step that waits for the replacement of `node`.
 pub(in crate::engine) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> Step {
     let (timing, replace) = (&settings.timing, &settings.service.replace);
     let by_hand = if replace.command.is_none() { replace.by_hand } else { Duration::ZERO };
@@ -32,11 +33,11 @@ pub(in crate::engine) fn plan(node: &NodeName, has_member: bool, settings: &Sett
     }
 }
 
-/// Waits for both, and saves them: from here on this is the node.
+/// Waits for the new node and its etcd members, and records them as the run's node.
 pub(in crate::engine::step) async fn join(job: &Job) -> StepEnding {
     let (node, lost) = (job.node()?, lost(job)?);
     let timing = &job.backends().settings.timing;
-    // the driver's own deadline comes after this one, which has more to say
+    // Time out before the driver does, in order to report more detail.
     let limit = job.step.timeout.saturating_sub(Duration::from_mins(1));
     let began = now();
     loop {
@@ -57,8 +58,11 @@ pub(in crate::engine::step) async fn join(job: &Job) -> StepEnding {
     }
 }
 
+/// The new node and its etcd members.
 type JoinFound = (NodeRow, Vec<MemberBefore>);
 
+/// Returns the joined node, or an inner error that describes what is still pending. Fails if the old machine has
+/// registered again.
 async fn look(job: &Job, lost: &LostNode) -> Result<Result<JoinFound, String>, Report> {
     let node = job.node()?;
     let Some(row) = present(job).await?.filter(|row| row.uid != lost.row.uid) else {
@@ -77,6 +81,7 @@ async fn look(job: &Job, lost: &LostNode) -> Result<Result<JoinFound, String>, R
     Ok(members(job, lost).await.map(|members| (row, members)))
 }
 
+/// Returns the node's new member in each etcd cluster that needs one, or a description of what is still pending.
 async fn members(job: &Job, lost: &LostNode) -> Result<Vec<MemberBefore>, String> {
     let Some(etcd) =
         job.backends().etcd.as_ref().filter(|_| lost.row.is_control_plane() || !lost.members.is_empty())
@@ -90,7 +95,8 @@ async fn members(job: &Job, lost: &LostNode) -> Result<Vec<MemberBefore>, String
     clusters.map(|cluster| member(&lost.row.name, cluster, lost)).collect()
 }
 
-/// The lost node had a member in this cluster, or every other control-plane node has one (its own was removed by hand before).
+/// Returns whether the new node must join `cluster`: either the lost node had a member in it, or all other
+/// control-plane nodes have one and its own was removed manually.
 fn wants_member(cluster: &EtcdView, lost: &LostNode, rows: &[NodeRow]) -> bool {
     let is_other = |row: &&NodeRow| row.is_control_plane() && row.name != lost.row.name;
     let mut others = rows.iter().filter(is_other).peekable();
@@ -111,7 +117,8 @@ fn member(name: &NodeName, cluster: &EtcdView, lost: &LostNode) -> Result<Member
     before_of(cluster, name).ok_or_else(|| format!("{name} has no member"))
 }
 
-/// A new machine with the machine id of the old one is the same hardware, set up anew or not.
+/// Records the new node in the checkpoint. Warns if it has the old machine ID, which indicates the same hardware,
+/// possibly not reinstalled.
 fn adopt(job: &Job, lost: &LostNode, row: &NodeRow, members: Vec<MemberBefore>) -> StepEnding {
     let ids: Vec<String> = members.iter().map(|member| format!("{:x}", member.id)).collect();
     job.save(|checkpoint| {

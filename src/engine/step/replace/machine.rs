@@ -1,4 +1,4 @@
-//! Has a new machine made: by the configured command, or by the operator's hand.
+//! Provisions the replacement machine with the configured command, or instructs the user to do so.
 
 use super::{lost, present};
 use crate::backend::local;
@@ -17,6 +17,7 @@ use crate::engine::job::{Job, StepEnding};
 use crate::engine::step::command::{deny_unknown_end, run_once};
 use tokio::time::Instant;
 
+/// Plans the provisioning step for `node`.
 pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
     let undo = Some("cannot be undone by pitstop".to_owned());
     let Some(command) = &facts.settings.service.replace.command else {
@@ -37,7 +38,7 @@ pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
     }
 }
 
-/// The commands that let it join; where kubeadm does not, only its own distribution knows.
+/// Returns the commands that join the new machine. For distributions other than kubeadm, returns only a generic hint.
 fn joining(node: &NodeName, facts: &PlanInput) -> String {
     let masters = facts.cluster.nodes.values().filter(|row| row.is_control_plane() && row.name != *node);
     let from = masters.into_iter().find(|row| row.is_ready()).map(|row| row.name.as_str());
@@ -56,7 +57,8 @@ fn joining(node: &NodeName, facts: &PlanInput) -> String {
     }
 }
 
-/// Runs the command once, unless the new node is there already; without one, says what is to be done.
+/// Runs the provisioning command once, unless the new node already exists. If no command is configured, logs
+/// instructions instead.
 pub(in crate::engine::step) async fn provision(job: &Job) -> StepEnding {
     let (node, lost) = (job.node()?, lost(job)?);
     if let Some(row) = present(job).await? {
@@ -88,7 +90,7 @@ pub(in crate::engine::step) async fn provision(job: &Job) -> StepEnding {
     };
     deny_unknown_end(job, "the command that makes a new machine")?;
     if !lost.is_asked {
-        // after a command that may have made it, what answers may be the new one
+        // Once a command may have created the new machine, a response could come from that machine.
         still_silent(job.backends(), &lost.row).await?;
     }
     let argv = local::fill(&command.argv, node.as_str(), lost.row.address.as_deref())?;

@@ -1,4 +1,4 @@
-//! Removes the etcd member of the lost node, in each cluster that it had one in.
+//! Removes the lost node's member from each etcd cluster that it belonged to.
 
 use super::{NO_UNDO, lost, reading};
 use crate::domain::change::Change;
@@ -11,6 +11,7 @@ use crate::engine::checkpoint::MemberBefore;
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Settings;
 
+/// Plans the removal of the etcd members of `node`.
 pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     Step {
         timeout: SHORT + reading(settings),
@@ -24,7 +25,7 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     }
 }
 
-/// Removes them by the ids that they had at the beginning, which must still be theirs.
+/// Removes the members by the IDs recorded at the start of the run. Fails if the node now has a different member.
 pub(in crate::engine::step) async fn remove(job: &Job) -> StepEnding {
     let (node, lost) = (job.node()?, lost(job)?);
     let etcd = job.backends().etcd.as_ref().ok_or_else(|| {
@@ -53,6 +54,7 @@ pub(in crate::engine::step) async fn remove(job: &Job) -> StepEnding {
     Ok(Outcome::Done(words.join("; ")))
 }
 
+/// Removes one member unless it is already gone, and returns a log message.
 async fn one(job: &Job, member: &MemberBefore) -> Result<String, Report> {
     let (node, id) = (job.node()?, member.id);
     let named = job.backends().etcd.as_ref().and_then(|etcd| etcd.named_so(&member.cluster));

@@ -1,6 +1,7 @@
-//! The steps that replace a node that is lost: its member, its Node object, a new machine, and that it has joined.
+//! Steps that replace a lost node: remove its etcd member, delete its Node object, provision a new machine and wait for
+//! it to join.
 //!
-//! Each looks first whether it is done already: a run that is gone on with repeats no removal.
+//! Each step first checks whether its work is already done, so a resumed run does not repeat a removal.
 
 pub(in crate::engine) mod join;
 pub(in crate::engine) mod machine;
@@ -23,6 +24,7 @@ use crate::engine::job::Job;
 use crate::engine::settings::Settings;
 use std::time::Duration;
 
+/// Plans the checks that `node` is really lost and that the cluster can tolerate its removal.
 pub(in crate::engine) fn plan_preflight(node: &NodeName, is_master: bool, settings: &Settings) -> Step {
     let mut unchecked = Vec::new();
     if !settings.service.bmc.contains_key(node) {
@@ -47,6 +49,7 @@ pub(in crate::engine) fn plan_preflight(node: &NodeName, is_master: bool, settin
     }
 }
 
+/// Plans a repeat of the preflight checks before anything is removed.
 pub(in crate::engine) fn plan_recheck(node: &NodeName, is_master: bool, settings: &Settings) -> Step {
     Step {
         kind: StepKind::Recheck,
@@ -58,12 +61,13 @@ pub(in crate::engine) fn plan_recheck(node: &NodeName, is_master: bool, settings
 
 const NO_UNDO: &str = "cannot be undone: only a new machine takes its place";
 
-/// Time for the gates of a loss: the provisioner may be asked too.
+/// Returns the time allowed for the node loss checks, including the provisioner's check command.
 fn reading(settings: &Settings) -> Duration {
     let check = settings.service.replace.check.as_ref();
     settings.timing.gates() + PATIENCE_AFTER + check.map_or(Duration::ZERO, |check| check.limit)
 }
 
+/// Returns the lost node as recorded by the preflight step.
 fn lost(job: &Job) -> Result<LostNode, Report> {
     job.checkpoint().lost.ok_or_else(|| {
         Report::new(FailureKind::Unexpected, "the gates were not read: what is to be removed is unknown")
@@ -71,7 +75,7 @@ fn lost(job: &Job) -> Result<LostNode, Report> {
     })
 }
 
-/// The Node object that has the name now; `None` = there is none.
+/// Fetches the Node object that currently has the lost node's name, if any.
 async fn present(job: &Job) -> Result<Option<NodeRow>, Report> {
     let node = job.node()?;
     match job.patiently("reading the node", || job.backends().cluster.node_object(node)).await {

@@ -1,4 +1,4 @@
-//! Deletes the Node object of the lost node, and waits until it is gone.
+//! Deletes the Node object of the lost node and waits until it is gone.
 
 use super::{NO_UNDO, lost, present, reading};
 use crate::backend::error::Error;
@@ -11,6 +11,7 @@ use crate::engine::gate::still_silent;
 use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Settings;
 
+/// Plans the deletion of the Node object.
 pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     Step {
         timeout: SHORT + reading(settings),
@@ -27,7 +28,7 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     }
 }
 
-/// Deletes it, unless it is gone or another one by now.
+/// Deletes the Node object unless it is already gone or has been replaced. Fails if the node is Ready again.
 pub(in crate::engine::step) async fn delete(job: &Job) -> StepEnding {
     let (node, lost) = (job.node()?, lost(job)?.row);
     let is_it = |uid: &str| uid == lost.uid;

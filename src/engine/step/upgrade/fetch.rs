@@ -1,4 +1,4 @@
-//! The new kubeadm and the images of the version on every host, before the first node is touched.
+//! Installs the new kubeadm and pulls the new images on every host before the first node is changed.
 
 use super::unit::{run, run_after};
 use super::versions::TOGETHER;
@@ -16,9 +16,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const LONGEST: Duration = Duration::from_mins(30);
+/// How long to wait for another package manager to release its lock.
 const LOCKED: Duration = Duration::from_mins(5);
 const AGAIN: Duration = Duration::from_secs(10);
 
+/// Plans the step that fetches kubeadm and the images on `nodes`.
 pub(in crate::engine) fn plan(nodes: &[NodeName], to: Version) -> Step {
     Step {
         timeout: LONGEST,
@@ -38,7 +40,8 @@ pub(in crate::engine) fn plan(nodes: &[NodeName], to: Version) -> Step {
     }
 }
 
-/// kubeadm of the version on a host; nothing to do where it is there.
+/// Installs the target version of kubeadm on a host unless it is already there. Returns the host's software as found
+/// beforehand.
 pub(super) async fn to_host(job: &Job, row: &NodeRow, to: Version) -> Result<Software, Report> {
     let hosts = super::super::reboot::hosts(job)?;
     let software = job.patiently("asking the host what it has", || hosts.software(row)).await?;
@@ -49,7 +52,8 @@ pub(super) async fn to_host(job: &Job, row: &NodeRow, to: Version) -> Result<Sof
     Ok(software)
 }
 
-/// Waits for another package manager that is at work: apt does so for the lock of dpkg, and not for that of its lists.
+/// Runs `task`, retrying while another package manager holds a lock. apt waits for the dpkg lock, but not for the lock
+/// on its package lists.
 async fn when_free(job: &Job, row: &NodeRow, task: &Task, said: &mut Vec<String>) -> Result<(), Report> {
     let end = Instant::now() + LOCKED;
     loop {
@@ -65,6 +69,7 @@ async fn when_free(job: &Job, row: &NodeRow, task: &Task, said: &mut Vec<String>
     }
 }
 
+/// Prepares all hosts concurrently. Fails if any host fails or if kubeadm would downgrade etcd.
 pub(in crate::engine) async fn fetch(job: &Job) -> StepEnding {
     let to = super::goal(job)?.to;
     let cluster = &job.backends().cluster;
@@ -95,7 +100,7 @@ pub(in crate::engine) async fn fetch(job: &Job) -> StepEnding {
         let text = format!("{done} of {} have it", count(all, "host"));
         job.progress(Progress { text, ..Progress::default() });
     }
-    // each failure names its host; the step as a whole has the first one's way out
+    // Each failure names its host. The step uses the hint of the first one.
     let mut failed = failed.into_iter();
     if let Some(first) = failed.next() {
         return Err(failed.fold(first, |first, more| first.because(more.line())));

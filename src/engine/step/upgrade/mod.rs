@@ -1,7 +1,8 @@
-//! Upgrades of clusters that kubeadm manages: the rules and the hosts are looked at, the version is fetched, then each node is
-//! brought to it in its turn.
+//! Upgrades kubeadm clusters: checks the version rules and the hosts, fetches the new version and then upgrades each
+//! node.
 //!
-//! What is done is found by looking: a step that is tried again, in this process or another, passes over it.
+//! Each step inspects the current state to find out what is already done, so it can be retried by this or another
+//! process.
 
 mod fetch;
 mod node;
@@ -24,6 +25,7 @@ use crate::domain::run::StepView;
 use crate::domain::upgrade::Upgrade;
 use crate::engine::job::Job;
 
+/// Returns whether the run's kubeadm step has been attempted.
 pub(super) fn has_begun(job: &Job) -> bool {
     let is_begun = |step: &StepView| step.step.kind == StepKind::Kubeadm && step.attempts > 0;
     job.shared.events.look(|view| view.steps.iter().any(is_begun)).unwrap_or_default()

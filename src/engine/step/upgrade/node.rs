@@ -1,4 +1,4 @@
-//! One node: kubeadm brings its control plane or its configuration to the version, then its kubelet follows.
+//! Upgrades one node: kubeadm upgrades its control plane or configuration, and then the kubelet is upgraded.
 
 use super::super::{command, node_check, reboot, recheck};
 use super::{fetch, unit};
@@ -15,12 +15,15 @@ use crate::engine::job::{Job, StepEnding};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// kubeadm waits up to 10 minutes for each of four components, and must not be cut off before it has put them back.
+/// Timeout for the kubeadm step. kubeadm waits up to 10 minutes for each of four components and must not be interrupted
+/// before it can roll them back.
 const LONGEST: Duration = Duration::from_hours(1);
 const KUBEADM: &str = "kubeadm";
+/// How long to wait for a new kubelet to recreate its static pods.
 const ANEW: Duration = Duration::from_secs(100);
 const NO_WAY_BACK: &str = "no rollback; the same version can be applied again";
 
+/// Plans the `kubeadm upgrade` step for `node`.
 pub(in crate::engine) fn plan_kubeadm(node: &NodeName, is_master: bool, to: Version) -> Step {
     let (what, command) = if is_master {
         (
@@ -38,6 +41,7 @@ pub(in crate::engine) fn plan_kubeadm(node: &NodeName, is_master: bool, to: Vers
     }
 }
 
+/// Plans the kubelet upgrade step for `node`.
 pub(in crate::engine) fn plan_kubelet(node: &NodeName, to: Version, ready: Duration) -> Step {
     Step {
         timeout: LONGEST / 2 + ready,
@@ -51,7 +55,7 @@ pub(in crate::engine) fn plan_kubelet(node: &NodeName, to: Version, ready: Durat
     }
 }
 
-/// Runs `kubeadm upgrade`, and waits until what it brought runs.
+/// Runs `kubeadm upgrade` and waits until the upgraded components are running.
 pub(in crate::engine) async fn kubeadm(job: &Job) -> StepEnding {
     let row = reboot::read_node(job).await?;
     if job.shared.events.look(|view| view.steps.get(job.index).is_some_and(|step| step.is_undo)) == Some(true)
@@ -59,13 +63,13 @@ pub(in crate::engine) async fn kubeadm(job: &Job) -> StepEnding {
         return followed(job, &row).await;
     }
     let to = super::goal(job)?.to;
-    // what an earlier process began goes on, whatever the gates say while it does
+    // If an earlier process started kubeadm, follow it regardless of the checks, which may fail while it runs.
     let is_begun = unit::is_there(job, &row, KUBEADM).await?;
     if !is_begun {
         gates_open(job).await?;
         node_check::look(job).await?;
     }
-    // its static pods are others from now on
+    // kubeadm replaces this node's static pods, so drop their recorded manifests.
     let own = format!("-{}", row.name);
     job.save(|checkpoint| {
         checkpoint.node.get_or_insert_with(|| row.clone());
@@ -93,7 +97,7 @@ pub(in crate::engine) async fn kubeadm(job: &Job) -> StepEnding {
     let began = Instant::now();
     let flags = job.backends().settings.service.kubeadm_flags.iter().map(String::as_str);
     let task = Task::new(KUBEADM, argv.iter().copied().chain(flags));
-    // what it means for the cluster depends on whose turn it is
+    // The impact of a failure depends on which node this is.
     let means = match (is_first, before.is_empty()) {
         (true, _) => "the cluster runs the old version; no other node was touched",
         (false, false) => "the cluster runs the new version with one control plane less; no worker starts",
@@ -101,7 +105,7 @@ pub(in crate::engine) async fn kubeadm(job: &Job) -> StepEnding {
     };
     unit::run(job, &row, &task).await.map_err(|report| report.because(means))?;
     let took = brief(began.elapsed());
-    // which of the two the earlier process began is not known any more
+    // It is not known which of the two subcommands the earlier process started.
     let command = if is_begun { "kubeadm upgrade" } else { &argv[..3].join(" ") };
     let words = format!("{command} ended well after {took}");
     if before.is_empty() {
@@ -111,7 +115,7 @@ pub(in crate::engine) async fn kubeadm(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("{words}; its control plane runs {to}")))
 }
 
-/// An abort waits until kubeadm, which nobody may cut off, has come to its end.
+/// Waits during an abort for a running kubeadm to finish, since it must not be interrupted.
 async fn followed(job: &Job, row: &NodeRow) -> StepEnding {
     if !unit::is_there(job, row, KUBEADM).await? {
         return Ok(Outcome::needless(format!("kubeadm is not at work on {}", row.name)));
@@ -120,7 +124,7 @@ async fn followed(job: &Job, row: &NodeRow) -> StepEnding {
     Ok(Outcome::Done(format!("kubeadm has ended on {}", row.name)))
 }
 
-/// The gates right before; after an earlier attempt the node's own pods may need a moment.
+/// Requires the checks to pass just before kubeadm runs. On a retry, waits for the node's own pods to recover.
 async fn gates_open(job: &Job) -> Result<(), Report> {
     let timing = &job.backends().settings.timing;
     let attempts = job.shared.events.look(|view| view.steps.get(job.index).map_or(0, |step| step.attempts));
@@ -134,8 +138,10 @@ async fn gates_open(job: &Job) -> Result<(), Report> {
     }
 }
 
-/// The node's own control plane. A worker has none, and waits until every API server has the minor: its kubelet must not be
-/// newer than one that it talks to.
+/// Returns the control-plane components on the node.
+///
+/// For a worker, which has none, fails unless every API server runs the target minor version. A kubelet must not be
+/// newer than an API server.
 async fn may_have(job: &Job, row: &NodeRow, to: Version) -> Result<Vec<Component>, Report> {
     let components = components(job).await?;
     let own = own(&components, row);
@@ -162,6 +168,7 @@ fn own(components: &[Component], row: &NodeRow) -> Vec<Component> {
     components.iter().filter(is_own).cloned().collect()
 }
 
+/// Polls until the node's control-plane components are running the target version.
 async fn planes_run(job: &Job, row: &NodeRow, to: Version) -> Result<(), Report> {
     let timing = &job.backends().settings.timing;
     let end = Instant::now() + timing.ready;
@@ -183,6 +190,7 @@ async fn planes_run(job: &Job, row: &NodeRow, to: Version) -> Result<(), Report>
     }
 }
 
+/// Upgrades and restarts the kubelet, then waits for the node and its control plane to be Ready.
 pub(in crate::engine) async fn kubelet(job: &Job) -> StepEnding {
     let to = super::goal(job)?.to;
     let hosts = reboot::hosts(job)?;
@@ -191,7 +199,7 @@ pub(in crate::engine) async fn kubelet(job: &Job) -> StepEnding {
     let software = job.patiently("asking the host what it has", || hosts.software(&row)).await?;
     let mut since = None;
     for task in software.kubelet(to) {
-        // by the clock that the node's signs of life are held against
+        // Use the API server's clock, since this is compared with the node's heartbeat.
         let cluster = &job.backends().cluster;
         since = Some(job.patiently("reading the time", || cluster.server_time()).await?);
         unit::run(job, &row, &task).await?;
@@ -207,8 +215,10 @@ pub(in crate::engine) async fn kubelet(job: &Job) -> StepEnding {
     Ok(Outcome::Done(format!("{} is Ready with kubelet {to}; {changed}", row.name)))
 }
 
-/// A kubelet of another minor starts all static pods anew, also etcd, and shows it in the API within 90 s: the next node has to
-/// wait for that. One that has no reason to do so is waited for in vain, and that is no failure.
+/// Waits for the node's static pods to be recreated.
+///
+/// A kubelet of a new minor version restarts all static pods, including etcd, and this shows in the API within 90s. The
+/// next node must wait for it. A timeout is not an error, because the kubelet may have no reason to restart them.
 async fn static_pods_anew(job: &Job, row: &NodeRow, since: Option<Stamp>) -> Result<(), Report> {
     let (cluster, end) = (&job.backends().cluster, Instant::now() + ANEW);
     loop {
@@ -222,6 +232,7 @@ async fn static_pods_anew(job: &Job, row: &NodeRow, since: Option<Stamp>) -> Res
     }
 }
 
+/// Polls until the node is Ready with the target kubelet version and has sent a heartbeat since `since`.
 async fn ready(job: &Job, to: Version, since: Option<Stamp>) -> Result<NodeRow, Report> {
     let timing = &job.backends().settings.timing;
     let end = Instant::now() + timing.ready + SHORT;

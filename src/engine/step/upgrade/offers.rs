@@ -1,4 +1,4 @@
-//! What there is to upgrade to, asked of a host of the control plane: nothing is changed.
+//! Queries a control-plane host for the available upgrade versions. Read-only.
 
 use crate::domain::node::NodeRow;
 use crate::domain::report::{FailureKind, Report};
@@ -10,6 +10,9 @@ const NAMED: crate::domain::command::LazyText = crate::domain::command::LazyText
     format!("name the version yourself: {}", crate::cmd!("pitstop upgrade --to v1.36.3"))
 });
 
+/// Returns the versions that the cluster can be upgraded to, and the nodes that are behind its current version.
+///
+/// Fails if kubeadm does not manage the cluster or no control-plane host can list the versions.
 pub async fn upgrade_offers(backends: &Backends) -> Result<Offers, Report> {
     let no = |words: &str| Report::new(FailureKind::Denied, words);
     let known = backends.cluster.kubeadm().await?;
@@ -36,7 +39,8 @@ pub async fn upgrade_offers(backends: &Backends) -> Result<Offers, Report> {
     Ok(Offers { beside, behind, ..offers })
 }
 
-/// What kubeadm on that host brings beside a version; empty = it is too old to know.
+/// Returns the images that kubeadm on the host lists for a version. Empty if they cannot be listed, as with an older
+/// kubeadm.
 pub(super) async fn images(backends: &Backends, row: &NodeRow, to: Version) -> Vec<Image> {
     let Some(hosts) = &backends.hosts else { return Vec::new() };
     hosts.images(row, to).await.unwrap_or_default()

@@ -1,4 +1,5 @@
-//! One command on a host, to its end: begun once, followed by whoever comes, its lines in the log.
+//! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a resumed run can
+//! reattach to it.
 
 use super::super::reboot::hosts;
 use crate::backend::host::{Unit, unit_name};
@@ -10,23 +11,26 @@ use crate::domain::secret::scrub;
 use crate::domain::upgrade::{Task, errors, page};
 use crate::engine::job::Job;
 
+/// Maximum number of output lines included in a failure.
 const MOST: usize = 5;
 
 fn name(job: &Job, task: &str) -> String {
     unit_name(&job.shared.run, task)
 }
 
+/// Returns whether this run's unit for `task` exists on the host.
 pub(super) async fn is_there(job: &Job, row: &NodeRow, task: &str) -> Result<bool, Report> {
     let (hosts, name) = (hosts(job)?, name(job, task));
     Ok(job.patiently("asking the host", || hosts.unit(row, &name)).await?.is_some())
 }
 
-/// Runs a command as root, to its end. One that an earlier process of this run began is gone on with, and not begun twice.
+/// Runs `task` as root until it exits. Reattaches if an earlier process of this run already started it.
 pub(super) async fn run(job: &Job, row: &NodeRow, task: &Task) -> Result<(), Report> {
     run_after(job, row, task, &mut Vec::new()).await
 }
 
-/// The same behind others, of whose lines `said` has those that may tell why it fails; its own are added.
+/// Runs `task` until it exits and appends its lines to `output`. Lines already there, from earlier tasks, may help to
+/// explain a failure.
 pub(super) async fn run_after(
     job: &Job,
     row: &NodeRow,
@@ -45,7 +49,7 @@ pub(super) async fn run_after(
         job.note(format!("on {}: {command}", row.name)).await;
         job.change(&change, hosts.begin_unit(row, &name, &task.argv, job.permit())).await?;
     }
-    // a step about many hosts says whose lines they are
+    // In a step that covers several hosts, prefix each line with its host.
     let whose = if job.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
     let mut told = 0;
     loop {
@@ -67,6 +71,7 @@ pub(super) async fn run_after(
     }
 }
 
+/// Converts an unexpected exit status into a failure with the relevant output lines and a hint.
 fn judge(row: &NodeRow, task: &Task, status: i32, lines: &[String]) -> Result<(), Report> {
     if status == 0 || task.also_good.contains(&status) {
         return Ok(());
@@ -82,7 +87,7 @@ fn judge(row: &NodeRow, task: &Task, status: i32, lines: &[String]) -> Result<()
     let cause = known.map(|(cause, ..)| format!("{cause}: ")).unwrap_or_default();
     let report = Report::new(FailureKind::Refused, format!("{cause}{program} {how} on {}", row.name));
     let mut told = errors(lines);
-    // each check of kubeadm says what is wrong, and its last line only that something is
+    // kubeadm's individual checks state the problem, whereas its last line only reports that there is one.
     if told.iter().any(|line| line.contains("[ERROR ")) {
         told.retain(|line| line.contains("[ERROR "));
     } else if told.is_empty() {

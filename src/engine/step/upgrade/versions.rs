@@ -1,4 +1,5 @@
-//! Before an upgrade: which component has which version, whether the target fits them, and whether each host can be brought to it.
+//! Pre-upgrade checks: the version of each component, whether the target version is compatible, and whether each host
+//! can be upgraded.
 
 use super::super::gates::not_passed;
 use crate::backend::clock::now;
@@ -23,9 +24,10 @@ use serde::Serialize;
 use serde_json::Value;
 use std::time::Duration;
 
+/// Maximum number of hosts that are worked on concurrently.
 pub(super) const TOGETHER: usize = 8;
 
-/// What an upgrade would change, and by which rules it may.
+/// The version changes that an upgrade would make, and the results of its checks.
 #[derive(Debug, Clone, Serialize)]
 pub struct UpgradePlan {
     pub versions: Vec<VersionChange>,
@@ -79,6 +81,7 @@ pub(in crate::engine) async fn check_upgrade(
     Ok(upgrade)
 }
 
+/// Checks the version skew between components, and that all control planes have the same versions and flags.
 pub async fn version_skew(backends: &Backends) -> [Gate; 2] {
     const SAME: GateId = GateId::ControlPlanesAlike;
     let cluster = &backends.cluster;
@@ -99,7 +102,7 @@ pub async fn version_skew(backends: &Backends) -> [Gate; 2] {
             };
             [skew(&components, now()), alike]
         }
-        // who may not read all of it is told so
+        // Without read access to everything, report both checks as unknown.
         Err(error) => {
             let why = Report::from(error).line();
             [GateId::VersionSkew, SAME].map(|id| id.gate(Verdict::Unknown, &why, now()))
@@ -107,6 +110,7 @@ pub async fn version_skew(backends: &Backends) -> [Gate; 2] {
     }
 }
 
+/// Timeout for reading the member lists from the etcd databases.
 const DATABASES: Duration = Duration::from_mins(1);
 
 async fn read(backends: &Backends, rows: &[NodeRow], to: Version) -> Result<Versions, Error> {
@@ -120,7 +124,8 @@ async fn read(backends: &Backends, rows: &[NodeRow], to: Version) -> Result<Vers
     Ok(versions)
 }
 
-/// The members, with what their databases say where that matters: on the way to 3.6, which believes it.
+/// Returns the etcd members. For an upgrade to etcd 3.6, which trusts the member list in its database, also compares
+/// that list with the live one.
 async fn etcd_members(etcd: &Etcd, view: &EtcdView, to: Version) -> Vec<EtcdMember> {
     let version = |row: &MemberRow| row.status.as_ref().map(|status| status.version.clone());
     let is_old = |row| version(row).and_then(|text| parse_version(&text)).is_none_or(|has| has < (3, 6, 0));
@@ -141,6 +146,7 @@ async fn etcd_members(etcd: &Etcd, view: &EtcdView, to: Version) -> Vec<EtcdMemb
     view.members.iter().map(member).collect()
 }
 
+/// Plans the version check step.
 pub(in crate::engine) fn plan(nodes: &[NodeName], to: Version) -> Step {
     Step {
         gates: GateId::all_in(GateGroup::Upgrade).chain([GateId::UpgradeHosts]).collect(),
@@ -157,6 +163,7 @@ pub(in crate::engine) fn plan(nodes: &[NodeName], to: Version) -> Step {
     }
 }
 
+/// Runs the version and host checks, failing unless all of them pass.
 pub(in crate::engine) async fn look(job: &Job) -> StepEnding {
     let to = super::goal(job)?.to;
     job.say("checking component versions, etcd's databases and the hosts");
@@ -184,7 +191,7 @@ async fn check_hosts(backends: &Backends, nodes: &[NodeName], to: Version) -> Re
             now(),
         ));
     };
-    // what every kubelet gets with the upgrade
+    // The upgrade applies this configuration to every kubelet.
     let kubelet = backends.cluster.config_map("kube-system", "kubelet-config").await?.unwrap_or_default();
     let may_cgroup_1 = kubelet.values().any(|config| allows_cgroup_v1(config));
     let rows = backends.cluster.node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));

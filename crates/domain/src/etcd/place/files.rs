@@ -1,9 +1,11 @@
-//! What a control plane cannot be rebuilt without and etcd does not hold, by who set it up.
+//! Lists the files outside etcd that are needed to rebuild a control plane.
 
 use super::Distribution;
 
-/// Where certificates, keys and configuration of a control plane lie, relative to `/`. Source: the documentation of each.
-/// `None` = who set it up was not found out.
+/// Returns the paths, relative to `/`, of a control plane's certificates, keys and configuration, according to each
+/// distribution's documentation.
+///
+/// An unknown distribution is treated like kubeadm.
 pub fn files(distribution: Option<Distribution>) -> &'static [&'static str] {
     match distribution {
         None | Some(Distribution::Kubeadm | Distribution::External | Distribution::OpenShift) => {

@@ -1,4 +1,4 @@
-//! One fixture for each way to set a cluster up.
+//! Tests for etcd discovery, with one fixture per distribution.
 
 use super::*;
 
@@ -58,7 +58,7 @@ fn kubeadm_with_its_own_arguments() {
     let pods = ["cp-1", "cp-2", "cp-3"].map(|on| pod(("component", "etcd"), on, &words));
     let place = found(&masters("v1.34.2"), &pods);
     assert_eq!((place.distribution, place.port, place.nodes.len()), (Distribution::Kubeadm, 12379, 3));
-    // its hosts have no client of their own
+    // kubeadm hosts have no `etcdctl`.
     let client = place.remote_client(|node| node.as_str() != "cp-1").expect("a host that is up");
     let begin =
         "kubectl -n kube-system exec etcd-cp-2 -- etcdctl --endpoints=https://127.0.0.1:12379 --cacert=";
@@ -162,7 +162,7 @@ fn an_etcd_of_the_hosts_is_found_by_the_api_servers_arguments() {
     assert_eq!(place.distribution, Distribution::External);
     assert_eq!(place.external, ["10.9.9.1:2379", "10.9.9.2:2379"]);
 
-    // nodes that know an address of theirs, or a name; one that nobody knows makes no other one external
+    // Nodes match by address or name. An unmatched endpoint does not make the others external.
     let mut nodes = masters("v1.32.0");
     nodes[0].addresses = vec!["203.0.113.1".into(), "fd00::1".into()];
     let words = [

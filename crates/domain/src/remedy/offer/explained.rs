@@ -1,4 +1,4 @@
-//! What pitstop explains and leaves to people: it needs a decision, or a key that it does not have.
+//! Remedies that pitstop explains but does not apply, because they need a human decision or credentials that it lacks.
 
 use super::{Case, Condition, Offer};
 use crate::operators::{AllowsEviction, Release};
@@ -12,7 +12,7 @@ use crate::table::Table;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Labels that controllers give their pods: they change with every rollout.
+/// Labels that controllers add to their pods and that change with every rollout.
 const OF_CONTROLLERS: [&str; 5] = [
     "pod-template-hash",
     "controller-revision-hash",
@@ -21,7 +21,7 @@ const OF_CONTROLLERS: [&str; 5] = [
     "pod-template-generation",
 ];
 
-/// The ones that cost nothing: capacity, hand-over, a narrower budget.
+/// Offers the harmless manual remedies: adding capacity, an operator handover and narrowing the PDB.
 pub(super) fn safe(case: &Case<'_>) -> Vec<Offer> {
     let mut offers = Vec::new();
     if case.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy]) {
@@ -36,7 +36,7 @@ pub(super) fn safe(case: &Case<'_>) -> Vec<Offer> {
     offers
 }
 
-/// The operator's own way: what it waits for, and its own commands.
+/// Offers the operator's own procedure, with its release condition and commands.
 fn hand_over(case: &Case<'_>) -> Offer {
     let namespace = &case.facts.budget.key.namespace;
     let Some((operator, pod)) = known_operator(case.facts) else {
@@ -99,14 +99,14 @@ fn capacity(case: &Case<'_>) -> Offer {
     offer.beware("do not uncordon a node that another run is servicing").restores("nothing")
 }
 
-/// A budget that is not computed because of pods without a size.
+/// Returns whether the PDB is not computed because it selects pods whose owner has no replica count.
 fn has_sizeless(case: &Case<'_>) -> bool {
     case.has(BlockClass::Uncomputed)
         && !case.facts.budget.is_counted()
         && case.facts.sizeless().next().is_some()
 }
 
-/// Takes the pods without a size out of the budget: what has ended is removed, the others are left out by a label.
+/// Offers to remove unscalable pods from the PDB by deleting finished Jobs and excluding the rest by label.
 fn leave_out(case: &Case<'_>) -> Offer {
     let facts = case.facts;
     let key = &facts.budget.key;
@@ -141,7 +141,7 @@ fn leave_out(case: &Case<'_>) -> Offer {
         .restores("nothing")
 }
 
-/// A label that all pods with a size have, and none without one.
+/// Finds a label that every scalable pod has and no unscalable pod has.
 fn missing_label(facts: &BudgetFacts) -> Option<(&str, &str)> {
     let is_sizeless = |pod: &PodRow| facts.sizeless().any(|other| other.key == pod.key);
     let good: Vec<&PodRow> = facts.pods.iter().map(|pod| &*pod.row).filter(|pod| !is_sizeless(pod)).collect();
@@ -183,7 +183,7 @@ fn narrow(case: &Case<'_>) -> Offer {
         .restores("nothing")
 }
 
-/// The ones that cost most, told so that they are not done by guess.
+/// Offers the most destructive remedies, with exact commands so that users need not improvise.
 pub(super) fn last_resorts(case: &Case<'_>) -> Vec<Offer> {
     let mut offers = Vec::new();
     let key = &case.facts.budget.key;

@@ -1,4 +1,5 @@
-//! Offers: what each remedy needs here, what it costs, and what is put back. One file per family.
+//! Builds an offer for each applicable remedy, with its preconditions, impact and undo. Each submodule covers one
+//! family of remedies.
 
 mod explained;
 mod pods;
@@ -18,7 +19,7 @@ use crate::pod::PodRow;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Whether something that a remedy needs is there.
+/// Whether a remedy's precondition is met.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Met {
@@ -37,17 +38,18 @@ impl fmt::Display for Met {
     }
 }
 
-/// Something that a remedy needs.
+/// A precondition of a remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
+    /// A description of the precondition.
     pub what: String,
     pub met: Met,
-    /// How that shows; may be empty.
+    /// The evidence for the result. May be empty.
     pub why: String,
 }
 
 impl Condition {
-    /// What is in the way where it is not met.
+    /// Returns the evidence for an unmet precondition, or its description if there is no evidence.
     pub fn lack(&self) -> &str {
         if self.why.is_empty() { &self.what } else { &self.why }
     }
@@ -60,6 +62,7 @@ impl Condition {
         Self::new(what, if is_met { Met::Yes } else { Met::No }, why)
     }
 
+    /// Evaluates a fetched value. The result is unknown if the value could not be fetched.
     fn known<T>(what: &str, fact: &Learned<T>, judge: impl FnOnce(&T) -> (bool, String)) -> Self {
         match fact {
             Ok(fact) => {
@@ -71,22 +74,27 @@ impl Condition {
     }
 }
 
-/// A remedy as it stands here.
+/// A remedy evaluated against the current state of a PDB.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub remedy: Remedy,
     pub title: String,
     pub conditions: Vec<Condition>,
+    /// The expected impact on the application.
     pub effect: String,
     /// Whether it leaves a workload without a healthy pod. `effect` then starts with `DOWNTIME`.
     #[serde(default)]
     pub downtime: bool,
-    /// What a person would type, in order.
+    /// The equivalent shell commands, in order.
     pub commands: Vec<String>,
+    /// Warnings about what can go wrong.
     pub traps: Vec<String>,
+    /// A description of what is reverted afterwards.
     pub restores: String,
+    /// The number of replicas that a surge adds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub surge: Option<i32>,
+    /// The requirement that the PDB has while it is relaxed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relaxed: Option<Demand>,
 }
@@ -135,22 +143,23 @@ impl Offer {
         self
     }
 
+    /// Returns whether pitstop can apply the remedy and no precondition is known to be unmet.
     pub fn may_run(&self) -> bool {
         self.remedy.is_carried_out() && self.missing().is_none()
     }
 
-    /// The first thing that it needs and that is not there.
+    /// Returns the first unmet precondition.
     pub fn missing(&self) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.met == Met::No)
     }
 
-    /// Whether something that it needs is not known.
+    /// Returns whether any precondition could not be verified.
     pub fn is_unsure(&self) -> bool {
         self.conditions.iter().any(|condition| condition.met == Met::Unknown)
     }
 }
 
-/// What applies, the safest first; and what was looked at and left out.
+/// Returns the applicable offers, safest first, and notes on what was ruled out or could not be fetched.
 pub(super) fn offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Offer>, Vec<String>) {
     let mut notes = Vec::new();
     if findings.is_empty() {
@@ -170,7 +179,7 @@ pub(super) fn offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Off
     offers.extend(pods::out_of_service(&case));
     offers.extend(explained::last_resorts(&case));
     if facts.is_unprotected() || facts.targets().any(|pod| facts.grave(&pod.row).is_some()) {
-        // no eviction and no deletion ends a pod on a dead node
+        // Neither eviction nor deletion terminates a pod on a dead node.
         offers.retain(|offer| {
             matches!(
                 offer.remedy,
@@ -193,7 +202,7 @@ pub(super) fn offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Off
     (offers, notes)
 }
 
-/// The facts and what was found in them.
+/// The facts about a PDB and the findings derived from them.
 struct Case<'a> {
     facts: &'a BudgetFacts,
     findings: &'a [BlockFinding],
@@ -214,7 +223,7 @@ impl<'a> Case<'a> {
         causes_downtime(&pods, removed)
     }
 
-    /// The pods that are to move and were not let go yet.
+    /// Returns the target pods that are not terminating yet.
     fn targets(&self) -> impl Iterator<Item = &'a CoveredPod> {
         self.facts.targets().filter(|pod| pod.row.deleting.is_none())
     }
@@ -223,6 +232,8 @@ impl<'a> Case<'a> {
         self.targets().find(|pod| pod.row.ready == ready)
     }
 
+    /// Returns the workload that owns the target pods, or `None` if there are several. Falls back to the PDB's only
+    /// workload if no target has one.
     fn workload(&self) -> Learned<Option<&'a Workload>> {
         let workloads = self.facts.workloads.as_ref().map_err(Clone::clone)?;
         let mut of_targets =
@@ -262,6 +273,7 @@ fn past_operator(case: &Case<'_>, mut offer: Offer) -> Offer {
     offer
 }
 
+/// Checks that no deployment tool reverts changes to `fields`. Returns the precondition and an optional warning.
 fn kept_by(keepers: &Keepers, fields: &[&str], namespace: &str) -> (Condition, Option<String>) {
     let what = format!("no other tool resets {}", fields.join(" or "));
     match keepers.of(fields) {
@@ -290,6 +302,7 @@ fn kept_by(keepers: &Keepers, fields: &[&str], namespace: &str) -> (Condition, O
     }
 }
 
+/// Returns the PDB's expected pod count, or the number of covered pods if the status has none.
 fn counted(facts: &BudgetFacts) -> i32 {
     if facts.budget.expected > 0 {
         facts.budget.expected
@@ -298,6 +311,8 @@ fn counted(facts: &BudgetFacts) -> i32 {
     }
 }
 
+/// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The last two
+/// cases add a note.
 fn small_surge(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
     let pods = counted(facts);
     match size::surge(facts.spec.demand, pods) {

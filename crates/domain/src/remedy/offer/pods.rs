@@ -1,4 +1,4 @@
-//! Deletions past the budget: of a pod that is not Ready, of a healthy one, of all that are left.
+//! Remedies that bypass the PDB by deleting an unready pod, a healthy pod or all remaining pods of a node.
 
 use super::{Case, Condition, Met, Offer, past_operator};
 use crate::change::OUT_OF_SERVICE;
@@ -19,7 +19,8 @@ fn comes_back(pod: &CoveredPod) -> Condition {
     Condition::check("a controller creates the pod again", pod.row.owner.is_some(), why)
 }
 
-/// A pod that is only starting may be Ready in a moment, and one that starts anew begins anew.
+/// Checks that the pod is failing rather than starting. A starting pod may be Ready soon, and deleting it discards its
+/// progress.
 fn is_ill(case: &Case<'_>, pod: &CoveredPod) -> Condition {
     let what = "the pod will not become Ready";
     let age = pod.row.created.map(|created| case.facts.now.since(created));
@@ -49,7 +50,7 @@ fn may_move(case: &Case<'_>) -> Condition {
     Condition::check("the pod may run on another node", why.is_empty(), why)
 }
 
-/// Deletes the pod that is not Ready: no budget is asked, and nothing that serves is lost.
+/// Offers to delete an unready pod. This bypasses the PDB but affects no pod that is serving.
 pub(super) fn delete_unready(case: &Case<'_>) -> Option<Offer> {
     if case.has(BlockClass::NotTheBudget) {
         return None;
@@ -72,7 +73,7 @@ pub(super) fn delete_unready(case: &Case<'_>) -> Option<Offer> {
     })
 }
 
-/// Deletes a healthy pod: a gap until the next is Ready.
+/// Offers to delete a healthy pod, which reduces availability until its replacement is Ready.
 pub(super) fn delete_healthy(case: &Case<'_>) -> Option<Offer> {
     if case.has(BlockClass::NotTheBudget) {
         return None;
@@ -90,6 +91,7 @@ pub(super) fn delete_healthy(case: &Case<'_>) -> Option<Offer> {
     Some(past_operator(case, offer))
 }
 
+/// Offers the out-of-service taint if a target pod is on a dead node.
 pub(super) fn out_of_service(case: &Case<'_>) -> Option<Offer> {
     let facts = case.facts;
     let node = &facts.targets().find_map(|pod| facts.grave(&pod.row))?.name;
@@ -104,6 +106,7 @@ pub(super) fn out_of_service(case: &Case<'_>) -> Option<Offer> {
     )
 }
 
+/// Offers to drain the node by deleting its pods, which bypasses every PDB.
 pub(super) fn disable_eviction(case: &Case<'_>) -> Option<Offer> {
     let node = case.targets().next()?.row.node.as_ref()?;
     let own = case.is_down_without(|pod| pod.node.as_ref() == Some(node)).then_some(&case.facts.budget.key);

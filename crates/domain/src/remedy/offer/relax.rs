@@ -1,4 +1,4 @@
-//! Changes of the budget itself: for one eviction, or for pods that are not Ready.
+//! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
 use super::{Case, Condition, Met, Offer, counted, kept_by, past_operator};
 use crate::budget::{Amount, Demand, UnhealthyPolicy};
@@ -6,7 +6,7 @@ use crate::change::BudgetSpec;
 use crate::remedy::class::BlockClass;
 use crate::remedy::{Remedy, size, words};
 
-/// The first version whose servers know `unhealthyPodEvictionPolicy` without a feature gate (beta, on by default).
+/// The first Kubernetes minor version that enables `unhealthyPodEvictionPolicy` by default (beta).
 const KNOWS_POLICY: u32 = 27;
 
 fn operator_condition(case: &Case<'_>) -> Option<Condition> {
@@ -15,7 +15,7 @@ fn operator_condition(case: &Case<'_>) -> Option<Condition> {
     Some(Condition::check("no operator keeps the budget", false, why))
 }
 
-/// Lets pods go that are not Ready, whatever the budget says.
+/// Offers to allow the eviction of unready pods regardless of the PDB.
 pub(super) fn allow_unhealthy(case: &Case<'_>) -> Option<Offer> {
     if !case.has(BlockClass::AppUnhealthy) || case.has(BlockClass::Overlap) {
         return None;
@@ -57,6 +57,7 @@ pub(super) fn allow_unhealthy(case: &Case<'_>) -> Option<Offer> {
     )
 }
 
+/// Offers to relax the PDB just enough for one eviction.
 pub(super) fn relax(case: &Case<'_>) -> Option<Offer> {
     let classes = [BlockClass::StructuralZero, BlockClass::AppUnhealthy, BlockClass::Uncomputed];
     if !case.has_any(&classes) || case.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
@@ -109,7 +110,8 @@ pub(super) fn relax(case: &Case<'_>) -> Option<Offer> {
 fn relaxed(case: &Case<'_>) -> Option<Demand> {
     let facts = case.facts;
     let row = &facts.budget;
-    // a share or a maximum needs the owners' scale; where that fails an integer minimum does not
+    // Percentages and `maxUnavailable` depend on the owners' scale. An integer `minAvailable` works even if that lookup
+    // fails.
     if facts.is_dead() || row.expected == 0 {
         let healthy = facts.pods.iter().filter(|pod| row.counts(&pod.row)).count();
         let healthy = i32::try_from(healthy).unwrap_or(i32::MAX);
@@ -118,7 +120,7 @@ fn relaxed(case: &Case<'_>) -> Option<Demand> {
     size::relaxed(facts.spec.demand, row.healthy, counted(facts))
 }
 
-/// The room must be for this pod.
+/// Checks that no other eviction can consume the extra disruption.
 fn nothing_else(case: &Case<'_>) -> Condition {
     let what = "nothing else is being drained under this budget";
     let disrupted = &case.facts.budget.disrupted;

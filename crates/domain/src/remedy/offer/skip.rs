@@ -1,8 +1,9 @@
-//! Going on without: the pod, or the node.
+//! Remedies that skip the blocked pod or its node.
 
 use super::{Case, Offer};
 use crate::remedy::Remedy;
 
+/// Offers to skip the first target pod or its node.
 pub(super) fn skips(case: &Case<'_>) -> Vec<Offer> {
     let Some(pod) = case.targets().next() else { return Vec::new() };
     let Some(node) = &pod.row.node else { return Vec::new() };

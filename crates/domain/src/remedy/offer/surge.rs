@@ -1,4 +1,4 @@
-//! More pods instead of fewer: a surge of the owner, and a restart of its rollout.
+//! Remedies that start replacement pods first: scaling up the workload, or restarting its rollout.
 
 use super::{Case, Condition, Met, Offer, kept_by, small_surge};
 use crate::budget::Amount;
@@ -7,7 +7,7 @@ use crate::remedy::facts::{Autoscaler, Strategy, Workload};
 use crate::remedy::{Remedy, words};
 use crate::text::count;
 
-/// Surge: scale up, move the pods, scale back.
+/// Offers to scale up, evict the pods and scale back down.
 pub(super) fn surge(case: &Case<'_>, notes: &mut Vec<String>) -> Option<Offer> {
     if !case.has(BlockClass::StructuralZero) || case.has(BlockClass::Overlap) {
         return None;
@@ -19,7 +19,7 @@ pub(super) fn surge(case: &Case<'_>, notes: &mut Vec<String>) -> Option<Offer> {
         .needs(one_workload(case));
     offer.surge = Some(delta);
     let Ok(Some(workload)) = case.workload() else { return Some(offer) };
-    // a size that was not read must not be written, and one that an operator keeps is not ours to set
+    // Never write a replica count that was not read or that an operator manages.
     let is_ours = workload.is_scalable && workload.keepers.operator().is_none();
     let Some(replicas) = workload.replicas.filter(|_| is_ours) else { return Some(offer) };
     offer = offer
@@ -74,7 +74,8 @@ fn minimum(autoscaler: &Autoscaler, min: Option<i32>) -> String {
     )
 }
 
-/// An autoscaler undoes a manual scale within its next sync (15 s): its minimum is raised instead.
+/// Amends the offer to raise the autoscaler's minimum, because the autoscaler would undo manual scaling at its next
+/// sync (15s).
 fn raised(mut offer: Offer, workload: &Workload, autoscaler: &Autoscaler, wanted: i32) -> Offer {
     let fits = wanted <= autoscaler.max;
     let why = format!("{} allows at most {}", autoscaler.key.name, autoscaler.max);
@@ -148,7 +149,8 @@ fn probe(workload: &Workload) -> Condition {
     Condition::new("a readiness probe tells when the new pod serves", met, why)
 }
 
-/// A restarted rollout replaces every pod, and asks no budget: with a surge and none unavailable, nothing is missing.
+/// Offers a rollout restart, which replaces every pod without consulting the PDB. Availability is unaffected if the
+/// strategy surges and allows no unavailable pods.
 pub(super) fn restart(case: &Case<'_>) -> Option<Offer> {
     let classes =
         [BlockClass::StructuralZero, BlockClass::Overlap, BlockClass::Uncomputed, BlockClass::WideSelector];
@@ -183,7 +185,8 @@ pub(super) fn restart(case: &Case<'_>) -> Option<Offer> {
     Some(offer)
 }
 
-/// Effective `maxSurge` ≥ 1 (shares round up) and `maxUnavailable` 0 (shares round down; `deployment_util.go`).
+/// Returns whether the effective `maxSurge` is at least 1 and `maxUnavailable` is 0, with an explanation. As in
+/// `deployment_util.go`, percentages round up for the former and down for the latter.
 fn rolling(workload: &Workload) -> (bool, String) {
     let Strategy::Rolling { surge, unavailable } = workload.strategy else {
         return (false, "its strategy is Recreate".to_owned());

@@ -1,9 +1,10 @@
-//! Waiting, with evidence and an end.
+//! The remedy of waiting, for a limited time, until the PDB allows a disruption.
 
 use super::{Case, Condition, Met, Offer};
 use crate::remedy::class::Waiting;
 use crate::remedy::{Remedy, words};
 
+/// Offers to wait, with evidence for whether waiting can help.
 pub(super) fn wait(case: &Case<'_>) -> Offer {
     let first = case.findings.first();
     let cause = first.map(super::BlockFinding::line).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What cannot be seen is not judged by: the API away, a table that cannot be read, pods that nobody may list.
+//! Tests for missing data: an unreachable API server, unreadable tables and pods that cannot be listed.
 
 use super::*;
 use crate::feed::KeptTable;

@@ -1,4 +1,4 @@
-//! What is stuck, when it ends, and what a restart of the watcher keeps.
+//! Tests for stalls, end conditions, estimates and restoring saved state.
 
 use super::*;
 use crate::rolling_update::Event as E;
@@ -183,7 +183,7 @@ fn the_end_is_foretold_by_turns_and_intervals() {
         story.wait(10);
     }
     let estimate = story.rolling_update.estimate(story.now).unwrap();
-    // four turns of 50 s; the first of the four intervals of 10 s is over
+    // Four updates of 50s remain, and the first of the four 10s intervals has elapsed.
     assert_eq!(estimate.ends.since(story.now).as_secs(), 4 * 50 + 3 * 10);
     assert_eq!(estimate.basis, "2 turns measured, 50s each + 10s between");
     story.cordon("worker-3", "ann");
@@ -235,7 +235,7 @@ fn a_restart_of_the_watcher_keeps_the_story() {
     story.reboot("worker-2", "ann");
     story.cordon("worker-3", "ann");
     let kept = serde_json::to_string(&story.rolling_update).unwrap();
-    // the watcher is away for five minutes, in which a node comes back
+    // The watcher is down for five minutes, during which a node comes back.
     story.rolling_update = RollingUpdate::default();
     story
         .world

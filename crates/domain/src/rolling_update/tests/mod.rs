@@ -1,4 +1,4 @@
-//! Rolls as they look from outside, told row by row.
+//! A simulated cluster for testing how rolling updates are observed.
 
 mod blind;
 mod ends;
@@ -17,7 +17,7 @@ pub(super) const BEGIN: Stamp = Stamp(1_795_144_364_000);
 pub(super) const OLD: &str = "v1.34.2";
 pub(super) const NEW: &str = "v1.35.1";
 
-/// A cluster that is changed step by step, and the roll that is read off it.
+/// A cluster that tests modify step by step, and the rolling update inferred from it.
 pub(super) struct RollStory {
     pub(super) world: ClusterState,
     pub(super) rolling_update: RollingUpdate,
@@ -53,7 +53,8 @@ fn may_become(phase: TurnPhase, next: TurnPhase) -> bool {
 }
 
 impl RollStory {
-    /// So many control planes and workers, each worker with three pods of `shop/web` in one budget that has room.
+    /// Creates a cluster with the given node counts. Each node runs three `shop/web` pods under a PDB that allows one
+    /// disruption.
     pub(super) fn new(control_planes: usize, workers: usize) -> Self {
         let names = (1..=control_planes)
             .map(|number| format!("cp-{number}"))
@@ -121,7 +122,7 @@ impl RollStory {
         self.change(name, |row| (row.cordoned, row.cordon) = (false, None));
     }
 
-    /// All pods leave within `secs`.
+    /// Terminates all pods on the node and removes them after `secs` seconds.
     pub(super) fn drain(&mut self, name: &str, secs: u64) {
         let keys = self.pods_on(name);
         for key in &keys {
@@ -164,7 +165,7 @@ impl RollStory {
         self.look();
     }
 
-    /// A new node, not Ready yet.
+    /// Adds a node that is not Ready yet.
     pub(super) fn add(&mut self, name: &str) {
         self.boots += 1;
         let row = NodeRow {
@@ -225,7 +226,7 @@ fn web(node: &str, number: usize) -> PodRow {
     PodRow { node: Some(node.into()), ..crate::pod::sample_of("shop", "web", &name) }
 }
 
-/// `shop/web`: at least `desired` of the pods; `healthy` there are.
+/// Builds the PDB `shop/web`, which requires `desired` pods and has `healthy` ones.
 fn budget(healthy: i32, desired: i32, allowed: i32) -> BudgetRow {
     let demand = Demand::MinAvailable(Amount::Pods(desired));
     BudgetRow { allowed, ..crate::budget::sample(demand, healthy, desired, 3) }

@@ -1,4 +1,5 @@
-//! Whatever happens to nodes: phases change only as they may, the counts add up, and nothing is told in the wrong order.
+//! Property tests: for any sequence of node changes, phase transitions are valid, counts are consistent and the
+//! timeline only grows.
 
 use super::*;
 use proptest::prelude::*;
@@ -58,7 +59,7 @@ proptest! {
             if let Ok(estimate) = story.rolling_update.estimate(story.now) {
                 prop_assert!(estimate.ends >= story.now && estimate.late >= estimate.ends);
             }
-            // what is kept is what was
+            // The state survives a serialization round trip.
             let kept = serde_json::to_string(&story.rolling_update).unwrap();
             prop_assert_eq!(&serde_json::from_str::<RollingUpdate>(&kept).unwrap(), &story.rolling_update);
         }

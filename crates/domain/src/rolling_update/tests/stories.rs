@@ -1,4 +1,4 @@
-//! The same roll as different tools drive it.
+//! Tests for rolling updates as different tools perform them.
 
 use super::*;
 use crate::rolling_update::Event as E;
@@ -239,7 +239,7 @@ fn a_node_that_came_for_one_gone_before_the_watch_does_not_take_another_ones_tur
     };
     let mut story = RollStory::of(vec![zone("cp-2"), zone("worker-1")], WatchArgs::default());
     story.change("cp-2", |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
-    // cp-1 had been removed before: this is what comes in its place
+    // This node replaces a cp-1 that was removed before the watch started.
     story.add("cp-1");
     story.change("cp-1", |row| row.labels = zone("cp-1").labels);
     story.ready("cp-1");
@@ -300,7 +300,7 @@ fn nodes_that_nobody_cordoned_went_down_by_themselves() {
     assert_eq!(story.rolling_update.headline(story.now).as_deref(), Some(words));
     assert!(story.rolling_update.idle_words().ends_with(words), "{}", story.rolling_update.idle_words());
     assert!(!story.rolling_update.is_roll() && story.rolling_update.timeline.iter().len() == 0);
-    // they have no part in a roll that begins afterwards
+    // The crashed nodes do not count toward a later update.
     story.reboot("worker-3", "ann");
     assert_eq!(story.rolling_update.progress(), (1, 3));
 }
@@ -345,7 +345,7 @@ fn a_node_that_pitstop_services_without_a_visible_change_is_not_to_come_again() 
     }
     story.cordon("cp-1", "ann");
     story.drain("cp-1", 5);
-    // kubeadm restarts its API server
+    // kubeadm restarts the node's API server.
     story.away("cp-1");
     story.wait(5);
     story.ready("cp-1");

@@ -1,4 +1,4 @@
-//! Rows of workloads: deployments, replica, stateful and daemon sets, jobs, cron jobs, revisions.
+//! Table rows for Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, CronJobs and ControllerRevisions.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -11,6 +11,7 @@ use crate::store::resources::{
 };
 use crate::store::{Resource, meta};
 
+/// Returns the table layout for a workload resource, or `None` for any other.
 pub(super) fn layout(r: &Resource) -> Option<Layout> {
     let (columns, cells): (&'static [Column], super::Cells) = match r {
         r if *r == DEPLOYMENTS => (DEPLOYMENT, deployment),
@@ -29,7 +30,7 @@ fn name(object: &Value) -> Value {
     json!(meta::name(object))
 }
 
-/// Names and images of a template's containers.
+/// Returns the comma-separated names and images of a pod template's containers.
 fn containers(spec: &Value) -> (Value, Value) {
     let all = items(&spec["template"]["spec"]["containers"]);
     let joined = |field: &str| {

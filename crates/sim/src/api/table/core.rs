@@ -1,4 +1,4 @@
-//! Rows of the core group: nodes, namespaces, events, services and the small kinds.
+//! Table rows for the core API group, including Nodes, Namespaces, Events and Services.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -9,6 +9,7 @@ use crate::store::resources::{
 };
 use crate::store::{Resource, clock, meta};
 
+/// Returns the table layout for a core resource, or `None` if it has none.
 pub(super) fn layout(r: &Resource) -> Option<Layout> {
     let (columns, cells): (&'static [super::Column], super::Cells) = match r {
         r if *r == PODS => (pod::COLUMNS, pod::cells),
@@ -217,7 +218,7 @@ fn secret(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![json!(meta::name(object)), text_or(&object["type"], "Opaque"), json!(count), age(object, now)]
 }
 
-/// Time between two timestamps, to now when the second is absent.
+/// Formats the time between two timestamps, using `now` if `to` is unset.
 pub(super) fn between(from: &Value, to: &Value, now: Timestamp) -> String {
     let parse = |value: &Value| value.as_str().and_then(clock::parse);
     match (parse(from), parse(to)) {

@@ -1,4 +1,5 @@
-//! Tables: objects as rows, with the columns that the API server's printers give (`pkg/printers/internalversion`).
+//! Renders objects as a `meta.k8s.io/v1` Table, with the same columns as the API server's printers
+//! (`pkg/printers/internalversion`).
 
 mod apps;
 mod core;
@@ -12,25 +13,29 @@ use super::{Api, answer, events};
 use crate::store::{Resource, clock, meta};
 use jiff::Timestamp;
 
-/// A column: name, type and priority (1 is shown with `-o wide`).
+/// A column's name, type and priority. Priority 1 is shown only with `-o wide`.
 type Column = (&'static str, &'static str, u8);
 
-/// The cells of an object at a time.
+/// Renders an object's cells, computing ages relative to the given time.
 type Cells = fn(&Value, Timestamp) -> Vec<Value>;
 
+/// The table columns of a resource and the function that fills them.
 struct Layout {
     columns: &'static [Column],
     cells: Cells,
 }
 
-/// What a client wants of a table.
+/// The client's options for a Table response.
 #[derive(Debug, Clone)]
 pub(super) struct Options {
+    /// The `includeObject` parameter: `None`, `Metadata` or `Object`.
     include: String,
+    /// Whether to leave the column definitions empty, as a watch does after its first event.
     pub(super) without_columns: bool,
 }
 
 impl Options {
+    /// Reads the options from the request's query parameters.
     pub(super) fn of(call: &Call) -> Options {
         let include = call.param("includeObject").unwrap_or("Metadata").to_owned();
         Options { include, without_columns: false }
@@ -46,6 +51,7 @@ fn layout(r: &Resource) -> Layout {
     core::layout(r).or_else(|| apps::layout(r)).or_else(|| rest::layout(r)).unwrap_or(DEFAULT)
 }
 
+/// Builds a Table with one row per object and `metadata` as its list metadata.
 pub(super) fn table<T: std::borrow::Borrow<Value>>(
     api: &Api,
     target: &Target,
@@ -88,7 +94,7 @@ fn age(object: &Value, now: Timestamp) -> Value {
     json!(since(&object["metadata"]["creationTimestamp"], now))
 }
 
-/// Time since a timestamp of an object, as kubectl shows ages.
+/// Formats the time elapsed since `timestamp` as a kubectl age.
 fn since(at: &Value, now: Timestamp) -> String {
     match at.as_str().and_then(clock::parse) {
         Some(at) => human(now.duration_since(at).as_secs()),
@@ -96,7 +102,7 @@ fn since(at: &Value, now: Timestamp) -> String {
     }
 }
 
-/// A duration in seconds as apimachinery's `duration.HumanDuration` words it.
+/// Formats a duration in seconds like apimachinery's `duration.HumanDuration`.
 fn human(seconds: i64) -> String {
     let two = |big: i64, unit: &str, small: i64, part: &str| {
         if small == 0 { format!("{big}{unit}") } else { format!("{big}{unit}{small}{part}") }
@@ -117,7 +123,7 @@ fn human(seconds: i64) -> String {
     }
 }
 
-/// A text of the object, or a substitute when it is empty.
+/// Returns `value` if it is a non-empty string, or `default` otherwise.
 fn text_or(value: &Value, otherwise: &str) -> Value {
     match value.as_str() {
         Some(text) if !text.is_empty() => json!(text),
@@ -133,7 +139,7 @@ fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// `a=1,b=2`, or `<none>`.
+/// Formats labels as `a=1,b=2`, or `<none>` if there are none.
 fn labels(map: &Value) -> String {
     let parts: Vec<String> = map
         .as_object()

@@ -1,4 +1,4 @@
-//! The row of a pod, whose status is the most intricate of all (`printPod`).
+//! Table rows for pods. The status column follows the API server's `printPod`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{Column, age, human, items, number, text_or};
 use crate::store::{clock, meta};
 
+/// The columns of `kubectl get pods -o wide`.
 pub(super) const COLUMNS: &[Column] = &[
     ("Name", "string", 0),
     ("Ready", "string", 0),
@@ -18,11 +19,14 @@ pub(super) const COLUMNS: &[Column] = &[
     ("Readiness Gates", "string", 1),
 ];
 
-/// What the containers of a pod amount to.
+/// A pod's status, aggregated over its containers.
 struct Sum {
+    /// The value of the Status column.
     reason: String,
+    /// The number of ready containers.
     ready: usize,
     restarts: i64,
+    /// The time of the most recent container restart, if any.
     restarted: Option<Timestamp>,
 }
 
@@ -40,7 +44,7 @@ fn ended(prefix: &str, terminated: &Value) -> String {
     }
 }
 
-/// The reason while init containers run.
+/// Updates `summary` from the init containers and returns `true` if the pod is still initializing.
 fn initializing(pod: &Value, sum: &mut Sum) -> bool {
     let total = items(&pod["spec"]["initContainers"]).len();
     for (at, status) in items(&pod["status"]["initContainerStatuses"]).iter().enumerate() {
@@ -112,6 +116,7 @@ fn summed(pod: &Value) -> Sum {
     sum
 }
 
+/// Renders the cells of a pod's row.
 pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
     let sum = summed(pod);
     let restarts = match sum.restarted {

@@ -1,4 +1,5 @@
-//! Rows of the other groups: budgets, leases, autoscalers, attachments, classes, endpoint slices.
+//! Table rows for the remaining API groups: PDBs, leases, autoscalers, volume attachments, priority and storage
+//! classes, endpoint slices and CSI nodes.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use crate::store::resources::{
 };
 use crate::store::{Resource, meta};
 
+/// Returns the table layout of a resource, or `None` if this module does not cover it.
 pub(super) fn layout(r: &Resource) -> Option<Layout> {
     let (columns, cells): (&'static [Column], super::Cells) = match r {
         r if *r == POD_DISRUPTION_BUDGETS => (BUDGET, budget),
@@ -68,7 +70,8 @@ const AUTOSCALER: &[Column] = &[
     ("Age", "string", 0),
 ];
 
-/// `cpu: 10%/80%`; metrics other than resources show only their target.
+/// Formats an HPA's metrics as current and target values, such as `cpu: 10%/80%`. Values of non-resource metrics are
+/// shown as `<unknown>`.
 fn targets(object: &Value) -> String {
     let texts: Vec<String> = items(&object["spec"]["metrics"])
         .iter()
@@ -164,6 +167,7 @@ const SLICE: &[Column] = &[
     ("Age", "string", 0),
 ];
 
+/// Joins the first three values and counts the rest. Returns `empty` if there are none.
 fn some_of(texts: &[String], empty: &str) -> String {
     match texts.len() {
         0 => empty.to_owned(),

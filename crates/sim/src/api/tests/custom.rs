@@ -1,4 +1,4 @@
-//! Kinds that a definition brings.
+//! Tests for custom resources and their definitions.
 
 use http::Method;
 use serde_json::json;

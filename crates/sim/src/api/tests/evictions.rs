@@ -1,4 +1,4 @@
-//! The eviction table: one test for each rule of `pods/eviction`.
+//! Tests for each rule of the `pods/eviction` subresource, numbered in the order in which the rules apply.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -24,6 +24,7 @@ async fn evict(bench: &Bench) -> Answer {
     evict_with(bench, Value::Null).await
 }
 
+/// Returns the status of a PDB with two healthy pods that allows `allowed` disruptions.
 fn healthy(allowed: i64) -> Value {
     json!({ "observedGeneration": 1, "disruptionsAllowed": allowed, "currentHealthy": 2, "desiredHealthy": 2 - allowed,
         "expectedPods": 2 })

@@ -1,4 +1,5 @@
-//! The real kubectl against the API over plain HTTP on loopback. Says so and passes when kubectl is not installed.
+//! Runs the real kubectl against the API server over plain HTTP on loopback. If kubectl is not installed, the test
+//! prints a notice and passes.
 
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -13,7 +14,7 @@ struct Kubectl {
 }
 
 impl Kubectl {
-    /// Runs kubectl; gives its output. Panics when it fails.
+    /// Runs kubectl and returns its stdout followed by its stderr. Panics if it fails.
     async fn run(&self, args: &str) -> String {
         let output = Command::new("kubectl")
             .args(["--kubeconfig=/dev/null", &format!("--server={}", self.server)])
@@ -61,7 +62,7 @@ fn fill(bench: &Bench) {
     bench.store.create(&EVENTS, event).unwrap();
 }
 
-/// Ends deleted pods at once, as a kubelet does later.
+/// Acts as a kubelet that removes terminating pods immediately.
 async fn kubelet(store: Store) {
     let mut feed = store.subscribe(None).unwrap();
     while let Some(change) = feed.next().await {

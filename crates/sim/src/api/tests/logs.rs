@@ -1,4 +1,4 @@
-//! What `kubectl logs` asks for.
+//! Tests for the `pods/log` subresource, which serves `kubectl logs`.
 
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use crate::world::pods::LOG;
 
 const PATH: &str = "/api/v1/namespaces/a/pods/x/log";
 
-/// A pod with one container that has run for a minute and says `one`, `two`, `one`, ...
+/// Returns a server with one pod whose container has been logging `one` and `two` alternately for a minute.
 fn speaking() -> Bench {
     let bench = Bench::new();
     bench.pod("x");

@@ -1,4 +1,4 @@
-//! get and list: forms, selectors, revisions, chunks, discovery.
+//! Tests for get and list: response formats, selectors, resource versions, pagination and discovery.
 
 use axum::body::Body;
 use http::Request;

@@ -1,4 +1,5 @@
-//! Health, etcd without quorum, scripted faults, access reviews, the control paths; a real client on the router.
+//! Tests for health endpoints, loss of etcd quorum, injected faults, access reviews, the `/sim` control endpoints and
+//! use with a kube client.
 
 use std::time::Duration;
 

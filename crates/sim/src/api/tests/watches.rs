@@ -1,4 +1,4 @@
-//! watch: initial state, changes, selections, bookmarks, expiry, ends.
+//! Tests for watches: initial state, changes, selectors, bookmarks, expiry and termination.
 
 use std::time::Duration;
 

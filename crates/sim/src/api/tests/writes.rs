@@ -1,4 +1,4 @@
-//! create, update, patch, delete: what is written, and what is refused in which words.
+//! Tests for create, update, patch and delete, including their error responses.
 
 use http::Method;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
-//! A cluster as it was read from a real one: a file of JSON lines that is a scenario.
+//! Loads a capture of a real cluster, stored as JSON Lines, as a scenario.
 //!
-//! The format stands in `assets/scenarios/README.md`. What many pods have in common is written once: their specs, and
-//! what pods of one owner share. [`Capture`] is the file as it is kept; [`put()`] makes objects of it.
+//! The format is documented in `assets/scenarios/README.md`. Pod specs and the metadata that an owner's pods share are
+//! stored only once. `Capture` holds the parsed file, and `create_objects` adds its content to a store.
 
 pub mod names;
 mod node;
@@ -22,65 +22,69 @@ use super::{ClusterSpec, Scenario, Size, Span};
 use crate::etcd::EtcdSpec;
 use crate::world::read::{name, text};
 
-/// The format that this program writes and reads.
+/// The version of the capture format that this program writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
 
+/// One line of a capture file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Line {
-    /// The first one: what it is a copy of.
+    /// The header, which is the first line.
     Capture(Header),
-    /// The spec of pods, which later lines name by its number.
+    /// A pod spec that later lines reference by number.
     Spec(Spec),
-    /// An object of the Kubernetes API. Where it has a template, the number of a spec stands for the spec of its pods.
+    /// A Kubernetes object. In a pod template, a spec number takes the place of the spec.
     Object(Value),
-    /// Pods that have all but a name and a node in common.
+    /// A group of pods that share their metadata and spec.
     Pods(Pods),
 }
 
-/// What the file is a copy of.
+/// Describes the source and content of a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub format: u32,
-    /// When it was read, RFC 3339.
+    /// When the capture was taken, in RFC 3339 format.
     pub taken: String,
-    /// The context that it was read by; empty where names are replaced.
+    /// The kubeconfig context that was captured, or empty if names are anonymized.
     #[serde(default)]
     pub context: String,
     pub version: String,
     #[serde(default)]
     pub anonymous: bool,
+    /// The information that is missing from the capture.
     #[serde(default)]
     pub unknown: Vec<Unknown>,
-    /// How many lines follow; 0 = an earlier version did not say.
+    /// The number of lines after the header, or 0 if an older version did not record it.
     #[serde(default)]
     pub lines: usize,
 }
 
-/// Something that could not be read, or cannot be known.
+/// A piece of information that could not be read or determined, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unknown {
     pub what: String,
     pub why: String,
 }
 
+/// A numbered pod spec.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Spec {
-    /// Its number: 0 for the first one, then one more each.
+    /// The spec's zero-based position among the specs in the file.
     pub number: usize,
     pub is: Value,
 }
 
-/// Pods that have all but a name and a node in common.
+/// A group of pods that share their metadata and spec.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Pods {
-    /// What they have in common of `metadata`: namespace, labels, annotations, owner.
+    /// The shared `metadata`: namespace, labels, annotations and owner.
     pub metadata: Value,
+    /// The number of the shared spec.
     pub spec: usize,
     pub each: Vec<Pod>,
 }
 
-/// One pod: name, node (empty: none), when it was made, and what is unusual about it.
+/// A pod's name, node (empty if unscheduled), creation time and overrides.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Pod(
     pub String,
@@ -89,17 +93,18 @@ pub struct Pod(
     #[serde(default, skip_serializing_if = "Option::is_none")] pub Option<Box<Unusual>>,
 );
 
-/// A pod that does not simply run and is Ready.
+/// The fields of a pod that differ from those of a running, Ready pod.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Unusual {
-    /// More of its `metadata`: a deletion under way, finalizers.
+    /// Additional `metadata`, such as a deletion timestamp or finalizers.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub metadata: Value,
-    /// Its `status`; null: it runs and is Ready.
+    /// The pod's `status`, or null if it is running and Ready.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub status: Value,
 }
 
+/// A parsed capture file.
 #[derive(Clone, Debug, Default)]
 pub struct Capture {
     pub header: Header,
@@ -108,16 +113,16 @@ pub struct Capture {
     pub specs: Vec<Arc<Value>>,
 }
 
-/// Whether a text is such a file, not a scenario in TOML.
+/// Returns `true` if `text` is in the capture format rather than a TOML scenario.
 pub fn is_capture(text: &str) -> bool {
     text.trim_start().starts_with('{')
 }
 
 impl Capture {
-    /// Reads the file.
+    /// Parses a capture file.
     ///
     /// # Errors
-    /// In a sentence: the first line that makes no sense.
+    /// Returns a message if a line is invalid, the header is missing, or the number of lines is wrong.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut capture = Self::default();
         let mut found = 0;
@@ -140,7 +145,7 @@ impl Capture {
             let what = if found > lines { "something was added" } else { "it was cut" };
             return Err(format!("{what}: {lines} lines should follow the first, and {} do", found - 1));
         }
-        // pods come last, and no cluster is without them
+        // Pods come last and every cluster has some, so a file without pods is truncated.
         if lines == 0 && capture.pods.is_empty() && capture.of_kind("Pod").next().is_none() {
             return Err("it was cut: it has no pods".to_owned());
         }
@@ -175,7 +180,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Puts the specs of pods where their numbers stand; gives back a number that means none.
+    /// Replaces the spec numbers in an object's pod templates with the specs. Returns the first number that has no
+    /// spec, if any.
     pub fn fill_in(&self, object: &mut Value) -> Option<u64> {
         for pointer in ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec"] {
             let Some(slot) = object.pointer_mut(pointer) else { continue };
@@ -191,14 +197,17 @@ impl Capture {
         self.specs.get(number).ok_or_else(|| format!("there is no spec {number} before it"))
     }
 
+    /// Returns the objects of the given kind.
     pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Value> {
         self.objects.iter().filter(move |object| text(object, "/kind") == kind)
     }
 
+    /// Returns the total number of pods in all groups.
     pub fn count(&self) -> usize {
         self.pods.iter().map(|pods| pods.each.len()).sum()
     }
 
+    /// Converts the capture into a scenario.
     pub fn scenario(self) -> Scenario {
         let first = self.of_kind("Node").next();
         let info = |field: &str| {
@@ -219,14 +228,14 @@ impl Capture {
             description: words,
             size: Size { control_planes: 0, workers: 0, pods: 0, zones: 0 },
             cluster,
-            // nobody said how large it is: a small one is read soon
+            // The real database size is unknown, and a small one is fast to read.
             etcd: EtcdSpec { size_kib: 2048, used_kib: 1024, ..EtcdSpec::default() },
             captured: Some(Arc::new(self)),
             ..Scenario::default()
         }
     }
 
-    /// The version in the image of an etcd member.
+    /// Returns the etcd version from the image tag of an etcd pod.
     fn etcd_version(&self) -> Option<String> {
         let is_member = |pods: &&Pods| text(&pods.metadata, "/labels/component") == "etcd";
         let spec = &self.specs[self.pods.iter().find(is_member)?.spec];
@@ -235,7 +244,7 @@ impl Capture {
         version.starts_with(|ch: char| ch.is_ascii_digit()).then(|| version.to_owned())
     }
 
-    /// The static pods that kubeadm writes, by their node: the simulated kubelets bring them again.
+    /// Returns the components of kubeadm's static pods, by node. The simulated kubelets recreate these pods.
     fn kubeadm_pods(&self) -> BTreeMap<&str, BTreeSet<&str>> {
         let mut found: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for pods in self.pods.iter().filter(|pods| pod::is_of_kubeadm(pods)) {
@@ -247,7 +256,7 @@ impl Capture {
     }
 }
 
-/// The uid of a captured object: the same for the same name, so that references need none in the file.
+/// Derives a UID from an object's kind, namespace and name, so that references in the file do not need one.
 fn uid(kind: &str, namespace: &str, name: &str) -> String {
     use sha2::{Digest, Sha256};
     let digest: String = Sha256::digest(format!("{kind}/{namespace}/{name}"))
@@ -258,7 +267,7 @@ fn uid(kind: &str, namespace: &str, name: &str) -> String {
     format!("{}-{}-4{}-a{}-{}", &digest[..8], &digest[8..12], &digest[13..16], &digest[17..20], &digest[20..])
 }
 
-/// Gives the owners in some metadata the uids that they have in the copy.
+/// Sets the UID of each owner reference in `metadata` to the owner's derived UID.
 fn name_owners(metadata: &mut Value, namespace: &str) {
     for owner in metadata["ownerReferences"].as_array_mut().into_iter().flatten() {
         let kind = text(owner, "/kind").to_owned();

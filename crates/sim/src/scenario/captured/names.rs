@@ -1,12 +1,12 @@
-//! Replaces names, each by the same other one wherever it stands, so that selectors and owners still fit.
+//! Anonymizes names consistently, so that selectors and owner references still match.
 //!
-//! A name is replaced word by word: `shop-db-0` and its claim `data-shop-db-0` still belong together. Words that Kubernetes
-//! itself uses stay, as do versions.
+//! Names are replaced word by word, so `shop-db-0` and its claim `data-shop-db-0` stay related. Versions and the words
+//! that Kubernetes itself uses are kept.
 
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
-/// Words of Kubernetes' own parts, which tell nothing about anybody.
+/// The words from Kubernetes component names, which are not sensitive and are kept.
 const KEPT: [&str; 44] = [
     "component",
     "tier",
@@ -53,8 +53,9 @@ const KEPT: [&str; 44] = [
     "amd64",
     "arm64",
 ];
-/// Domains of labels and annotations whose keys stay. Their values are names.
+/// The domains whose label and annotation keys are kept. Their values are still anonymized.
 const DOMAINS: [&str; 5] = ["kubernetes.io", "k8s.io", "pitstop.dev", "karpenter.sh", "nvidia.com"];
+/// The fields whose string values are anonymized.
 const FIELDS: [&str; 22] = [
     "name",
     "namespace",
@@ -79,17 +80,17 @@ const FIELDS: [&str; 22] = [
     "hostname",
     "schedulerName",
 ];
-/// Fields that hold labels: keys and values.
+/// The fields that hold maps of labels or annotations.
 const LABELS: [&str; 4] = ["labels", "matchLabels", "nodeSelector", "annotations"];
 
-/// The names that were replaced so far.
+/// Replaces names with pseudonyms, always using the same pseudonym for the same word.
 #[derive(Debug, Default)]
 pub struct Names {
     words: HashMap<String, String>,
 }
 
 impl Names {
-    /// Replaces a name, an image or a label's value.
+    /// Anonymizes a name, image or label value.
     pub fn name(&mut self, name: &str) -> String {
         let mut out = String::with_capacity(name.len());
         let mut rest = name;
@@ -112,7 +113,7 @@ impl Names {
         self.words.entry(word.to_owned()).or_insert_with(|| format!("x{next}")).clone()
     }
 
-    /// A label's key: one of a well-known domain stays.
+    /// Anonymizes a label key, unless it belongs to a well-known domain.
     fn key(&mut self, key: &str) -> String {
         let domain = key.split_once('/').map_or("", |(domain, _)| domain);
         let is_known = DOMAINS.iter().any(|known| {
@@ -121,7 +122,7 @@ impl Names {
         if is_known { key.to_owned() } else { self.name(key) }
     }
 
-    /// Replaces the names in an object, or a part of one.
+    /// Anonymizes all names in an object or any part of one.
     pub fn replace(&mut self, value: &mut Value) {
         match value {
             Value::Array(all) => all.iter_mut().for_each(|one| self.replace(one)),
@@ -131,7 +132,7 @@ impl Names {
     }
 
     fn fields(&mut self, fields: &mut Map<String, Value>) {
-        // a taint, a toleration, or an expression of a selector
+        // A taint, a toleration or a selector expression.
         let is_rule =
             fields.contains_key("key") && (fields.contains_key("operator") || fields.contains_key("effect"));
         let is_known_kind =
@@ -141,7 +142,7 @@ impl Names {
                 Value::Object(labels) if LABELS.contains(&field.as_str()) => {
                     self.labels(labels, field == "annotations");
                 }
-                // that of a Service
+                // A Service's selector.
                 Value::Object(labels) if field == "selector" && is_plain(labels) => {
                     self.labels(labels, false);
                 }
@@ -167,7 +168,8 @@ impl Names {
         }
     }
 
-    /// Annotations that are in a copy are known ones: their keys stay.
+    /// Anonymizes a map of labels or annotations. Set `keep_keys` for annotations, because a capture contains only
+    /// well-known ones.
     fn labels(&mut self, labels: &mut Map<String, Value>, are_known: bool) {
         let replaced = std::mem::take(labels).into_iter().map(|(key, value)| {
             let is_span = key.starts_with("sim.pitstop.dev/");
@@ -185,7 +187,7 @@ fn is_plain(selector: &Map<String, Value>) -> bool {
     !selector.contains_key("matchLabels") && !selector.contains_key("matchExpressions")
 }
 
-/// Whether a version belongs to a kind that an operator brings.
+/// Returns `true` if an API version belongs to a custom resource group.
 fn is_foreign(version: &str) -> bool {
     let group = version.split_once('/').map_or("", |(group, _)| group);
     group.contains('.') && !group.ends_with(".k8s.io")

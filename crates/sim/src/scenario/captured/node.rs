@@ -1,4 +1,4 @@
-//! The machines under captured nodes, and the Node objects as they are in the copy.
+//! Builds the node specs and Node objects of a captured cluster.
 
 use serde_json::{Value, json};
 
@@ -9,12 +9,12 @@ use crate::store::clock;
 use crate::world::nodes::{CONTROL_PLANE, pod_network};
 use crate::world::read::{condition, is_ready, items, name, text};
 
-/// Static pods that a control plane made by kubeadm has.
+/// The static pods of a kubeadm control-plane node.
 const COMPONENTS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
-/// The machine of a control plane that shows no nodes: somebody else runs it.
+/// The name of the machine that hosts a managed control plane, which has no Node objects.
 const HIDDEN: &str = "hidden-control-plane";
 
-/// What the nodes of a captured cluster are made of.
+/// Returns a spec for each captured node, plus a hidden control-plane machine if the capture has none.
 pub(in crate::scenario) fn specs(capture: &Capture) -> Vec<NodeSpec> {
     let of_kubeadm = capture.kubeadm_pods();
     let mut specs: Vec<NodeSpec> = capture
@@ -48,7 +48,7 @@ fn spec(node: &Value, without: Vec<String>, capture: &Capture) -> NodeSpec {
             .is_some_and(|labels| labels.keys().any(|key| is_master(key))),
         labels: labels.collect(),
         cordoned: node["spec"]["unschedulable"] == true,
-        // a kubelet that says nothing, or says that it is ill, is of no use to a run: its machine is off
+        // A run cannot use a node whose kubelet is unreachable or NotReady, so its machine is simulated as off.
         lost: (!is_ready(node)).then(|| silence(node, capture)),
         version: info("kubeletVersion"),
         kernel: info("kernelVersion"),
@@ -58,7 +58,7 @@ fn spec(node: &Value, without: Vec<String>, capture: &Capture) -> NodeSpec {
     }
 }
 
-/// How long a node had not been Ready when it was read.
+/// Returns how long a node had not been Ready when it was captured.
 fn silence(node: &Value, capture: &Capture) -> Span {
     let since = condition(node, "Ready").map_or("", |ready| text(ready, "/lastTransitionTime"));
     let length = clock::parse(&capture.header.taken)
@@ -67,7 +67,7 @@ fn silence(node: &Value, capture: &Capture) -> Span {
     Span(length.unwrap_or_default())
 }
 
-/// A captured Node over its simulated machine: nobody's real host has its address, and it has another boot.
+/// Rewrites a captured Node to use its simulated machine's IDs and address, so that it never points to a real host.
 pub(super) fn object(mut node: Value, machine: &Machine, place: usize) -> Value {
     let host = text(&node, "/metadata/name").to_owned();
     let info = &mut node["status"]["nodeInfo"];

@@ -1,4 +1,4 @@
-//! Captured pods as objects: what the file leaves out because it is usual is filled in.
+//! Builds Pod objects from a capture, filling in the defaults that the file omits.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::world::nodes::pod_prefix;
 use crate::world::pods::{self, BEHAVIOUR};
 use crate::world::read::{condition, is_ready, items, phase, text};
 
-/// What has been so for this long stays so.
+/// A pod that has been unready for this long is assumed to stay unready.
 const SETTLED: Duration = Duration::from_mins(10);
 const FOR_EVER: &str = "3650d";
 
-/// Whether these are static pods that kubeadm writes.
+/// Returns `true` if the group consists of kubeadm's static pods.
 pub(super) fn is_of_kubeadm(pods: &Pods) -> bool {
     let component = text(&pods.metadata, "/labels/component");
     let is_named = |pod: &Pod| pod.0 == format!("{component}-{}", pod.1);
@@ -25,7 +25,7 @@ pub(super) fn is_of_kubeadm(pods: &Pods) -> bool {
         && pods.each.iter().all(is_named)
 }
 
-/// A pod. `number` is its number on its node.
+/// Builds a Pod object. `number` is the pod's position on its node, which determines its IP address.
 pub(super) fn object(
     context: &Context,
     metadata: &Value,
@@ -72,7 +72,7 @@ pub(super) fn object(
     object
 }
 
-/// A pod that has been ill for long does not recover because it was copied.
+/// Annotates a crash-looping or long-unready pod so that it does not recover in the simulation.
 fn keep_as_it_is(pod: &mut Value, taken: &str) {
     let waits = |status: &Value| text(status, "/state/waiting/reason") == "CrashLoopBackOff";
     let behaves = if items(pod, "/status/containerStatuses").iter().any(waits) {

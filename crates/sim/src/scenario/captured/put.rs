@@ -1,4 +1,4 @@
-//! From a captured cluster to the objects of a store.
+//! Adds the objects of a captured cluster to a store.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,10 +17,10 @@ use crate::world::operated::OPERATED;
 use crate::world::read::{Key, int, is_deleting, items, name, text};
 use crate::world::{daemonset, statefulset};
 
-/// Label of the pods of stateful and daemon sets that tells old ones from new ones.
+/// The label that identifies the revision of a StatefulSet's or DaemonSet's pod.
 const REVISION: &str = "controller-revision-hash";
 
-/// Creates everything but the static pods that kubelets bring.
+/// Creates all captured objects except the static pods, which the simulated kubelets create.
 pub fn put(context: &Context, capture: &Capture) {
     system::put_bare(context);
     for namespace in capture.objects.iter().map(|object| text(object, "/metadata/namespace")) {
@@ -43,7 +43,7 @@ pub fn put(context: &Context, capture: &Capture) {
         renew_revision(context, &mut metadata, &newest);
         name_owners(&mut metadata, text(&pods.metadata, "/namespace"));
         let spec = spec(context, &metadata, &capture.specs[pods.spec]);
-        // a kubelet that works brings them by itself
+        // A running kubelet creates its static pods itself.
         let is_brought = pod::is_of_kubeadm(pods);
         for one in pods
             .each
@@ -57,7 +57,7 @@ pub fn put(context: &Context, capture: &Capture) {
         }
     }
     for namespace in capture.of_kind("Namespace").filter(|namespace| is_deleting(namespace)) {
-        // only now: nothing can be created in it any more
+        // Mark the namespace last, because nothing can be created in it afterwards.
         context.modify(&NAMESPACES, &Key::of(namespace), |object| {
             object["metadata"]["deletionTimestamp"] = namespace["metadata"]["deletionTimestamp"].clone();
             object["status"]["phase"] = "Terminating".into();
@@ -84,7 +84,7 @@ fn put_object(context: &Context, mut object: Value) {
     context.create(resource, object);
 }
 
-/// The spec of pods; those of a DaemonSet tolerate what its controller has them tolerate.
+/// Returns the spec for a group of pods. DaemonSet pods get the tolerations that their controller adds.
 fn spec(context: &Context, metadata: &Value, written: &Value) -> Value {
     let (kind, namespace, name) = owner(metadata);
     let mut spec = written.clone();
@@ -96,7 +96,7 @@ fn spec(context: &Context, metadata: &Value, written: &Value) -> Value {
     spec
 }
 
-/// Kind, namespace and name of an owner.
+/// An owner's kind, namespace and name.
 type Owner = (String, String, String);
 
 fn owner(metadata: &Value) -> Owner {
@@ -104,8 +104,8 @@ fn owner(metadata: &Value) -> Owner {
     (of("/ownerReferences/0/kind"), of("/namespace"), of("/ownerReferences/0/name"))
 }
 
-/// Owners that no simulated controller acts for: those of operators, and those that could not be read. Each is there with the
-/// number of its pods, which budgets ask for.
+/// Returns the owners that no simulated controller manages, because they belong to an operator or were not captured.
+/// Creates a custom object for each operator's owner, with the replica count that PDBs need.
 fn put_operators(context: &Context, capture: &Capture) -> BTreeSet<Owner> {
     let mut found: BTreeMap<Owner, (&str, usize)> = BTreeMap::new();
     for pods in &capture.pods {
@@ -138,7 +138,8 @@ fn put_operators(context: &Context, capture: &Capture) -> BTreeSet<Owner> {
     found.into_keys().collect()
 }
 
-/// Pods of the newest revision get the simulated controller's name for it; those of older ones stay old.
+/// Relabels pods of the newest revision with the simulated controller's revision hash. Pods of older revisions stay
+/// outdated.
 fn renew_revision(context: &Context, metadata: &mut Value, newest: &BTreeMap<Owner, String>) {
     let owner = owner(metadata);
     let key = Key::new(&owner.1, &owner.2);
@@ -154,7 +155,7 @@ fn renew_revision(context: &Context, metadata: &mut Value, newest: &BTreeMap<Own
     }
 }
 
-/// The revision that the pods of each set are to have: the one that its status names, else the one that most of them have.
+/// Returns the target revision of each set: the one in its status, or else the most common one among its pods.
 fn newest(capture: &Capture) -> BTreeMap<Owner, String> {
     let mut counts: BTreeMap<Owner, BTreeMap<&str, usize>> = BTreeMap::new();
     for pods in &capture.pods {
@@ -178,7 +179,7 @@ fn newest(capture: &Capture) -> BTreeMap<Owner, String> {
     newest
 }
 
-/// Once the kubelets have brought the static pods of control planes: they were restarted as often as those that they stand for.
+/// Copies the captured restart counts to the control plane's static pods. Call it after the kubelets have created them.
 pub fn finish(context: &Context, capture: &Capture) {
     for pods in capture.pods.iter().filter(|pods| pod::is_of_kubeadm(pods)) {
         for one in &pods.each {

@@ -1,4 +1,4 @@
-//! What a captured file may say, and what is made of it.
+//! Tests for parsing capture files.
 
 use super::*;
 

@@ -1,12 +1,12 @@
-//! What is usual about pods is left out of the file, so that equal ones look equal: the API server, the scheduler and the
-//! controllers put it there again.
+//! Strips default values from captured pods so that equivalent pods compare equal. The simulated API server, scheduler
+//! and controllers add them back.
 
 use super::Unusual;
 use serde_json::{Map, Value, json};
 
-/// Taints that every pod tolerates for five minutes, by an admission plugin.
+/// The taints that an admission plugin makes every pod tolerate for five minutes.
 const TOLERATED: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
-/// Taints that the pods of DaemonSets tolerate, by their controller.
+/// The taints that the DaemonSet controller makes its pods tolerate.
 const BY_DAEMON_SETS: [&str; 7] = [
     "node.kubernetes.io/not-ready",
     "node.kubernetes.io/unreachable",
@@ -18,13 +18,13 @@ const BY_DAEMON_SETS: [&str; 7] = [
 ];
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
-/// Takes what is usual out of the spec of pods, which `owner` (a kind) has made.
+/// Removes default values from a pod spec. `owner` is the kind of the pod's owner.
 pub fn leave_out(spec: &mut Value, owner: &str) {
     let Some(fields) = spec.as_object_mut() else { return };
     fields.remove("nodeName");
     let is_daemon = owner == "DaemonSet";
     if is_daemon && let Some(affinity) = fields.get_mut("affinity") {
-        // which node a pod of a DaemonSet is for
+        // This affinity pins a DaemonSet pod to its node.
         if affinity["nodeAffinity"][REQUIRED]["nodeSelectorTerms"][0]["matchFields"].is_array() {
             affinity["nodeAffinity"].as_object_mut().map(|affinity| affinity.remove(REQUIRED));
         }
@@ -38,7 +38,7 @@ pub fn leave_out(spec: &mut Value, owner: &str) {
         });
     }
     if let Some(Value::Array(all)) = fields.get_mut("volumes") {
-        // of the others only the name was read: secrets, configuration, projected tokens
+        // For secrets, config maps and projected tokens, only the volume's name was captured.
         all.retain(|volume| volume.as_object().is_some_and(|volume| volume.len() > 1));
     }
     for (field, value) in [
@@ -59,7 +59,7 @@ pub fn leave_out(spec: &mut Value, owner: &str) {
     drop_empty(spec);
 }
 
-/// Takes empty maps and lists out of a map. An empty directory is one by an empty map, and stays.
+/// Removes nulls, empty maps and empty lists from a map. It does not recurse, so an `emptyDir: {}` volume is kept.
 fn drop_empty(value: &mut Value) {
     let is_empty = |value: &Value| {
         value.is_null()
@@ -71,7 +71,8 @@ fn drop_empty(value: &mut Value) {
     }
 }
 
-/// Takes out of a pod what is its own, and gives back what is unusual about it; `None` = it runs and is Ready.
+/// Removes the fields that are specific to one pod and returns those that are not defaults. Returns `None` for a
+/// running, Ready pod with no such fields.
 pub fn what_is_not(pod: &mut Value) -> Option<Unusual> {
     let status = pod["status"].take();
     let mut own = Map::new();

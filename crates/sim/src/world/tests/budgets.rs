@@ -1,4 +1,4 @@
-//! The disruption controller against the table of its rules.
+//! Tests for the PDB status that the simulated disruption controller computes.
 
 use serde_json::json;
 
@@ -164,7 +164,7 @@ async fn a_stall_ends_and_what_was_put_off_is_done() {
     bench.world.act(Action::Scale { namespace: "a".into(), name: "web".into(), replicas: 4 }).await;
     bench.pass(8).await;
     assert_eq!(bench.budget("a", "web")["status"]["expectedPods"], 2, "stale");
-    // no write of anybody else wakes the controller: its own end of the stall does
+    // The end of the stall alone must wake the controller, without any other write.
     let took = bench.until("computed", |b| b.budget("a", "web")["status"]["expectedPods"] == 4).await;
     assert!(took.as_secs() <= 1, "{took:?}");
 }

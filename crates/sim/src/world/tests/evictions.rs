@@ -1,4 +1,4 @@
-//! The world and the API together: a node is emptied by evictions, rebooted, and everything is well again.
+//! Tests that combine the controllers with the API server to evict pods, drain a node and reboot it.
 
 use axum::body::Body;
 use http::{Method, Request};
@@ -10,6 +10,7 @@ use crate::Cluster;
 use crate::scenario::Action;
 use crate::world::read::{controller_of, is_deleting, is_mirror, node_of};
 
+/// Requests the eviction of `pod` and returns the HTTP status code.
 async fn evict(cluster: &Cluster, pod: &Value) -> u16 {
     let key = Key::of(pod);
     let path = format!("/api/v1/namespaces/{}/pods/{}/eviction", key.namespace, key.name);

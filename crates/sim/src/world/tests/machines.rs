@@ -1,4 +1,4 @@
-//! Machines go down and come up; nodes, pods, leases and the control plane follow.
+//! Tests for how nodes, pods, Leases and the control plane react when machines power off and on.
 
 use super::*;
 use crate::machine::{BOOT, SHUTDOWN};
@@ -139,7 +139,7 @@ async fn a_fault_takes_the_api_away_for_a_while() {
     assert_eq!(began.elapsed().as_secs(), 50);
 }
 
-/// Nothing from outside wakes the cluster: it is its own script that lets it live on.
+/// The end of the scripted outage must wake the controllers without any external input.
 #[tokio::test(start_paused = true)]
 async fn the_cluster_lives_on_after_an_outage_of_the_api() {
     let outage = "[[event]]\nat = \"30s\"\naction = { do = \"api-down\", for = \"60s\" }\n";
@@ -232,6 +232,6 @@ async fn an_idle_big_cluster_only_renews_leases() {
     let before = bench.store.revision();
     bench.pass(60).await;
     let writes = bench.store.revision() - before;
-    // 43 kubelets every 10 s, two leaders every 2 s
+    // 43 kubelets renew every 10s and two leaders renew every 2s.
     assert!(writes <= 43 * 7 + 2 * 31, "{writes} writes a minute");
 }

@@ -1,4 +1,4 @@
-//! The world in memory, with tokio's paused clock.
+//! A harness that runs the simulated controllers in memory with tokio's paused clock.
 
 mod budgets;
 mod evictions;
@@ -23,7 +23,7 @@ use crate::scenario::{Scenario, populate};
 use crate::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS, Resource};
 use crate::store::{Object, Store};
 
-/// A populated, running world.
+/// A populated store with running controllers, which stop when the harness is dropped.
 pub struct Bench {
     pub store: Store,
     pub machines: Vec<Machine>,
@@ -32,7 +32,7 @@ pub struct Bench {
     _end: DropGuard,
 }
 
-/// One control plane, two workers, and what `text` adds.
+/// Starts a cluster with one control-plane node and two workers, plus the scenario TOML in `text`.
 pub fn small(text: &str) -> Bench {
     bench(&Scenario::parse(&format!("[size]\ncontrol_planes = 1\nworkers = 2\n{text}")).unwrap(), 1.0)
 }
@@ -72,7 +72,7 @@ impl Bench {
         self.budget(namespace, name)["status"]["disruptionsAllowed"].as_i64().unwrap()
     }
 
-    /// Pods of a namespace with that value of the label `app`.
+    /// Returns the pods in `namespace` whose `app` label equals `app`.
     pub fn pods(&self, namespace: &str, app: &str) -> Vec<Object> {
         let mut pods = self.store.list(&PODS, Some(namespace));
         pods.retain(|pod| pod["metadata"]["labels"]["app"] == app);
@@ -102,7 +102,8 @@ impl Bench {
         self.store.delete(&PODS, &key.namespace, &key.name, &crate::store::Deletion::default()).unwrap();
     }
 
-    /// Waits until the store says so; how long that took.
+    /// Waits until `predicate` is true, checking after each store change, and returns the elapsed time. Panics after an
+    /// hour.
     pub async fn until(&self, what: &str, holds: impl Fn(&Bench) -> bool) -> Duration {
         let began = Instant::now();
         let mut changes = self.store.subscribe(None).unwrap();

@@ -1,4 +1,4 @@
-//! Operators that have their own way with evictions, and limits of nodes that keep pods away.
+//! Tests for operators that handle evictions themselves, for volume limits and for Job failures.
 
 use super::*;
 use crate::scenario::Action;
@@ -6,7 +6,7 @@ use crate::store::resources::{CSI_NODES, JOBS};
 use crate::world::pods::{MOVE, TAKES};
 use crate::world::read::{condition, is_deleting, node_of, phase, uid};
 
-/// What the API server leaves at a pod when a webhook starts its move.
+/// Annotates a pod as the API server does when a webhook starts a move.
 fn ask(bench: &Bench, name: &str, way: &str) {
     bench.change(&PODS, "a", name, |pod| {
         pod["metadata"]["annotations"][MOVE] = way.into();

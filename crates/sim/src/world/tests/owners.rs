@@ -1,4 +1,4 @@
-//! Owners respawn, replace and scale their pods.
+//! Tests for how the workload controllers recreate, update and scale their pods.
 
 use super::*;
 use crate::scenario::Action;

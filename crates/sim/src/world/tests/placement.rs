@@ -1,4 +1,4 @@
-//! The scheduler: where pods go, and what it says when they go nowhere.
+//! Tests for pod placement and for the scheduler's failure messages.
 
 use super::*;
 use crate::scenario::Action;
@@ -95,7 +95,7 @@ async fn capacity_and_anti_affinity_hold() {
     );
 }
 
-/// Why the one pending pod of `a/web` is not bound.
+/// Waits for a pod of `a/web` to become unschedulable and returns the scheduler's message.
 async fn refusal(bench: &Bench) -> String {
     let pending = |b: &Bench| {
         let pods = b.pods("a", "web");

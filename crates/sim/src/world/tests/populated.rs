@@ -1,4 +1,4 @@
-//! What a populated store looks like before the first request.
+//! Tests for the initial state of a store populated from a scenario.
 
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,7 @@ async fn every_built_in_scenario_is_settled() {
         let store = populated(&scenario);
         for pod in store.list(&PODS, None) {
             let key = Key::of(&pod);
-            // one of four on three nodes is meant to find no place
+            // This workload has four replicas for three nodes, so one is meant to be unschedulable.
             if node_of(&pod).is_empty() && pod["metadata"]["labels"]["app"] == "shards" {
                 continue;
             }
@@ -43,7 +43,7 @@ async fn every_built_in_scenario_is_settled() {
         }
         for budget in store.list(&POD_DISRUPTION_BUDGETS, None) {
             assert_eq!(budget["status"]["observedGeneration"], budget["metadata"]["generation"], "{name}");
-            // a bare pod has no size that a maximum could be counted from: that is what it shows
+            // A bare pod has no scale to apply `maxUnavailable` to, which this PDB demonstrates.
             let is_bare = budget["metadata"]["name"] == "proxy";
             let expected = budget["status"]["expectedPods"].as_i64().unwrap();
             assert!(is_bare || expected > 0, "{name}: {}", Key::of(&budget));
