@@ -24,11 +24,11 @@ struct Case {
     name: String,
     scenario: String,
     /// The theoretical minimum duration, in seconds.
-    ideal: f64,
+    ideal_secs: f64,
 }
 
 /// Returns a scenario in which all pods start on one worker. The other worker takes their replacements.
-fn cluster(pods: u32, stop: &str, workloads: &str) -> String {
+fn scenario_toml(pods: u32, stop: &str, workloads: &str) -> String {
     format!(
         "[size]\ncontrol_planes = 1\nworkers = 2\n[timings]\npod_stop = \"{stop}\"\ndisruption_lag = \"50ms\"\n\
          [[node]]\nname = \"worker-1\"\npods = {room}\n[[node]]\nname = \"worker-2\"\npods = {room}\ncordoned = true\n\
@@ -37,7 +37,7 @@ fn cluster(pods: u32, stop: &str, workloads: &str) -> String {
     )
 }
 
-fn free(pods: u32) -> Case {
+fn case_without_pdb(pods: u32) -> Case {
     let workloads: String = (0..pods.div_ceil(10))
         .map(|number| {
             format!(
@@ -46,39 +46,41 @@ fn free(pods: u32) -> Case {
         })
         .collect();
     let name = format!("{pods} pods, stop in 5 s");
-    Case { name, scenario: cluster(pods, "5s", &workloads), ideal: 5.0 }
+    Case { name, scenario: scenario_toml(pods, "5s", &workloads), ideal_secs: 5.0 }
 }
 
 /// Returns a case with ten pods under a PDB that allows one disruption. The next disruption is allowed `recovery_ms`
 /// after an eviction, once the replacement is Ready and the disruption controller has seen it.
-fn one_at_a_time(room: u32) -> Case {
-    let (start, ready) = ((room - 50) / 2, (room - 50).div_ceil(2));
+fn case_with_pdb(recovery_ms: u32) -> Case {
+    let (start, ready) = ((recovery_ms - 50) / 2, (recovery_ms - 50).div_ceil(2));
     let workload = format!(
         "[[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 10\n\
          start = \"{start}ms\"\nready = \"{ready}ms\"\nbudget = {{ max_unavailable = 1 }}\n"
     );
-    let seconds = f64::from(room) / 1000.0;
+    let seconds = f64::from(recovery_ms) / 1000.0;
     let name = format!("10 pods, one at a time, room back after {seconds} s");
-    Case { name, scenario: cluster(10, "1s", &workload), ideal: 9.0 * seconds + 1.0 }
+    Case { name, scenario: scenario_toml(10, "1s", &workload), ideal_secs: 9.0 * seconds + 1.0 }
 }
 
-fn cases() -> Vec<Case> {
-    let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let all =
-        [10, 30, 100, 250].into_iter().map(free).chain([1200, 3000, 5200].into_iter().map(one_at_a_time));
-    all.filter(|case| wanted.is_empty() || wanted.iter().any(|word| case.name.contains(word.as_str())))
+fn selected_cases() -> Vec<Case> {
+    let filters: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
+    let all = [10, 30, 100, 250]
+        .into_iter()
+        .map(case_without_pdb)
+        .chain([1200, 3000, 5200].into_iter().map(case_with_pdb));
+    all.filter(|case| filters.is_empty() || filters.iter().any(|arg| case.name.contains(arg.as_str())))
         .collect()
 }
 
 /// A simulated cluster in a child process, which is killed on drop.
-struct Served {
+struct ServedCluster {
     process: Child,
     kubeconfig: PathBuf,
     config: PathBuf,
     dir: tempfile::TempDir,
 }
 
-impl Served {
+impl ServedCluster {
     fn start(case: &Case) -> std::io::Result<Self> {
         let dir = tempfile::tempdir()?;
         let scenario = dir.path().join("scenario.toml");
@@ -102,21 +104,21 @@ impl Served {
         Ok(Self { process, kubeconfig: home.join("kubeconfig"), config: home.join("config.toml"), dir })
     }
 
-    fn ours(&self) -> Command {
+    fn pitstop_command(&self) -> Command {
         let mut command = Command::new(PITSTOP);
         command.arg("--config").arg(&self.config).args(["run", "drain", NODE, "--yes"]);
         command
     }
 
-    fn kubectl() -> Command {
+    fn kubectl_command() -> Command {
         let mut command = Command::new("kubectl");
         command.arg("drain").arg(NODE).arg("--ignore-daemonsets");
         command
     }
 
     /// Runs a command against this cluster and returns its duration in seconds and whether it succeeded.
-    fn time(&self, mut command: Command) -> std::io::Result<(f64, bool)> {
-        let begun = Instant::now();
+    fn time_command(&self, mut command: Command) -> std::io::Result<(f64, bool)> {
+        let start = Instant::now();
         let output = command
             .arg("--kubeconfig")
             .arg(&self.kubeconfig)
@@ -124,7 +126,7 @@ impl Served {
             .env("HOME", self.dir.path())
             .stdin(Stdio::null())
             .output()?;
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = start.elapsed().as_secs_f64();
         if !output.status.success() {
             let _ = std::io::stderr().write_all(&output.stdout);
             let _ = std::io::stderr().write_all(&output.stderr);
@@ -133,7 +135,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for ServedCluster {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -142,14 +144,14 @@ impl Drop for Served {
 
 /// An entry of `/sim/requests`.
 #[derive(Deserialize)]
-struct Counted {
+struct RequestCount {
     verb: String,
     resource: String,
     code: u16,
     count: u64,
 }
 
-async fn requests(kubeconfig: &Path) -> Result<Vec<Counted>, Box<dyn std::error::Error>> {
+async fn fetch_request_counts(kubeconfig: &Path) -> Result<Vec<RequestCount>, Box<dyn std::error::Error>> {
     // Connecting installs the process-wide TLS provider.
     let options = KubeOptions { kubeconfig: Some(kubeconfig.to_owned()), ..KubeOptions::default() };
     drop(pitstop::backend::kube::Cluster::connect(&options).await);
@@ -158,52 +160,52 @@ async fn requests(kubeconfig: &Path) -> Result<Vec<Counted>, Box<dyn std::error:
         kube::Config::from_custom_kubeconfig(file, &kube::config::KubeConfigOptions::default()).await?;
     config.proxy_url = None;
     let client = kube::Client::try_from(config)?;
-    let ask = http::Request::get("/sim/requests").body(Vec::new())?;
-    Ok(client.request(ask).await?)
+    let request = http::Request::get("/sim/requests").body(Vec::new())?;
+    Ok(client.request(request).await?)
 }
 
 /// The measurements of one command.
-struct Figures {
+struct Measurement {
     seconds: f64,
-    is_done: bool,
+    succeeded: bool,
     requests: u64,
     refused: u64,
-    lines: Vec<Counted>,
+    counts: Vec<RequestCount>,
 }
 
 async fn measure(
     case: &Case,
-    command: fn(&Served) -> Command,
-) -> Result<Figures, Box<dyn std::error::Error>> {
-    let served = Served::start(case)?;
+    command: fn(&ServedCluster) -> Command,
+) -> Result<Measurement, Box<dyn std::error::Error>> {
+    let served = ServedCluster::start(case)?;
     // The scenario uncordons the second worker shortly after startup.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-    let (seconds, is_done) = served.time(command(&served))?;
-    let lines = requests(&served.kubeconfig).await?;
-    let refused = lines.iter().filter(|line| line.resource == "pods/eviction" && line.code == 429);
-    Ok(Figures {
+    let (seconds, succeeded) = served.time_command(command(&served))?;
+    let counts = fetch_request_counts(&served.kubeconfig).await?;
+    let refused = counts.iter().filter(|line| line.resource == "pods/eviction" && line.code == 429);
+    Ok(Measurement {
         seconds,
-        is_done,
-        requests: lines.iter().map(|line| line.count).sum(),
+        succeeded,
+        requests: counts.iter().map(|line| line.count).sum(),
         refused: refused.map(|line| line.count).sum(),
-        lines,
+        counts,
     })
 }
 
-fn print(text: &str) {
+fn print_line(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
-fn row(case: &Case, who: &str, figures: &Figures) {
-    let end = if figures.is_done { "" } else { "  FAILED" };
-    print(&format!(
-        "{:<46} {who:<8} {:>7.2} {:>7.2} {:>8} {:>8}{end}",
-        case.name, figures.seconds, case.ideal, figures.requests, figures.refused
+fn print_row(case: &Case, client: &str, measurement: &Measurement) {
+    let suffix = if measurement.succeeded { "" } else { "  FAILED" };
+    print_line(&format!(
+        "{:<46} {client:<8} {:>7.2} {:>7.2} {:>8} {:>8}{suffix}",
+        case.name, measurement.seconds, case.ideal_secs, measurement.requests, measurement.refused
     ));
     if std::env::var_os("BENCH_REQUESTS").is_some() {
-        for line in &figures.lines {
-            print(&format!("    {:>5} {} {} {}", line.count, line.verb, line.resource, line.code));
+        for line in &measurement.counts {
+            print_line(&format!("    {:>5} {} {} {}", line.count, line.verb, line.resource, line.code));
         }
     }
 }
@@ -212,23 +214,23 @@ fn row(case: &Case, who: &str, figures: &Figures) {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let has_kubectl = Command::new("kubectl").args(["version", "--client"]).output().is_ok();
     if !has_kubectl {
-        print("kubectl is not installed: only pitstop is measured");
+        print_line("kubectl is not installed: only pitstop is measured");
     }
-    print(&format!(
+    print_line(&format!(
         "{:<46} {:<8} {:>7} {:>7} {:>8} {:>8}",
         "case", "client", "wall s", "ideal", "requests", "refused"
     ));
-    for case in cases() {
+    for case in selected_cases() {
         if has_kubectl {
-            row(&case, "kubectl", &measure(&case, |_| Served::kubectl()).await?);
+            print_row(&case, "kubectl", &measure(&case, |_| ServedCluster::kubectl_command()).await?);
         }
-        let ours = measure(&case, Served::ours).await?;
-        row(&case, "pitstop", &ours);
+        let ours = measure(&case, ServedCluster::pitstop_command).await?;
+        print_row(&case, "pitstop", &ours);
         let evicted: u64 =
-            ours.lines.iter().filter(|line| line.resource == "pods/eviction").map(|line| line.count).sum();
+            ours.counts.iter().filter(|line| line.resource == "pods/eviction").map(|line| line.count).sum();
         // The other requests include two pod lists: one for the prediction and one after the cordon.
         if ours.requests > evicted + 16 {
-            print(&format!("    more requests than one for each of {evicted} evictions and 16"));
+            print_line(&format!("    more requests than one for each of {evicted} evictions and 16"));
         }
     }
     Ok(())

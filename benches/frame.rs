@@ -6,7 +6,7 @@ use pitstop::console::model::{Model, Setup};
 use pitstop::console::msg::Msg;
 use pitstop::console::update::update;
 use pitstop::console::view::draw;
-use pitstop::domain::budget::{self, Amount, BudgetRow, Demand};
+use pitstop::domain::budget::{self, Amount, BudgetConstraint, BudgetRow};
 use pitstop::domain::feed::{Delta, Observation};
 use pitstop::domain::ids::Generation;
 use pitstop::domain::node::{NodeRow, Readiness};
@@ -41,7 +41,7 @@ fn node(number: usize) -> NodeRow {
         machine_id: format!("machine-{number}"),
         created: Some(Stamp(0)),
         pod_capacity: Some(110),
-        ..NodeRow::named(format!("worker-{number:03}").into())
+        ..NodeRow::placeholder(format!("worker-{number:03}").into())
     }
 }
 
@@ -56,18 +56,21 @@ fn pod(number: usize) -> PodRow {
 }
 
 fn budget(number: usize) -> BudgetRow {
-    let demand = Demand::MaxUnavailable(Amount::Percent(10));
+    let demand = BudgetConstraint::MaxUnavailable(Amount::Percent(10));
     budget::sample_of(&namespace(number), &format!("app-{number}"), demand, [100, 90, 100])
 }
 
-fn model() -> Model {
-    let first = Generation(1);
+fn idle_model() -> Model {
+    let generation = Generation(1);
     let mut model = Model::new(Setup::default(), (200, 60), Stamp(1_000));
     for msg in [
-        Msg::Joined(first, "bench".to_owned()),
-        Msg::Seen(first, Observation::Nodes(Delta::Reset((0..NODES).map(node).collect()))),
-        Msg::Seen(first, Observation::Pods(vec![Delta::Reset((0..PODS).map(pod).map(Into::into).collect())])),
-        Msg::Seen(first, Observation::Budgets(Delta::Reset((0..BUDGETS).map(budget).collect()))),
+        Msg::Joined(generation, "bench".to_owned()),
+        Msg::Seen(generation, Observation::Nodes(Delta::Reset((0..NODES).map(node).collect()))),
+        Msg::Seen(
+            generation,
+            Observation::Pods(vec![Delta::Reset((0..PODS).map(pod).map(Into::into).collect())]),
+        ),
+        Msg::Seen(generation, Observation::Budgets(Delta::Reset((0..BUDGETS).map(budget).collect()))),
     ] {
         update(&mut model, msg);
     }
@@ -75,58 +78,58 @@ fn model() -> Model {
 }
 
 /// Returns the model in the middle of a roll, with 40% of the nodes updated and three being drained.
-fn rolling() -> Model {
-    let first = Generation(1);
-    let mut model = model();
+fn mid_roll_model() -> Model {
+    let generation = Generation(1);
+    let mut model = idle_model();
     for number in (0..NODES * 2 / 5).filter(|number| !number.is_multiple_of(17)) {
-        let turned =
+        let updated =
             NodeRow { version: "v1.35.1".to_owned(), boot_id: format!("boot-{number}-2"), ..node(number) };
-        update(&mut model, Msg::Seen(first, Observation::Nodes(Delta::Upsert(turned))));
+        update(&mut model, Msg::Seen(generation, Observation::Nodes(Delta::Upsert(updated))));
     }
     for number in DRAINED {
         let drained = NodeRow { cordoned: true, ..node(number) };
-        update(&mut model, Msg::Seen(first, Observation::Nodes(Delta::Upsert(drained))));
+        update(&mut model, Msg::Seen(generation, Observation::Nodes(Delta::Upsert(drained))));
     }
     update(&mut model, Msg::Key(Key::char('6'), Stamp(2_000)));
     model
 }
 
 /// Runs `round` repeatedly and returns the median and 95th percentile of its duration.
-fn times(mut round: impl FnMut()) -> (Duration, Duration) {
-    let mut spans: Vec<Duration> = (0..ROUNDS)
+fn measure(mut round: impl FnMut()) -> (Duration, Duration) {
+    let mut durations: Vec<Duration> = (0..ROUNDS)
         .map(|_| {
-            let began = Instant::now();
+            let start = Instant::now();
             round();
-            began.elapsed()
+            start.elapsed()
         })
         .collect();
-    spans.sort();
-    (spans[ROUNDS / 2], spans[ROUNDS * 95 / 100])
+    durations.sort();
+    (durations[ROUNDS / 2], durations[ROUNDS * 95 / 100])
 }
 
 fn main() -> std::io::Result<()> {
-    let mut model = model();
+    let mut model = idle_model();
     let area = Rect::new(0, 0, 200, 60);
     let mut buffer = Buffer::empty(area);
-    let frame = times(|| {
+    let frame = measure(|| {
         buffer.reset();
         draw(&model, &mut buffer, area);
     });
     let mut down = true;
-    let key = times(|| {
+    let key = measure(|| {
         down = !down;
         let at = model.now;
         update(&mut model, Msg::Key(Key::char(if down { 'j' } else { 'k' }), at));
         buffer.reset();
         draw(&model, &mut buffer, area);
     });
-    let mut roll = rolling();
-    let rolling_update = times(|| {
+    let mut roll = mid_roll_model();
+    let rolling_update = measure(|| {
         buffer.reset();
         draw(&roll, &mut buffer, area);
     });
     let mut round = 0;
-    let pod_event = times(|| {
+    let pod_event = measure(|| {
         // A pod on a draining node starts or stops terminating.
         round += 1;
         let row = PodRow { deleting: (round % 2 == 0).then_some(Stamp(60_000)), ..pod(DRAINED[round % 3]) };
@@ -139,18 +142,13 @@ fn main() -> std::io::Result<()> {
         out,
         "{NODES} nodes, {PODS} pods, {BUDGETS} budgets, 200x60, median and 95th percentile of {ROUNDS}"
     )?;
-    for (name, (median, high)) in [
+    for (name, (median, p95)) in [
         ("frame", frame),
         ("key to frame", key),
         ("rollout pane", rolling_update),
         ("roll, pod event to frame", pod_event),
     ] {
-        writeln!(
-            out,
-            "{name:<26}{:>8.2} ms{:>8.2} ms",
-            median.as_secs_f64() * 1e3,
-            high.as_secs_f64() * 1e3
-        )?;
+        writeln!(out, "{name:<26}{:>8.2} ms{:>8.2} ms", median.as_secs_f64() * 1e3, p95.as_secs_f64() * 1e3)?;
     }
     Ok(())
 }

@@ -20,18 +20,18 @@ use std::time::Duration;
 use terminal::Terminal;
 use tokio::time::Instant;
 
-const USUAL: &str = "big:workers=1000,pods=30000";
+const DEFAULT_SCENARIO: &str = "big:workers=1000,pods=30000";
 /// How long the idle console is measured.
-const IDLE: Duration = Duration::from_secs(20);
+const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// How many times the plan is measured, alternating with a raw download of the same data.
-const TURNS: usize = 7;
+const ROUNDS: usize = 7;
 /// The base interval for polling a process.
-const GLANCE: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The simulated cluster's process, which is killed on drop.
-struct Served(Child);
+struct ServedCluster(Child);
 
-impl Drop for Served {
+impl Drop for ServedCluster {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.0.kill();
@@ -45,7 +45,7 @@ fn pitstop(home: &Path) -> Command {
     command
 }
 
-fn serve(home: &Path, scenario: &str) -> Served {
+fn serve(home: &Path, scenario: &str) -> ServedCluster {
     let mut child = pitstop(home)
         .args(["sim", "--scenario", scenario, "--dir"])
         .arg(home.join("sim"))
@@ -55,64 +55,64 @@ fn serve(home: &Path, scenario: &str) -> Served {
         .expect("a simulated cluster");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
     assert!(lines.any(|line| line.expect("a line").contains("Ctrl-C ends it")), "it did not start");
-    Served(child)
+    ServedCluster(child)
 }
 
 /// Returns a memory field of `/proc/PID/status`, in MB.
-fn megabytes(pid: u32, field: &str) -> u64 {
+fn memory_mb(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
-    let figure = line.trim_matches(|ch: char| !ch.is_ascii_digit());
-    figure.parse::<u64>().unwrap_or(0) / 1024
+    let digits = line.trim_matches(|ch: char| !ch.is_ascii_digit());
+    digits.parse::<u64>().unwrap_or(0) / 1024
 }
 
 /// Returns the CPU time that a process has used so far.
-fn busy(pid: u32) -> Duration {
+fn cpu_time(pid: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
-    let ticks = |at: usize| fields[at].parse::<u64>().expect("ticks");
+    let ticks = |index: usize| fields[index].parse::<u64>().expect("ticks");
     Duration::from_millis((ticks(11) + ticks(12)) * 10)
 }
 
 /// Runs a command and returns its duration and peak memory in MB.
 fn measure(command: &mut Command) -> (Duration, u64) {
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
-    let mut most = 0;
-    let end = loop {
-        if let Some(end) = child.try_wait().expect("its end") {
-            break end;
+    let mut peak_mb = 0;
+    let status = loop {
+        if let Some(status) = child.try_wait().expect("its end") {
+            break status;
         }
-        most = most.max(megabytes(child.id(), "VmHWM:"));
+        peak_mb = peak_mb.max(memory_mb(child.id(), "VmHWM:"));
         // Polling more often would take CPU time from the two cores under measurement.
-        std::thread::sleep(GLANCE * 10);
+        std::thread::sleep(POLL_INTERVAL * 10);
     };
     // Exit code 2 means that there are findings.
-    assert!(matches!(end.code(), Some(0 | 2)), "{command:?}: {end}");
-    (begun.elapsed(), most)
+    assert!(matches!(status.code(), Some(0 | 2)), "{command:?}: {status}");
+    (start.elapsed(), peak_mb)
 }
 
 /// Returns the time needed to download all pages of pods in sequence without decoding them.
-async fn transfer(kubeconfig: &Path) -> Duration {
-    let known = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
-    let config = kube::Config::from_custom_kubeconfig(known, &KubeConfigOptions::default()).await;
+async fn time_raw_download(kubeconfig: &Path) -> Duration {
+    let file = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
+    let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
     let client = kube::Client::try_from(config.expect("a cluster")).expect("a client");
-    let (begun, mut next) = (Instant::now(), String::new());
+    let (start, mut next) = (Instant::now(), String::new());
     loop {
         let request = http::Request::get(format!("/api/v1/pods?limit=500{next}")).body(Vec::new());
         let page = client.request_text(request.expect("a request")).await.expect("a page");
         let (head, _) = page.split_once("\"items\"").expect("a list");
-        let Some((_, token)) = head.split_once("\"continue\":\"") else { return begun.elapsed() };
+        let Some((_, token)) = head.split_once("\"continue\":\"") else { return start.elapsed() };
         next = format!("&continue={}", token.split('"').next().unwrap_or_default());
     }
 }
 
-fn say(words: &str) {
-    writeln!(std::io::stdout(), "{words}").expect("written");
+fn print_line(text: &str) {
+    writeln!(std::io::stdout(), "{text}").expect("written");
 }
 
 /// Returns the PIDs of this process's children.
-fn children() -> Vec<u32> {
+fn child_pids() -> Vec<u32> {
     let tasks = std::fs::read_dir("/proc/self/task").expect("tasks").flatten();
     let lists = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
     lists
@@ -122,85 +122,89 @@ fn children() -> Vec<u32> {
 }
 
 /// Returns the time from a key press to the first byte of output.
-fn answer(terminal: &mut Terminal, key: &str) -> Duration {
-    let before = terminal.bytes().len();
-    let begun = Instant::now();
-    terminal.keys(key);
-    while terminal.bytes().len() == before && begun.elapsed() < IDLE {
-        std::thread::sleep(GLANCE / 10);
+fn key_latency(terminal: &mut Terminal, key: &str) -> Duration {
+    let before = terminal.raw_output().len();
+    let start = Instant::now();
+    terminal.send_keys(key);
+    while terminal.raw_output().len() == before && start.elapsed() < IDLE_PERIOD {
+        std::thread::sleep(POLL_INTERVAL / 10);
     }
-    begun.elapsed()
+    start.elapsed()
 }
 
-fn console(home: &Path) {
-    let others = children();
+fn bench_console(home: &Path) {
+    let others = child_pids();
     let file = |name: &str| home.join("sim").join(name).display().to_string();
     let (kubeconfig, config) = (file("kubeconfig"), file("config.toml"));
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut terminal = Terminal::start(home, 200, 60, &["--kubeconfig", &kubeconfig, "--config", &config]);
-    terminal.see("worker-1 ");
-    terminal.until("the pods are counted", |screen| !screen.contains("reading"));
-    say(&format!("console: nodes shown after       {:>8.2?}", begun.elapsed()));
-    let pid = children().into_iter().find(|pid| !others.contains(pid)).expect("the console");
-    std::thread::sleep(IDLE / 2); // what is read at the start
-    let before = busy(pid);
-    std::thread::sleep(IDLE);
-    let idle = busy(pid).saturating_sub(before).as_secs_f64() / IDLE.as_secs_f64() * 100.0;
-    say(&format!("console: CPU when nothing happens {idle:>7.2} % of a core"));
-    say(&format!("console: resident memory         {:>8} MB", megabytes(pid, "VmRSS:")));
+    terminal.wait_for_text("worker-1 ");
+    terminal.wait_until("the pods are counted", |screen| !screen.contains("reading"));
+    print_line(&format!("console: nodes shown after       {:>8.2?}", start.elapsed()));
+    let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
+    std::thread::sleep(IDLE_PERIOD / 2); // what is read at the start
+    let before = cpu_time(pid);
+    std::thread::sleep(IDLE_PERIOD);
+    let idle = cpu_time(pid).saturating_sub(before).as_secs_f64() / IDLE_PERIOD.as_secs_f64() * 100.0;
+    print_line(&format!("console: CPU when nothing happens {idle:>7.2} % of a core"));
+    print_line(&format!("console: resident memory         {:>8} MB", memory_mb(pid, "VmRSS:")));
     let mut times: Vec<Duration> = ["j", "k", "2", "1", "G", "g", "o", "o"]
         .iter()
         .cycle()
         .take(40)
         .map(|key| {
             std::thread::sleep(Duration::from_millis(50));
-            answer(&mut terminal, key)
+            key_latency(&mut terminal, key)
         })
         .collect();
     times.sort();
-    say(&format!("console: a key                   {:>8.2?}, the slowest {:.2?}", times[20], times[39]));
+    print_line(&format!(
+        "console: a key                   {:>8.2?}, the slowest {:.2?}",
+        times[20], times[39]
+    ));
     for key in ["D", "R"] {
-        let took = answer(&mut terminal, key);
-        say(&format!("console: the question after {key}    {took:>8.2?}"));
-        terminal.keys("\u{1b}");
+        let elapsed = key_latency(&mut terminal, key);
+        print_line(&format!("console: the question after {key}    {elapsed:>8.2?}"));
+        terminal.send_keys("\u{1b}");
         std::thread::sleep(Duration::from_millis(500));
     }
-    terminal.keys("qy");
+    terminal.send_keys("qy");
 }
 
 fn main() {
     let scenario = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let scenario = scenario.unwrap_or_else(|| USUAL.to_owned());
+    let scenario = scenario.unwrap_or_else(|| DEFAULT_SCENARIO.to_owned());
     let home = tempfile::tempdir().expect("a directory");
-    let begun = Instant::now();
+    let start = Instant::now();
     let _served = serve(home.path(), &scenario);
-    say(&format!("{scenario}: ready after {:.1?}", begun.elapsed()));
-    std::thread::sleep(IDLE / 2); // what it puts off until after its start
+    print_line(&format!("{scenario}: ready after {:.1?}", start.elapsed()));
+    std::thread::sleep(IDLE_PERIOD / 2); // what it puts off until after its start
     let kubeconfig = home.path().join("sim/kubeconfig");
-    let command = |words: &[&str]| {
+    let command = |args: &[&str]| {
         let mut command = pitstop(home.path());
         command.arg("--kubeconfig").arg(&kubeconfig).arg("--config").arg(home.path().join("sim/config.toml"));
-        command.args(words);
+        command.args(args);
         command
     };
-    let told = |name: &str, mut command: Command| {
-        let (took, most) = measure(&mut command);
-        say(&format!("{name:<32} {took:>8.2?}, {most} MB"));
-        took
+    let run_and_print = |name: &str, mut command: Command| {
+        let (elapsed, max) = measure(&mut command);
+        print_line(&format!("{name:<32} {elapsed:>8.2?}, {max} MB"));
+        elapsed
     };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let turn = |_| {
-        let bare = runtime.block_on(transfer(&kubeconfig));
-        say(&format!("{:<32} {bare:>8.2?}", "the same pages, undecoded"));
-        told("pitstop plan drain", command(&["plan", "drain", "worker-77"])).div_duration_f64(bare)
+    let run_round = |_| {
+        let baseline = runtime.block_on(time_raw_download(&kubeconfig));
+        print_line(&format!("{:<32} {baseline:>8.2?}", "the same pages, undecoded"));
+        run_and_print("pitstop plan drain", command(&["plan", "drain", "worker-77"]))
+            .div_duration_f64(baseline)
     };
-    let mut times: Vec<f64> = (0..TURNS).map(turn).collect();
+    let mut times: Vec<f64> = (0..ROUNDS).map(run_round).collect();
     times.sort_by(f64::total_cmp);
-    let (least, median, most) = (times[0], times[TURNS / 2], times[TURNS - 1]);
-    say(&format!("a plan takes {median:.2} times the transfer ({least:.2} to {most:.2})"));
-    told("pitstop check", command(&["check"]));
+    let (min, median, max) = (times[0], times[ROUNDS / 2], times[ROUNDS - 1]);
+    print_line(&format!("a plan takes {median:.2} times the transfer ({min:.2} to {max:.2})"));
+    run_and_print("pitstop check", command(&["check"]));
     let mut kubectl = Command::new("kubectl");
     kubectl.arg("--kubeconfig").arg(&kubeconfig).args(["get", "pods", "-A", "-o", "name"]);
-    told("kubectl get pods -A", kubectl);
-    console(home.path());
+    run_and_print("kubectl get pods -A", kubectl);
+    bench_console(home.path());
 }

@@ -13,7 +13,7 @@ mod permits;
 #[path = "../tests/support/ports.rs"]
 mod ports;
 
-use members::{Members, healthy};
+use members::{EtcdCluster, healthy_count};
 use pitstop::domain::plan::Kind;
 use std::io::Write as _;
 use std::time::Duration;
@@ -30,30 +30,30 @@ fn median(times: &mut [Duration]) -> Duration {
 
 #[tokio::main]
 async fn main() {
-    let members = Members::start(1).await;
+    let members = EtcdCluster::start(1).await;
     members.fill(MEGABYTES);
     let etcd = members.etcd();
-    members.until(&etcd, |view| healthy(view) == 1).await;
+    members.wait_until(&etcd, |view| healthy_count(view) == 1).await;
     let permit = permits::permit(Kind::Snapshot, &[]);
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let (mut pitstop, mut etcdctl) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let dir = members.path(&format!("ours-{round}"));
-        let begun = Instant::now();
+        let start = Instant::now();
         let cancel = CancellationToken::new();
         let file = etcd.snapshot(None, &dir, |_, _| {}, &cancel, &permit).await.expect("snapshot");
-        ours.push(begun.elapsed());
+        pitstop.push(start.elapsed());
         let path = members.path(&format!("theirs-{round}.db"));
-        let begun = Instant::now();
+        let start = Instant::now();
         members.etcdctl(0, &["snapshot", "save", &path.display().to_string()]);
-        theirs.push(begun.elapsed());
+        etcdctl.push(start.elapsed());
         std::fs::remove_file(file.path).expect("removed");
         std::fs::remove_file(path).expect("removed");
     }
-    let (ours, theirs) = (median(&mut ours), median(&mut theirs));
-    let ratio = ours.as_secs_f64() / theirs.as_secs_f64();
+    let (pitstop, etcdctl) = (median(&mut pitstop), median(&mut etcdctl));
+    let ratio = pitstop.as_secs_f64() / etcdctl.as_secs_f64();
     let mut out = std::io::stdout().lock();
     writeln!(out, "snapshot of {MEGABYTES} MiB, median of {ROUNDS} in turns").expect("written");
-    writeln!(out, "  pitstop (read back and verified)  {:>7.3} s", ours.as_secs_f64()).expect("written");
-    writeln!(out, "  etcdctl snapshot save             {:>7.3} s", theirs.as_secs_f64()).expect("written");
+    writeln!(out, "  pitstop (read back and verified)  {:>7.3} s", pitstop.as_secs_f64()).expect("written");
+    writeln!(out, "  etcdctl snapshot save             {:>7.3} s", etcdctl.as_secs_f64()).expect("written");
     writeln!(out, "  ratio                             {ratio:>7.2}").expect("written");
 }

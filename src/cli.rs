@@ -1,10 +1,10 @@
 //! Defines the command line and its help. Flags shared with kubectl use kubectl's names.
 
-use crate::backend::kube::Entries;
+use crate::backend::kube::KubeconfigOverrides;
 use crate::backend::store::Location;
 use crate::config::{KeyPreset, ThemeName};
 use crate::domain::probe::ProbeTarget as Asked;
-use crate::domain::time::{Stamp, parse_span};
+use crate::domain::time::{Stamp, parse_duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,36 +13,36 @@ mod accept;
 pub mod complete;
 mod drain;
 pub mod manual;
+mod parse;
 mod patch;
 mod roll;
 mod runs;
 mod start;
-mod typed;
 
 pub use accept::AcceptFlags;
 pub use drain::{DrainFlags, DryRun};
+pub use parse::format_usage_error;
 pub use patch::PatchFlags;
 pub use roll::{Intervals, RollFlags, UpgradeFlags};
 pub use runs::{EarlierRunArgs, Runs};
 pub use start::{
-    Action, CordonArgs, DrainArgs, HowFlags, KindFlags, PlanArgs, PodFlags, RebootArgs, RehearseArgs,
+    Action, CordonArgs, DrainArgs, ExecutionFlags, KindFlags, PlanArgs, PodFlags, RebootArgs, RehearseArgs,
     ReplaceArgs, RollArgs, RunArgs, RunTarget, StartFlags, UpgradeArgs,
 };
-pub use typed::sentence;
 
 const ABOUT: &str = "Kubernetes node maintenance, one confirmed step at a time";
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Without a command, the console opens on the current kube context.
 
 Exit codes: 0 done; 1 error; 2 findings, or a gate not passed; 3 stopped by the operator; 130 interrupted.";
 
 /// The arguments of `pitstop`, or of `kubectl pitstop` when installed as kubectl-pitstop
 #[derive(Debug, Parser)]
-#[command(name = "pitstop", version = env!("PITSTOP_VERSION"), about = ABOUT, after_help = AFTER, max_term_width = 100, args_override_self = true)]
+#[command(name = "pitstop", version = env!("PITSTOP_VERSION"), about = ABOUT, after_help = AFTER_HELP, max_term_width = 100, args_override_self = true)]
 pub struct Cli {
     /// Flags accepted by every command
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalFlags,
     /// The command to run
     #[command(subcommand)]
     pub command: Option<CliCommand>,
@@ -51,7 +51,7 @@ pub struct Cli {
 /// Flags accepted by every command
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Cluster (as kubectl)")]
-pub struct Global {
+pub struct GlobalFlags {
     /// Path to the kubeconfig file [default: $KUBECONFIG, then ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
@@ -71,11 +71,11 @@ pub struct Global {
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
     /// Timeout for a single request, such as 30s or 2m; 0 disables it
-    #[arg(long, global = true, value_name = "TIME", value_parser = seconds_or_span)]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_timeout)]
     pub request_timeout: Option<Duration>,
     /// Overrides for kubeconfig entries
     #[command(flatten)]
-    pub entries: Entries,
+    pub entries: KubeconfigOverrides,
     /// Ignored, because nodes are not namespaced
     #[arg(short, long, global = true, hide = true, value_name = "NAME")]
     pub namespace: Option<String>,
@@ -189,8 +189,8 @@ pub enum CliCommand {
         to_version: Option<String>,
         /// Start of the update, as an RFC 3339 time or an age such as 2h; nodes that became Ready since then count as
         /// done
-        #[arg(long, value_name = "TIME", value_parser = beginning)]
-        since: Option<SinceWhen>,
+        #[arg(long, value_name = "TIME", value_parser = parse_start_time)]
+        since: Option<StartTime>,
         /// Save the initial probe results to this file, or compare against it if it exists, even from another day or
         /// cluster
         #[arg(long, value_name = "FILE")]
@@ -224,7 +224,7 @@ pub enum CliCommand {
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// Playback speed factor
-        #[arg(long, default_value_t = 1.0, value_name = "N", value_parser = speed)]
+        #[arg(long, default_value_t = 1.0, value_name = "N", value_parser = parse_speed)]
         speed: f64,
         /// Start paused; press n to play the next message
         #[arg(long, conflicts_with = "speed")]
@@ -276,7 +276,7 @@ pub enum CliCommand {
         output: Output,
     },
     /// Print a shell completion script that completes contexts, nodes, runs and scenarios
-    #[command(after_help = complete::PLACES)]
+    #[command(after_help = complete::INSTALL_HELP)]
     Completions {
         /// Shell to generate the script for; use kubectl to complete the kubectl plugin in any shell
         shell: complete::Shell,
@@ -299,13 +299,13 @@ pub struct DemoOptions {
     #[arg(long, default_value = "default", value_name = "NAME|FILE", add = complete::scenarios())]
     pub scenario: String,
     /// Speed up the simulated cluster by this factor
-    #[arg(long, default_value_t = 1.0, value_name = "N", value_parser = speed)]
+    #[arg(long, default_value_t = 1.0, value_name = "N", value_parser = parse_speed)]
     pub speed: f64,
 }
 
 /// The value of `--since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SinceWhen {
+pub enum StartTime {
     /// An absolute time.
     At(Stamp),
     /// A duration before now.
@@ -313,12 +313,12 @@ pub enum SinceWhen {
 }
 
 /// Parses an RFC 3339 time or a duration.
-fn beginning(text: &str) -> Result<SinceWhen, String> {
+fn parse_start_time(text: &str) -> Result<StartTime, String> {
     match crate::domain::time::Stamp::parse(text) {
-        Some(at) => Ok(SinceWhen::At(at)),
-        None => parse_span(text)
-            .map(SinceWhen::Ago)
-            .map_err(|why| format!("{why}, or a time as 2026-11-20T14:00:00Z")),
+        Some(at) => Ok(StartTime::At(at)),
+        None => parse_duration(text)
+            .map(StartTime::Ago)
+            .map_err(|error| format!("{error}, or a time as 2026-11-20T14:00:00Z")),
     }
 }
 
@@ -361,14 +361,14 @@ pub enum Output {
 }
 
 /// Parses a duration or, like kubectl, a bare number of seconds.
-fn seconds_or_span(text: &str) -> Result<Duration, String> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     match text.parse::<u64>() {
         Ok(seconds) => Ok(Duration::from_secs(seconds)),
-        Err(_) => parse_span(text),
+        Err(_) => parse_duration(text),
     }
 }
 
-fn speed(text: &str) -> Result<f64, String> {
+fn parse_speed(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(speed) if (0.1..=1000.0).contains(&speed) => Ok(speed),
         _ => Err("a number from 0.1 to 1000 is needed".to_owned()),

@@ -6,16 +6,16 @@ use clap::CommandFactory;
 use clap::error::ErrorKind;
 use std::ffi::OsString;
 
-fn words(line: &str) -> Vec<OsString> {
+fn split_args(line: &str) -> Vec<OsString> {
     line.split_whitespace().map(OsString::from).collect()
 }
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
-    Cli::read(&words(line))
+    Cli::parse_args(&split_args(line))
 }
 
 /// Parses `line`, which must be a command that starts a run.
-fn run(line: &str) -> RunArgs {
+fn parse_run(line: &str) -> RunArgs {
     match parse(line).unwrap_or_else(|error| panic!("{line}: {error}")).command {
         Some(CliCommand::Run(args)) => args,
         other => panic!("{line}: {other:?}"),
@@ -23,30 +23,31 @@ fn run(line: &str) -> RunArgs {
 }
 
 #[test]
-fn the_definitions_are_sound() {
+fn clap_definition_is_valid() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn bare_pitstop_is_the_console() {
+fn subcommand_is_optional() {
     assert!(parse("pitstop").unwrap().command.is_none());
     assert_eq!(parse("pitstop --context east").unwrap().global.context.as_deref(), Some("east"));
 }
 
 #[test]
-fn quiet_times_are_by_role() {
+fn parses_intervals_per_role() {
     let line = "pitstop run reboot cp-1 --master-interval 5m --node-interval 20";
-    let intervals = run(line).how.intervals;
+    let intervals = parse_run(line).how.intervals;
     assert_eq!(intervals.control_plane, Some(Duration::from_mins(5)));
     assert_eq!(intervals.node, Some(Duration::from_secs(20)), "a bare number is seconds");
     assert!(parse("pitstop run reboot cp-1 --node-interval soon").is_err());
 }
 
 #[test]
-fn drain_flags_are_kubectls() {
-    let RunArgs { target, how: HowFlags { drain, .. }, start, .. } =
-        run("pitstop run drain w1 w2 --ignore-daemonsets=false --force --grace-period=-1 --timeout=90s \
-         --pod-selector app=web --skip-wait-for-delete-timeout 5 --yes");
+fn parses_kubectl_drain_flags() {
+    let RunArgs { target, how: ExecutionFlags { drain, .. }, start, .. } = parse_run(
+        "pitstop run drain w1 w2 --ignore-daemonsets=false --force --grace-period=-1 --timeout=90s \
+         --pod-selector app=web --skip-wait-for-delete-timeout 5 --yes",
+    );
     assert!(start.yes && target.nodes == ["w1", "w2"]);
     assert_eq!(
         drain.options().unwrap(),
@@ -62,24 +63,24 @@ fn drain_flags_are_kubectls() {
 }
 
 #[test]
-fn without_flags_the_drain_is_as_the_console_has_it() {
+fn drain_flags_default_to_drain_options() {
     let cli = parse("pitstop plan drain w1 --ignore-daemonsets").unwrap();
-    let Some(CliCommand::Plan(PlanArgs { how: HowFlags { drain, .. }, .. })) = cli.command else {
+    let Some(CliCommand::Plan(PlanArgs { how: ExecutionFlags { drain, .. }, .. })) = cli.command else {
         panic!("{cli:?}")
     };
     assert_eq!(drain.options().unwrap(), DrainOptions::default());
 }
 
 #[test]
-fn what_cannot_be_meant_is_told_in_one_sentence() {
-    let told = |flags: &str| {
+fn reports_invalid_flags_in_one_line() {
+    let error_for = |flags: &str| {
         let line = format!("pitstop run drain w1 {flags}");
         match parse(&line) {
-            Ok(_) => run(&line).how.drain.options().unwrap_err().message,
-            Err(error) => sentence(&error, &words(&line)),
+            Ok(_) => parse_run(&line).how.drain.options().unwrap_err().message,
+            Err(error) => format_usage_error(&error, &split_args(&line)),
         }
     };
-    for (flags, words) in [
+    for (flags, expected) in [
         ("--grace-period -5", "--grace-period -5 is not"),
         ("--timeout -5s", "invalid value '-5s' for '--timeout <TIME>'"),
         ("--skip-wait-for-delete-timeout -1", "--skip-wait-for-delete-timeout -1 is not"),
@@ -88,14 +89,14 @@ fn what_cannot_be_meant_is_told_in_one_sentence() {
         ("--dry-run=maybe", "invalid value 'maybe' for '--dry-run"),
         ("--no-such-flag", "unexpected argument '--no-such-flag'"),
     ] {
-        let text = told(flags);
-        assert!(text.contains(words) && !text.contains('\n'), "{flags}: {text}");
+        let text = error_for(flags);
+        assert!(text.contains(expected) && !text.contains('\n'), "{flags}: {text}");
     }
 }
 
 #[test]
-fn dry_runs_are_named_as_kubectl_names_them() {
-    for (flag, want) in [
+fn parses_kubectl_dry_run_values() {
+    for (flag, expected) in [
         ("", DryRun::None),
         ("--dry-run", DryRun::Client),
         ("--dry-run=client", DryRun::Client),
@@ -103,13 +104,13 @@ fn dry_runs_are_named_as_kubectl_names_them() {
         ("--dry-run=none", DryRun::None),
     ] {
         let RunArgs { start, target, .. } =
-            run(&format!("pitstop run drain w1 {flag} -l a=b --chunk-size 10"));
-        assert_eq!((start.dry_run, target.selector.as_deref()), (want, Some("a=b")), "{flag}");
+            parse_run(&format!("pitstop run drain w1 {flag} -l a=b --chunk-size 10"));
+        assert_eq!((start.dry_run, target.selector.as_deref()), (expected, Some("a=b")), "{flag}");
     }
 }
 
 #[test]
-fn what_is_not_built_is_not_offered() {
+fn rejects_unsupported_arguments() {
     for line in ["pitstop run restart cp-1", "pitstop snapshot --to ftp://b/x"] {
         assert!(parse(line).is_err(), "{line}");
     }
@@ -130,8 +131,8 @@ fn help_texts() {
 }
 
 #[test]
-fn what_kubectls_users_type_is_the_run_of_its_kind() {
-    for (typed, written) in [
+fn shorthand_expands_to_run_command() {
+    for (shorthand, expanded) in [
         ("cordon w1", "run cordon w1"),
         ("uncordon -l a=b --yes", "run uncordon -l a=b --yes"),
         ("drain w1 w2 --force --timeout 5m", "run drain w1 w2 --force --timeout 5m"),
@@ -139,14 +140,15 @@ fn what_kubectls_users_type_is_the_run_of_its_kind() {
         ("roll --all --max-unavailable 2 --keep-going", "run roll --all --max-unavailable 2 --keep-going"),
         ("replace w1 --node-interval 5", "run replace w1 --node-interval 5"),
     ] {
-        let [short, long] = [typed, written].map(|line| format!("{:?}", run(&format!("pitstop {line}"))));
+        let [short, long] =
+            [shorthand, expanded].map(|line| format!("{:?}", parse_run(&format!("pitstop {line}"))));
         assert_eq!(short, long);
     }
     assert!(parse("pitstop cordon w1 --force").is_err(), "kubectl refuses it too");
 }
 
 #[test]
-fn flags_are_there_or_not_as_kubectl_reads_them() {
+fn accepts_kubectl_flag_syntax() {
     for (flags, force, yes) in [
         ("--force=true --yes=1", true, true),
         ("--force=false --yes", false, true),
@@ -155,26 +157,30 @@ fn flags_are_there_or_not_as_kubectl_reads_them() {
         ("--force --force", true, false),
         ("-y --force=T", true, true),
     ] {
-        let args = run(&format!("pitstop drain w1 {flags}"));
+        let args = parse_run(&format!("pitstop drain w1 {flags}"));
         assert_eq!((args.how.drain.force, args.start.yes), (force, yes), "{flags}");
     }
-    assert!(run("pitstop drain w1 --delete-local-data").how.drain.delete_emptydir_data);
-    assert!(run("pitstop roll w1 --canary=false").how.roll.no_canary);
-    let typed =
-        run("pitstop drain w1 -n shop -v=6 --context= --ignore-daemonsets=F --timeout=.5h --dry-run=TRUE");
+    assert!(parse_run("pitstop drain w1 --delete-local-data").how.drain.delete_emptydir_data);
+    assert!(parse_run("pitstop roll w1 --canary=false").how.roll.no_canary);
+    let parsed = parse_run(
+        "pitstop drain w1 -n shop -v=6 --context= --ignore-daemonsets=F --timeout=.5h --dry-run=TRUE",
+    );
     assert_eq!(
-        (typed.how.drain.ignore_daemonsets, typed.how.drain.timeout),
+        (parsed.how.drain.ignore_daemonsets, parsed.how.drain.timeout),
         (false, Duration::from_mins(30))
     );
-    assert_eq!(typed.start.dry_run, DryRun::Client);
-    assert_eq!(run("pitstop upgrade v1.35.1").how.upgrade.to, "v1.35.1".parse().ok());
+    assert_eq!(parsed.start.dry_run, DryRun::Client);
+    assert_eq!(parse_run("pitstop upgrade v1.35.1").how.upgrade.to, "v1.35.1".parse().ok());
     assert!(parse("pitstop drain w1 --force=maybe").is_err());
-    assert_eq!(run("pitstop drain w1 --timeout 5m --timeout 10m").how.drain.timeout, Duration::from_mins(10));
+    assert_eq!(
+        parse_run("pitstop drain w1 --timeout 5m --timeout 10m").how.drain.timeout,
+        Duration::from_mins(10)
+    );
 }
 
 #[test]
-fn a_mistake_is_answered_with_what_may_have_been_meant() {
-    for (line, meant, help) in [
+fn usage_errors_suggest_a_fix() {
+    for (line, suggestion, help) in [
         (
             "pitstop plan drain w1 --ignore-daemonset",
             "did you mean --ignore-daemonsets?",
@@ -188,49 +194,49 @@ fn a_mistake_is_answered_with_what_may_have_been_meant() {
         ("pitstop drain w1 \u{2013}yes", "type --yes", "pitstop drain --help"),
         ("pitstop runs shwo", "did you mean show?", "pitstop runs --help"),
     ] {
-        let told = sentence(&parse(line).unwrap_err(), &words(line));
-        assert!(told.contains(meant) && told.contains(&format!("({help} ")), "{line}: {told}");
+        let message = format_usage_error(&parse(line).unwrap_err(), &split_args(line));
+        assert!(message.contains(suggestion) && message.contains(&format!("({help} ")), "{line}: {message}");
     }
 }
 
 #[test]
-fn a_command_lists_no_flag_that_it_refuses() {
-    let mut all = Cli::command();
-    for (command, refused, taken) in [
+fn help_hides_unsupported_flags() {
+    let mut root = Cli::command();
+    for (command, hidden, listed) in [
         ("drain", &["--accept-outage", "--no-drain"][..], "--parallel"),
         ("reboot", &["--parallel"], "--accept-outage"),
         ("roll", &["--parallel"], "--accept-outage"),
         ("upgrade", &["--parallel", "--action"], "--accept-outage"),
     ] {
-        let command = all.find_subcommand_mut(command).expect("a command");
+        let command = root.find_subcommand_mut(command).expect("a command");
         let help = command.render_long_help().to_string();
         let is_listed = |flag: &str| help.split_whitespace().any(|word| word == flag);
-        assert!(!refused.iter().any(|flag| is_listed(flag)) && is_listed(taken), "{}", command.get_name());
+        assert!(!hidden.iter().any(|flag| is_listed(flag)) && is_listed(listed), "{}", command.get_name());
     }
 }
 
 #[test]
-fn without_flags_a_run_is_as_it_is_by_default() {
-    let args = run("pitstop run roll w1");
+fn default_flags_match_clap_defaults() {
+    let args = parse_run("pitstop run roll w1");
     assert_eq!((args.how.drain, args.how.roll), (DrainFlags::default(), RollFlags::default()));
 }
 
 #[test]
-fn every_command_has_its_manual_page() {
+fn generates_man_page_for_every_command() {
     let dir = tempfile::tempdir().unwrap();
-    manual::write(&dir.path().join("man1")).unwrap();
+    manual::write_pages(&dir.path().join("man1")).unwrap();
     let page = |name: &str| std::fs::read_to_string(dir.path().join("man1").join(name)).unwrap();
     assert!(page("pitstop.1").contains("pitstop\\-drain(1)"));
     assert!(page("pitstop-drain.1").contains("delete\\-emptydir\\-data"));
     assert!(page("pitstop-runs-resume.1").contains(".TH pitstop-runs-resume 1"));
-    let shown = manual::page(&["runs".to_owned(), "resume".to_owned()]).unwrap();
-    assert_eq!(shown, page("pitstop-runs-resume.1").trim_end());
-    assert!(manual::page(&["plna".to_owned()]).is_err());
+    let rendered = manual::render_page(&["runs".to_owned(), "resume".to_owned()]).unwrap();
+    assert_eq!(rendered, page("pitstop-runs-resume.1").trim_end());
+    assert!(manual::render_page(&["plna".to_owned()]).is_err());
 }
 
 #[test]
-fn what_the_console_rehearses_is_taken() {
-    use crate::console::dialog::rehearsal::words;
+fn parses_rehearse_args_built_by_console() {
+    use crate::console::dialog::rehearsal::rehearse_args;
     use crate::domain::guard::Request;
     use crate::domain::plan::Kind;
     for kind in [Kind::Drain, Kind::Reboot, Kind::Roll] {
@@ -238,8 +244,8 @@ fn what_the_console_rehearses_is_taken() {
         let drain = DrainOptions { pod_selector: selector, force: true, ..DrainOptions::default() };
         let roll = (kind == Kind::Roll).then(Box::default);
         let request = Request { drain, roll, ..Request::new(kind, vec!["worker-1".into()]) };
-        let words = words(&request).expect("it can be played");
-        assert!(Cli::try_parse_from(std::iter::once("pitstop".to_owned()).chain(words)).is_ok(), "{kind}");
+        let args = rehearse_args(&request).expect("it can be played");
+        assert!(Cli::try_parse_from(std::iter::once("pitstop".to_owned()).chain(args)).is_ok(), "{kind}");
     }
-    assert_eq!(words(&Request::new(Kind::Cordon, vec!["worker-1".into()])), None);
+    assert_eq!(rehearse_args(&Request::new(Kind::Cordon, vec!["worker-1".into()])), None);
 }

@@ -3,55 +3,59 @@
 //! An unknown key is an error that reports the file, line and key, so that a misspelled `protected` cannot go
 //! unnoticed.
 
+mod diagnostics;
 mod file;
-mod mistake;
 mod notify;
-mod places;
+mod paths;
 mod probe;
 mod service;
 mod ssh;
 
 pub use file::{ClusterConfig, Config, EtcdConfig, KeyPreset, SnapshotConfig, Span, ThemeName, TimingConfig};
 pub use notify::{NotifyConfig, WindowConfig};
-pub use places::{config_path, holder, resolve, state_dir};
+pub use paths::{config_path, holder_identity, resolve_path, state_dir};
 pub use probe::{ComponentConfig, ProbeConfig};
-pub use service::{BmcConfig, BmcKind, By, CommandConfig, RebootConfig, ReplaceConfig};
+pub use service::{BmcConfig, BmcKind, CommandConfig, RebootConfig, RebootExecutor, ReplaceConfig};
 pub use ssh::SshConfig;
 
 use crate::domain::decode::decode;
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use std::path::{Path, PathBuf};
 
 /// Loads the configuration file.
 ///
 /// If `explicit_path` is given, the file must exist. Otherwise the default location is used, and a missing file yields
 /// the default configuration.
-pub fn load(named: Option<&Path>) -> Result<Config, Report> {
-    let path = match named {
+pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
+    let path = match explicit_path {
         Some(path) => path.to_owned(),
         None => match config_path() {
             Some(path) if path.exists() => path,
             _ => return Ok(Config::default()),
         },
     };
-    let unread = |why: String| {
-        Report::new(FailureKind::Local, format!("the configuration {} cannot be read: {why}", path.display()))
+    let read_error = |reason: String| {
+        Failure::new(
+            FailureKind::Local,
+            format!("the configuration {} cannot be read: {reason}", path.display()),
+        )
     };
     let bytes = std::fs::read(&path)
-        .map_err(|error| unread(error.to_string()).hint("check --config and PITSTOP_CONFIG"))?;
-    let text = decode(&bytes).map_err(unread)?;
+        .map_err(|error| read_error(error.to_string()).with_hint("check --config and PITSTOP_CONFIG"))?;
+    let text = decode(&bytes).map_err(read_error)?;
     parse(&text, &path)
 }
 
 /// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its directory.
-pub fn parse(text: &str, path: &Path) -> Result<Config, Report> {
-    let mut config: Config = toml::from_str(text).map_err(|error| mistake::explain(text, path, &error))?;
+pub fn parse(text: &str, path: &Path) -> Result<Config, Failure> {
+    let mut config: Config =
+        toml::from_str(text).map_err(|error| diagnostics::explain_error(text, path, &error))?;
     config.path = Some(path.to_owned());
     let base = path.parent().map_or_else(PathBuf::new, Path::to_owned);
-    config.notify.resolve(&base);
-    config.probe.iter_mut().for_each(|probe| probe.resolve(&base));
+    config.notify.resolve_paths(&base);
+    config.probe.iter_mut().for_each(|probe| probe.resolve_paths(&base));
     for cluster in config.cluster.values_mut() {
-        cluster.resolve(&base);
+        cluster.resolve_paths(&base);
     }
     Ok(config)
 }
@@ -64,49 +68,51 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn at(text: &str) -> Result<Config, Report> {
+    fn parse_config(text: &str) -> Result<Config, Failure> {
         parse(text, Path::new("/etc/pitstop/config.toml"))
     }
 
     #[test]
-    fn an_unknown_key_is_named_with_file_and_line() {
-        let error = at("theme = \"dark\"\nprotectd = [\"*prod*\"]\n").unwrap_err();
+    fn unknown_key_error_has_file_and_line() {
+        let error = parse_config("theme = \"dark\"\nprotectd = [\"*prod*\"]\n").unwrap_err();
         assert!(
             error
                 .message
                 .starts_with("/etc/pitstop/config.toml:2: there is no key protectd: did you mean protected?"),
             "{error}"
         );
-        let error = at("[cluster.\"*\".ssh]\nuser = \"ops\"\npasword = \"x\"\n").unwrap_err();
+        let error = parse_config("[cluster.\"*\".ssh]\nuser = \"ops\"\npasword = \"x\"\n").unwrap_err();
         assert!(error.message.starts_with("/etc/pitstop/config.toml:3: unknown field `pasword`"), "{error}");
     }
 
     #[test]
-    fn a_wrong_value_is_named_too() {
-        let error = at("theme = \"pink\"\n").unwrap_err();
+    fn invalid_value_error_has_line() {
+        let error = parse_config("theme = \"pink\"\n").unwrap_err();
         assert!(error.message.contains(":1: unknown variant `pink`"), "{error}");
-        let error = at("[cluster.\"*\".timing]\nsettle = \"ten\"\n").unwrap_err();
+        let error = parse_config("[cluster.\"*\".timing]\nsettle = \"ten\"\n").unwrap_err();
         assert!(error.message.contains(":2: \"ten\" is not a duration"), "{error}");
     }
 
     #[test]
-    fn the_context_has_its_own_table_or_the_common_one() {
-        let config = at("[cluster.\"*\"]\nmaintenance_namespace = \"ops\"\n[cluster.east]\n").unwrap();
+    fn context_falls_back_to_wildcard_table() {
+        let config =
+            parse_config("[cluster.\"*\"]\nmaintenance_namespace = \"ops\"\n[cluster.east]\n").unwrap();
         assert_eq!(config.cluster("west").maintenance_namespace, "ops");
         assert_eq!(config.cluster("east").maintenance_namespace, "kube-system");
     }
 
     #[test]
-    fn relative_paths_start_at_the_file() {
-        let config =
-            at("[cluster.\"*\".snapshot]\ndir = \"snaps\"\n[cluster.\"*\".etcd]\nca = \"/pki/ca.crt\"\n");
+    fn resolves_relative_paths_against_config_dir() {
+        let config = parse_config(
+            "[cluster.\"*\".snapshot]\ndir = \"snaps\"\n[cluster.\"*\".etcd]\nca = \"/pki/ca.crt\"\n",
+        );
         let cluster = config.unwrap().cluster("any");
         assert_eq!(cluster.snapshot.dir.as_deref(), Some(Path::new("/etc/pitstop/snaps")));
         assert_eq!(cluster.etcd.ca.as_deref(), Some(Path::new("/pki/ca.crt")));
     }
 
     #[test]
-    fn the_sample_says_the_defaults() {
+    fn sample_matches_defaults() {
         let sample = parse(SAMPLE, Path::new("/sample/config.toml")).unwrap();
         let default = Config::default();
         assert_eq!(sample.theme, default.theme);
@@ -120,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_file_must_exist() {
+    fn explicit_path_must_exist() {
         let error = load(Some(Path::new("/nonexistent/config.toml"))).unwrap_err();
         assert!(error.message.contains("/nonexistent/config.toml cannot be read"), "{error}");
     }

@@ -6,16 +6,16 @@ use crate::backend::host::Hosts;
 use crate::backend::kube::{Cluster, KubeOptions, command_target};
 use crate::backend::notifier::Notifier;
 use crate::backend::store::{Location, Upload};
-use crate::cli::{Global, Intervals, PatchFlags};
-use crate::config::{ClusterConfig, Config, holder};
+use crate::cli::{GlobalFlags, Intervals, PatchFlags};
+use crate::config::{ClusterConfig, Config, holder_identity};
 use crate::domain::config::Policy;
-use crate::domain::probe::{ProbeSpec, ProbeTarget, named_apart};
-use crate::domain::report::Report;
+use crate::domain::failure::Failure;
+use crate::domain::probe::{ProbeSpec, ProbeTarget, deduplicate_names};
 use crate::domain::window::Windows;
 use crate::engine::probe::ProbeRunner;
-use crate::engine::reserved::Reserved;
-use crate::engine::service::{Patch, RebootMethod, ServiceOptions};
-use crate::engine::settings::Backup;
+use crate::engine::reservations::Reservations;
+use crate::engine::service::{CommandSpec, RebootMethod, ServiceOptions};
+use crate::engine::settings::BackupOptions;
 use crate::engine::{Backends, Settings, Timing};
 use std::path::{Path, PathBuf};
 
@@ -35,26 +35,26 @@ pub struct Environment {
     pub program: Vec<String>,
 }
 
-fn program(global: &Global) -> Vec<String> {
-    let own =
+fn self_command(global: &GlobalFlags) -> Vec<String> {
+    let executable =
         std::env::current_exe().map_or_else(|_| "pitstop".to_owned(), |path| path.display().to_string());
     let files = [("--config", &global.config), ("--kubeconfig", &global.kubeconfig)];
     let flags = files
         .into_iter()
         .filter_map(|(flag, path)| Some([flag.to_owned(), path.as_ref()?.display().to_string()]));
-    std::iter::once(own).chain(flags.flatten()).collect()
+    std::iter::once(executable).chain(flags.flatten()).collect()
 }
 
-fn kube_options(global: &Global) -> KubeOptions {
+fn kube_options(global: &GlobalFlags) -> KubeOptions {
     // Treat empty values as unset.
-    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     KubeOptions {
         kubeconfig: global.kubeconfig.clone().filter(|path| !path.as_os_str().is_empty()),
-        context: given(&global.context),
-        cluster: given(&global.cluster),
-        user: given(&global.user),
-        as_user: given(&global.as_user),
-        entries: global.entries.clone(),
+        context: non_empty(&global.context),
+        cluster: non_empty(&global.cluster),
+        user: non_empty(&global.user),
+        as_user: non_empty(&global.as_user),
+        overrides: global.entries.clone(),
         as_groups: global.as_group.clone(),
         request_timeout: global.request_timeout,
         maintenance_namespace: None,
@@ -63,15 +63,15 @@ fn kube_options(global: &Global) -> KubeOptions {
 }
 
 /// Directs all commands that this process prints from now on at the cluster that `global` selects.
-pub fn set_command_target(global: &Global) {
+pub fn set_command_target(global: &GlobalFlags) {
     command_target(&kube_options(global)).set_default();
 }
 
 impl Environment {
     /// Loads the configuration and applies the global flags.
-    pub fn new(global: &Global) -> Result<Self, Report> {
-        let given = global.config.as_deref().filter(|path| !path.as_os_str().is_empty());
-        let config = crate::config::load(given)?;
+    pub fn new(global: &GlobalFlags) -> Result<Self, Failure> {
+        let non_empty = global.config.as_deref().filter(|path| !path.as_os_str().is_empty());
+        let config = crate::config::load(non_empty)?;
         Ok(Self {
             is_read_only: global.read_only || config.read_only,
             kube: KubeOptions { read_only: global.read_only || config.read_only, ..kube_options(global) },
@@ -80,13 +80,13 @@ impl Environment {
             intervals: Intervals::default(),
             probes: global.probe.clone(),
             patch: PatchFlags::default(),
-            program: program(global),
+            program: self_command(global),
             config,
         })
     }
 
     /// Builds the notifier. The webhook is loaded only if `with_webhook` is set.
-    pub fn notifier(&self, with_webhook: bool) -> Result<Notifier, Report> {
+    pub fn notifier(&self, with_webhook: bool) -> Result<Notifier, Failure> {
         let notify = &self.config.notify;
         let webhook = with_webhook.then(|| notify.webhook(&|name| std::env::var(name).ok())).transpose()?;
         Ok(Notifier {
@@ -102,29 +102,29 @@ impl Environment {
     /// Returns the settings for a simulated run of `context`, with everything that has external effects disabled.
     ///
     /// Also returns a note for each configured behavior that is not simulated.
-    pub fn on_a_copy(&self, context: &str) -> (Settings, Vec<String>) {
+    pub fn simulation_settings(&self, context: &str) -> (Settings, Vec<String>) {
         let config = self.config.cluster(context);
-        let service = self.service(&config);
-        let mut unplayed = Vec::new();
+        let service = self.service_options(&config);
+        let mut notes = Vec::new();
         if service.patch.is_some() {
-            unplayed.push("what runs on a host before its reboot is not played: add its time".to_owned());
+            notes.push("what runs on a host before its reboot is not played: add its time".to_owned());
         }
-        if service.executor != RebootMethod::Ssh {
-            unplayed.push("nodes are rebooted over SSH here, not as configured".to_owned());
+        if service.reboot_method != RebootMethod::Ssh {
+            notes.push("nodes are rebooted over SSH here, not as configured".to_owned());
         }
         let settings = Settings {
             context: context.to_owned(),
-            holder: holder(),
+            holder: holder_identity(),
             lease_namespace: config.maintenance_namespace.clone(),
             snapshot_dir: PathBuf::new(),
-            backup: Backup::default(),
+            backup: BackupOptions::default(),
             state_dir: PathBuf::new(),
             // A simulation ignores maintenance windows.
             timing: Timing { windows: Windows::default(), ..self.timing(&config) },
             service: ServiceOptions::default(),
             components: self.config.components(context),
         };
-        (settings, unplayed)
+        (settings, notes)
     }
 
     fn timing(&self, config: &ClusterConfig) -> Timing {
@@ -136,13 +136,13 @@ impl Environment {
         }
     }
 
-    fn service(&self, config: &ClusterConfig) -> ServiceOptions {
-        let mut service = ServiceOptions { program: self.program.clone(), ..config.service() };
-        let limit = self.patch.patch_timeout.unwrap_or(config.reboot.patch_timeout.0);
-        if let Some(words) = &self.patch.patch_command {
-            service.patch = (!words.0.is_empty()).then(|| Patch { argv: words.0.clone(), limit });
+    fn service_options(&self, config: &ClusterConfig) -> ServiceOptions {
+        let mut service = ServiceOptions { program: self.program.clone(), ..config.service_options() };
+        let timeout = self.patch.patch_timeout.unwrap_or(config.reboot.patch_timeout.0);
+        if let Some(command) = &self.patch.patch_command {
+            service.patch = (!command.0.is_empty()).then(|| CommandSpec { argv: command.0.clone(), timeout });
         } else if let Some(patch) = &mut service.patch {
-            patch.limit = limit;
+            patch.timeout = timeout;
         }
         service
     }
@@ -158,7 +158,7 @@ impl Environment {
 }
 
 /// Loads the kubeconfig and builds all backends without contacting the cluster.
-pub async fn backends(environment: &Environment) -> Result<Backends, Report> {
+pub async fn build_backends(environment: &Environment) -> Result<Backends, Failure> {
     let mut kube = environment.kube.clone();
     let mut cluster = Cluster::connect(&kube).await?;
     let settings = environment.config.cluster(cluster.context());
@@ -167,13 +167,17 @@ pub async fn backends(environment: &Environment) -> Result<Backends, Report> {
         kube.maintenance_namespace = Some(settings.maintenance_namespace.clone());
         cluster = Cluster::connect(&kube).await?;
     }
-    assemble(environment, cluster, &settings)
+    assemble_backends(environment, cluster, &settings)
 }
 
-fn assemble(environment: &Environment, cluster: Cluster, config: &ClusterConfig) -> Result<Backends, Report> {
+fn assemble_backends(
+    environment: &Environment,
+    cluster: Cluster,
+    config: &ClusterConfig,
+) -> Result<Backends, Failure> {
     let hosts = config.ssh.options(&environment.state_dir).map(|options| Hosts::new(options, Dialer::tcp()));
     let etcd = config.etcd.options().map(|options| Etcd::new(options, Dialer::tcp(), hosts.clone()));
-    let etcd = etcd.map(|etcd| etcd.through(cluster.clone()));
+    let etcd = etcd.map(|etcd| etcd.with_port_forward(cluster.clone()));
     let context = cluster.context().to_owned();
     let (dir, bucket) = match environment.snapshot_to.clone() {
         Some(Location::Directory(dir)) => (Some(dir), None),
@@ -181,33 +185,34 @@ fn assemble(environment: &Environment, cluster: Cluster, config: &ClusterConfig)
     };
     let snapshot_dir = dir
         .or_else(|| config.snapshot.dir.clone())
-        .unwrap_or_else(|| environment.state_dir.join("snapshots").join(file_name(&context)));
+        .unwrap_or_else(|| environment.state_dir.join("snapshots").join(context_dir_name(&context)));
     let upload = bucket.or_else(|| config.snapshot.upload.clone());
-    let backup = Backup {
-        upload: upload.map(|to| Upload { to, s3: config.snapshot.s3.clone() }),
+    let backup = BackupOptions {
+        upload: upload.map(|to| Upload { destination: to, s3: config.snapshot.s3.clone() }),
         keep: config.snapshot.keep,
         recipients: config.snapshot.recipients.clone(),
         max_age: config.etcd.backup.max_age.map(|span| span.0),
     };
-    let given = environment.probes.iter().cloned().map(ProbeSpec::new);
-    let probes = named_apart(environment.config.probes(&context).into_iter().chain(given).collect());
+    let flag_probes = environment.probes.iter().cloned().map(ProbeSpec::new);
+    let probes =
+        deduplicate_names(environment.config.probes(&context).into_iter().chain(flag_probes).collect());
     let settings = Settings {
-        holder: holder(),
+        holder: holder_identity(),
         lease_namespace: config.maintenance_namespace.clone(),
         snapshot_dir,
         backup,
         state_dir: environment.state_dir.clone(),
         timing: environment.timing(config),
-        service: environment.service(config),
+        service: environment.service_options(config),
         components: environment.config.components(&context),
         context,
     };
     let probes = ProbeRunner::new(probes, &cluster, &Dialer::tcp())?;
-    Ok(Backends { cluster, etcd, hosts, reserved: Reserved::default(), probes, settings })
+    Ok(Backends { cluster, etcd, hosts, reserved: Reservations::default(), probes, settings })
 }
 
 /// Converts a context name to a safe directory name, replacing special characters with `_`.
-fn file_name(context: &str) -> PathBuf {
+fn context_dir_name(context: &str) -> PathBuf {
     let safe: String = context
         .chars()
         .map(|ch| if ch.is_alphanumeric() || matches!(ch, '-' | '_' | '.' | '@') { ch } else { '_' })
@@ -223,9 +228,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quiet_time_by_hand_is_for_its_role_only() {
+    fn interval_flag_overrides_only_its_role() {
         let config = ClusterConfig::default();
-        let quiet = |intervals: Intervals| {
+        let settle_secs = |intervals: Intervals| {
             let environment = Environment {
                 config: Config::default(),
                 kube: KubeOptions::default(),
@@ -238,18 +243,18 @@ mod tests {
                 program: Vec::new(),
             };
             let timing = environment.timing(&config);
-            (timing.quiet(true).as_secs(), timing.quiet(false).as_secs())
+            (timing.settle_period(true).as_secs(), timing.settle_period(false).as_secs())
         };
         let time = |secs| Some(std::time::Duration::from_secs(secs));
-        assert_eq!(quiet(Intervals::default()), (10, 10));
-        assert_eq!(quiet(Intervals { control_plane: time(300), node: None }), (300, 10));
-        assert_eq!(quiet(Intervals { control_plane: None, node: time(0) }), (10, 0));
+        assert_eq!(settle_secs(Intervals::default()), (10, 10));
+        assert_eq!(settle_secs(Intervals { control_plane: time(300), node: None }), (300, 10));
+        assert_eq!(settle_secs(Intervals { control_plane: None, node: time(0) }), (10, 0));
     }
 
     #[test]
-    fn a_context_cannot_lead_out_of_its_directory() {
-        assert_eq!(file_name("admin@east"), Path::new("admin@east"));
-        assert_eq!(file_name("arn:aws:eks/../x"), Path::new("arn_aws_eks_.._x"));
-        assert_eq!(file_name(".."), Path::new("unnamed"));
+    fn context_dir_name_prevents_path_traversal() {
+        assert_eq!(context_dir_name("admin@east"), Path::new("admin@east"));
+        assert_eq!(context_dir_name("arn:aws:eks/../x"), Path::new("arn_aws_eks_.._x"));
+        assert_eq!(context_dir_name(".."), Path::new("unnamed"));
     }
 }

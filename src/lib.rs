@@ -66,10 +66,10 @@ pub mod connect;
 pub mod console;
 pub mod engine;
 pub mod headless;
+pub mod launch;
 pub mod logging;
-pub mod opening;
 
-pub mod rehearsal;
+pub mod demo;
 pub mod rehearse;
 pub use pitstop_domain as domain;
 pub use pitstop_domain::cmd;

@@ -2,16 +2,16 @@
 //!
 //! Nothing is logged to the terminal, where a stray line would corrupt the console's screen.
 
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use std::path::Path;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use tracing_subscriber::EnvFilter;
 
-const KEPT: usize = 14;
+const MAX_LOG_FILES: usize = 14;
 
 /// The number of lines buffered for a slow disk. The buffer is preallocated, and excess lines are dropped.
-const WAITING: usize = 8_192;
+const MAX_BUFFERED_LINES: usize = 8_192;
 
 /// A guard that flushes the log when dropped.
 #[must_use]
@@ -20,8 +20,8 @@ pub struct LogFile {
 }
 
 /// Initializes logging. Returns `None` if the directory is not writable, which should not prevent startup.
-pub fn begin(directory: &Path, level: &str) -> Result<Option<LogFile>, Report> {
-    let filter = filter(level)?;
+pub fn init(directory: &Path, level: &str) -> Result<Option<LogFile>, Failure> {
+    let filter = parse_filter(level)?;
     if std::fs::create_dir_all(directory).is_err() {
         return Ok(None);
     }
@@ -29,11 +29,11 @@ pub fn begin(directory: &Path, level: &str) -> Result<Option<LogFile>, Report> {
         .rotation(Rotation::DAILY)
         .filename_prefix("pitstop")
         .filename_suffix("log")
-        .max_log_files(KEPT)
+        .max_log_files(MAX_LOG_FILES)
         .build(directory);
     let Ok(file) = file else { return Ok(None) };
-    keep_private(directory);
-    let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(WAITING).finish(file);
+    restrict_permissions(directory);
+    let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(MAX_BUFFERED_LINES).finish(file);
     let subscriber =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(false).finish();
     // A second call in the same process, as in tests, keeps the first subscriber.
@@ -47,7 +47,7 @@ pub fn begin(directory: &Path, level: &str) -> Result<Option<LogFile>, Report> {
 /// Restricts the logs to their owner, because they name pods, hosts and people.
 ///
 /// The directory mode also protects files that a long session creates at midnight.
-fn keep_private(directory: &Path) {
+fn restrict_permissions(directory: &Path) {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
@@ -64,12 +64,12 @@ fn keep_private(directory: &Path) {
 ///
 /// A bare level applies to pitstop only, and other crates log warnings and above. `kube_client` is silenced because it
 /// logs failed connections without an address, and pitstop reports those itself.
-fn filter(level: &str) -> Result<EnvFilter, Report> {
+fn parse_filter(level: &str) -> Result<EnvFilter, Failure> {
     let is_bare = !level.contains(['=', ',']);
     let directives = if is_bare { format!("warn,kube_client=off,pitstop={level}") } else { level.to_owned() };
     EnvFilter::builder().parse(directives).map_err(|error| {
-        Report::new(FailureKind::Local, format!("--log-level {level:?} is not understood: {error}"))
-            .hint("error, warn, info, debug, trace, or a filter such as info,kube=debug")
+        Failure::new(FailureKind::Local, format!("--log-level {level:?} is not understood: {error}"))
+            .with_hint("error, warn, info, debug, trace, or a filter such as info,kube=debug")
     })
 }
 
@@ -78,10 +78,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_filters() {
+    fn parses_levels_and_filter_directives() {
         for level in ["info", "debug", "off", "info,kube=debug"] {
-            assert!(filter(level).is_ok(), "{level}");
+            assert!(parse_filter(level).is_ok(), "{level}");
         }
-        assert!(filter("loud").unwrap_err().line().contains("--log-level \"loud\""));
+        assert!(parse_filter("loud").unwrap_err().to_line().contains("--log-level \"loud\""));
     }
 }

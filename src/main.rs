@@ -1,8 +1,8 @@
 //! The `pitstop` binary: parses the arguments, runs the command and maps the result to an exit code.
 
 use pitstop::app::{self, ProcessSession};
-use pitstop::cli::{Cli, CliCommand, complete, sentence};
-use pitstop::headless::{Exit, complain, complain_in_json, notice};
+use pitstop::cli::{Cli, CliCommand, complete, format_usage_error};
+use pitstop::headless::{Exit, print_error, print_error_json, print_notice};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -12,37 +12,37 @@ fn main() -> ExitCode {
     if let Err(error) = color_eyre::install() {
         tracing::warn!("no crash reports: {error}");
     }
-    match complete::answer() {
+    match complete::try_complete() {
         Ok(false) => {}
-        answered => return ExitCode::from(u8::from(answered.is_err())),
+        result => return ExitCode::from(u8::from(result.is_err())),
     }
-    let words: Vec<OsString> = std::env::args_os().collect();
+    let args: Vec<OsString> = std::env::args_os().collect();
     // Usage errors exit 1, because 2 means findings.
-    let cli = match Cli::read(&words) {
+    let cli = match Cli::parse_args(&args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            notice(&sentence(&error, &words));
+            print_notice(&format_usage_error(&error, &args));
             return ExitCode::from(1);
         }
         Err(help) => {
-            let is_told = help.print().or_else(|error| match error.kind() {
+            let printed = help.print().or_else(|error| match error.kind() {
                 // A reader such as `head` may close the pipe early.
                 ErrorKind::BrokenPipe => Ok(()),
                 _ => Err(error),
             });
-            return ExitCode::from(u8::from(is_told.is_err()));
+            return ExitCode::from(u8::from(printed.is_err()));
         }
     };
     let is_json = cli.command.as_ref().is_some_and(CliCommand::is_json);
-    let exit = ProcessSession::begin(&cli).and_then(|session| app::dispatch(cli, &session));
-    let exit = exit.unwrap_or_else(|report| {
-        tracing::error!("{report}");
+    let exit = ProcessSession::start(&cli).and_then(|session| app::dispatch(cli, &session));
+    let exit = exit.unwrap_or_else(|failure| {
+        tracing::error!("{failure}");
         if is_json {
-            complain_in_json(&report);
+            print_error_json(&failure);
         } else {
-            complain(&report);
+            print_error(&failure);
         }
-        Exit::of(report.kind)
+        Exit::from_failure(failure.kind)
     });
     ExitCode::from(exit.code())
 }

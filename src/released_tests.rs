@@ -8,33 +8,36 @@ use crate::domain::time::Stamp;
 use crate::engine::{journal, rolling_updates};
 use std::path::Path;
 
-fn released() -> std::path::PathBuf {
+fn fixtures_dir() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
 /// The fixtures are journals in format 3.
 #[test]
-fn runs_are_read() {
+fn reads_released_journals() {
     let state_dir = tempfile::tempdir().unwrap();
     let runs = journal::directory(state_dir.path());
     std::fs::create_dir_all(&runs).unwrap();
     for name in ["drain-worker-1-20261218T153621-6554.jsonl", "roll-worker-2-20261218T153621-cea9.jsonl"] {
-        std::fs::copy(released().join(name), runs.join(name)).unwrap();
+        std::fs::copy(fixtures_dir().join(name), runs.join(name)).unwrap();
     }
     let records: Vec<_> = journal::list(state_dir.path()).into_iter().map(Result::unwrap).collect();
-    let told = |kind| records.iter().find(|record| record.request().kind == kind).unwrap().state();
-    assert_eq!((records.len(), told(Kind::Drain), told(Kind::Roll)), (2, RunState::Done, RunState::Done));
+    let state_of = |kind| records.iter().find(|record| record.request().kind == kind).unwrap().state();
+    assert_eq!(
+        (records.len(), state_of(Kind::Drain), state_of(Kind::Roll)),
+        (2, RunState::Done, RunState::Done)
+    );
 }
 
 /// The fixture is a recording in format 1, with some of its last messages removed.
 #[test]
-fn a_recording_is_played() {
-    let text = std::fs::read_to_string(released().join("recording-1.jsonl")).unwrap();
-    let (header, recording) = Recording::read(&text).unwrap();
-    assert_eq!(recording.heard.len(), header.messages);
+fn replays_released_recording() {
+    let text = std::fs::read_to_string(fixtures_dir().join("recording-1.jsonl")).unwrap();
+    let (header, recording) = Recording::parse(&text).unwrap();
+    assert_eq!(recording.events.len(), header.messages);
     let mut model = recording.start.clone();
-    for heard in &recording.heard {
-        let msg = heard.message(&model);
+    for recorded in &recording.events {
+        let msg = recorded.to_message(&model);
         update(&mut model, msg);
     }
     assert_eq!((model.known.cluster.nodes.len(), model.known.cluster.pods().rows().len()), (11, 5));
@@ -42,11 +45,11 @@ fn a_recording_is_played() {
 
 /// The fixture is a rolling update timeline in format 1.
 #[test]
-fn the_story_of_a_roll_is_recalled() {
+fn loads_released_rolling_update() {
     let state_dir = tempfile::tempdir().unwrap();
-    let kept = state_dir.path().join("rollouts/pitstop-sim");
-    std::fs::create_dir_all(&kept).unwrap();
-    std::fs::copy(released().join("rollout-1.json"), kept.join("001797608267808.json")).unwrap();
+    let dir = state_dir.path().join("rollouts/pitstop-sim");
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::copy(fixtures_dir().join("rollout-1.json"), dir.join("001797608267808.json")).unwrap();
     let rolling_update =
         rolling_updates::load(state_dir.path(), "pitstop-sim", Stamp(1_797_608_300_000)).unwrap();
     assert!(rolling_update.began().is_some());
@@ -54,7 +57,7 @@ fn the_story_of_a_roll_is_recalled() {
 
 /// Step names appear in the output of `runs list -o json`.
 #[test]
-fn steps_keep_their_names() {
+fn step_names_are_stable() {
     use crate::domain::plan::StepKind as Step;
     for (step, name) in [
         (Step::Residual, "residual check"),
@@ -63,7 +66,7 @@ fn steps_keep_their_names() {
         (Step::Back, "boot id and Ready"),
         (Step::Verify, "gates twice"),
         (Step::Settle, "settle"),
-        (Step::Aftermath, "look after"),
+        (Step::WorkloadRecovery, "look after"),
         (Step::Taint, "mark nodes"),
         (Step::Components, "look at all"),
         (Step::Untaint, "take marks away"),

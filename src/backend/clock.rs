@@ -5,40 +5,40 @@ use std::sync::OnceLock;
 use tokio::time::Instant;
 
 /// The readings of both monotonic clocks at the first call to `now`.
-struct Base {
+struct ClockOrigin {
     tokio: Instant,
-    real: Real,
+    real: StdInstant,
 }
 
 #[expect(clippy::disallowed_types, reason = "the difference to tokio's clock is what this file is about")]
-type Real = std::time::Instant;
+type StdInstant = std::time::Instant;
 
-static BASE: OnceLock<Base> = OnceLock::new();
+static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();
 
 /// Returns the current time in milliseconds since the Unix epoch.
 ///
 /// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced, the
 /// difference is added so that timestamps move with the timers.
 pub fn now() -> Stamp {
-    let base = BASE.get_or_init(|| Base { tokio: Instant::now(), real: Real::now() });
+    let origin = ORIGIN.get_or_init(|| ClockOrigin { tokio: Instant::now(), real: StdInstant::now() });
     // Compute in microseconds. Rounding three values to milliseconds would make the clock jitter backwards.
     let wall = jiff::Timestamp::now().as_microsecond();
-    let by_tokio = micros(Instant::now().saturating_duration_since(base.tokio));
-    let by_machine = micros(base.real.elapsed());
-    Stamp(wall.saturating_add(by_tokio).saturating_sub(by_machine).div_euclid(1000))
+    let tokio_elapsed = micros(Instant::now().saturating_duration_since(origin.tokio));
+    let real_elapsed = micros(origin.real.elapsed());
+    Stamp(wall.saturating_add(tokio_elapsed).saturating_sub(real_elapsed).div_euclid(1000))
 }
 
-fn micros(span: std::time::Duration) -> i64 {
-    i64::try_from(span.as_micros()).unwrap_or(i64::MAX)
+fn micros(duration: std::time::Duration) -> i64 {
+    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
 /// Returns the time `duration` before now.
-pub fn ago(span: std::time::Duration) -> Stamp {
-    Stamp(now().0.saturating_sub(millis(span)))
+pub fn ago(duration: std::time::Duration) -> Stamp {
+    Stamp(now().0.saturating_sub(millis(duration)))
 }
 
-fn millis(span: std::time::Duration) -> i64 {
-    i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
+fn millis(duration: std::time::Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Formats a timestamp as RFC 3339 in UTC with second precision, like `metav1.Time`.
@@ -63,15 +63,15 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test(start_paused = true)]
-    async fn follows_a_paused_clock() {
+    async fn advances_with_paused_tokio_clock() {
         let before = now();
         tokio::time::advance(Duration::from_hours(1)).await;
-        let passed = now().since(before);
-        assert!((3599..=3601).contains(&passed.as_secs()), "{passed:?}");
+        let elapsed = now().since(before);
+        assert!((3599..=3601).contains(&elapsed.as_secs()), "{elapsed:?}");
     }
 
     #[test]
-    fn reads_what_it_writes() {
+    fn rfc3339_round_trips() {
         let stamp = Stamp(1_790_000_000_123);
         assert_eq!(rfc3339(stamp), "2026-09-21T14:13:20Z");
         assert_eq!(rfc3339_micro(stamp), "2026-09-21T14:13:20.123000Z");

@@ -1,9 +1,9 @@
 //! The error type shared by all backends. Callers branch on its kind, and its text is only for display.
 
 pub use super::kube::refusal::RefusalClass;
-use crate::domain::host::NoLogin;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::text::clean;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::host::LoginFailure;
+use crate::domain::text::sanitize;
 use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
@@ -30,9 +30,9 @@ pub struct Error {
     /// Why the API server refused the request, if it was classified.
     pub refusal: Option<RefusalClass>,
     /// Why an SSH login was not possible, if it was classified.
-    pub no_login: Option<NoLogin>,
+    pub no_login: Option<LoginFailure>,
     /// Whether an established connection broke before the full response arrived.
-    pub is_lost: bool,
+    pub is_connection_lost: bool,
     /// A watch was forbidden, and the feed polls instead.
     pub is_polling: bool,
 }
@@ -48,28 +48,28 @@ impl Error {
         Self {
             kind,
             op,
-            target: clean(target.as_ref()),
-            message: clean(message.as_ref()),
+            target: sanitize(target.as_ref()),
+            message: sanitize(message.as_ref()),
             causes: Vec::new(),
             hint: None,
             retry_after: None,
             code: None,
             refusal: None,
             no_login: None,
-            is_lost: false,
+            is_connection_lost: false,
             is_polling: false,
         }
     }
 
     /// Creates a timeout error with the message `WHAT within N s`.
-    pub fn timeout(op: &'static str, target: impl AsRef<str>, what: &str, limit: Duration) -> Self {
-        Self::new(FailureKind::Timeout, op, target, format!("{what} within {} s", limit.as_secs()))
+    pub fn timeout(op: &'static str, target: impl AsRef<str>, message: &str, limit: Duration) -> Self {
+        Self::new(FailureKind::Timeout, op, target, format!("{message} within {} s", limit.as_secs()))
     }
 
     /// Appends a sanitized cause.
     #[must_use]
     pub fn because(mut self, cause: impl AsRef<str>) -> Self {
-        self.causes.push(clean(cause.as_ref()));
+        self.causes.push(sanitize(cause.as_ref()));
         self
     }
 
@@ -84,40 +84,41 @@ impl Error {
     ///
     /// Errors that differ only in their target are reported once with all targets. Any others become causes of the
     /// first.
-    pub fn together(errors: impl IntoIterator<Item = Self>) -> Option<Self> {
-        let mut kinds: Vec<Self> = Vec::new();
+    pub fn merge(errors: impl IntoIterator<Item = Self>) -> Option<Self> {
+        let mut groups: Vec<Self> = Vec::new();
         for error in errors {
-            let is_alike = |known: &&mut Self| {
-                (known.op, &known.message, &known.causes) == (error.op, &error.message, &error.causes)
+            let is_duplicate = |existing: &&mut Self| {
+                (existing.op, &existing.message, &existing.causes)
+                    == (error.op, &error.message, &error.causes)
             };
-            match kinds.iter_mut().find(is_alike) {
-                Some(known) if known.target.split(", ").any(|target| target == error.target) => {}
-                Some(known) => known.target = format!("{}, {}", known.target, error.target),
-                None => kinds.push(error),
+            match groups.iter_mut().find(is_duplicate) {
+                Some(existing) if existing.target.split(", ").any(|target| target == error.target) => {}
+                Some(existing) => existing.target = format!("{}, {}", existing.target, error.target),
+                None => groups.push(error),
             }
         }
-        let others = kinds.split_off(1.min(kinds.len()));
-        let first = kinds.pop()?;
+        let others = groups.split_off(1.min(groups.len()));
+        let first = groups.pop()?;
         Some(others.iter().fold(first, |first, other| first.because(other.to_string())))
     }
 
     /// Returns the target names, message and hint as one line, without the operation or the causes.
-    pub fn short(&self) -> String {
+    pub fn summary(&self) -> String {
         let names = self.target.split(", ").map(|target| target.split(" (").next().unwrap_or(target));
         let names = names.collect::<Vec<_>>().join(", ");
-        let lead = if names.is_empty() { "" } else { ": " };
+        let separator = if names.is_empty() { "" } else { ": " };
         let mut hint = self.hint.clone().unwrap_or_default();
         if let Some(first) = hint.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-        let end = if hint.is_empty() { "" } else { ". " };
-        format!("{names}{lead}{}{end}{hint}", self.message)
+        let hint_separator = if hint.is_empty() { "" } else { ". " };
+        format!("{names}{separator}{}{hint_separator}{hint}", self.message)
     }
 
     /// Records why an SSH login was not possible.
     #[must_use]
-    pub fn without_login(mut self, why: Option<NoLogin>) -> Self {
-        self.no_login = why;
+    pub fn with_login_problem(mut self, reason: Option<LoginFailure>) -> Self {
+        self.no_login = reason;
         self
     }
 
@@ -129,22 +130,22 @@ impl Error {
     }
 
     /// Converts the error into a user-facing failure.
-    pub fn report(&self) -> Report {
-        let what = if self.target.is_empty() {
+    pub fn to_failure(&self) -> Failure {
+        let message = if self.target.is_empty() {
             format!("could not {}", self.op)
         } else {
             format!("could not {} {}", self.op, self.target)
         };
-        let mut report = Report::new(self.kind, what);
+        let mut failure = Failure::new(self.kind, message);
         if !self.message.is_empty() {
-            report = report.because(&self.message);
+            failure = failure.with_cause(&self.message);
         }
         for cause in &self.causes {
-            report = report.because(cause);
+            failure = failure.with_cause(cause);
         }
-        report.hint.clone_from(&self.hint);
-        report.no_login = self.no_login;
-        report
+        failure.hint.clone_from(&self.hint);
+        failure.no_login = self.no_login;
+        failure
     }
 }
 
@@ -170,25 +171,25 @@ pub(super) fn root_cause<'a>(error: &'a (dyn StdError + 'static)) -> &'a (dyn St
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.report().line())
+        f.write_str(&self.to_failure().to_line())
     }
 }
 
 impl std::error::Error for Error {}
 
-impl From<Error> for Report {
+impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        error.report()
+        error.to_failure()
     }
 }
 
 /// Converts a refusal by pitstop itself, such as a missing permit, into an error of the refused call.
-impl From<Report> for Error {
-    fn from(report: Report) -> Self {
-        let mut error = Error::new(report.kind, "go on", "", report.message);
-        error.causes = report.causes;
-        error.hint = report.hint;
-        error.no_login = report.no_login;
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let mut error = Error::new(failure.kind, "go on", "", failure.message);
+        error.causes = failure.causes;
+        error.hint = failure.hint;
+        error.no_login = failure.no_login;
         error
     }
 }
@@ -198,25 +199,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_of_the_same_kind_are_said_once() {
+    fn merge_groups_identical_errors() {
         let refused = |target: &str| Error::new(FailureKind::Unreachable, "connect to", target, "refused");
-        let late = Error::new(FailureKind::Timeout, "ask", "c", "late");
-        let all = [refused("a"), refused("b"), refused("a"), late];
-        let words = Error::together(all).map(|error| error.to_string());
-        assert_eq!(words.as_deref(), Some("could not connect to a, b: refused: could not ask c: late"));
-        assert_eq!(Error::together([]), None);
+        let timed_out = Error::new(FailureKind::Timeout, "ask", "c", "late");
+        let all = [refused("a"), refused("b"), refused("a"), timed_out];
+        let text = Error::merge(all).map(|error| error.to_string());
+        assert_eq!(text.as_deref(), Some("could not connect to a, b: refused: could not ask c: late"));
+        assert_eq!(Error::merge([]), None);
         let unknown = |target: &str| {
             Error::new(FailureKind::Identity, "trust", target, "host key unknown").hint("log in once")
         };
-        let all = Error::together(["cp-1 (10.0.0.1:22)", "cp-2 (10.0.0.2:22)"].map(unknown));
+        let all = Error::merge(["cp-1 (10.0.0.1:22)", "cp-2 (10.0.0.2:22)"].map(unknown));
         assert_eq!(
-            all.map(|error| error.short()).as_deref(),
+            all.map(|error| error.summary()).as_deref(),
             Some("cp-1, cp-2: host key unknown. Log in once")
         );
     }
 
     #[test]
-    fn a_report_says_what_why_and_what_next() {
+    fn display_includes_causes_and_hint() {
         let error = Error::new(FailureKind::Forbidden, "list", "nodes", "denied\x1b[2J")
             .because("no rule")
             .hint("ask for the role");

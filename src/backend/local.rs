@@ -2,9 +2,9 @@
 
 use super::error::Error;
 use super::process;
-use crate::domain::report::FailureKind;
-use crate::domain::secret::scrub;
-use crate::domain::text::clean;
+use crate::domain::failure::FailureKind;
+use crate::domain::secret::redact;
+use crate::domain::text::sanitize;
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -17,33 +17,33 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
-const MOST_LINE: u64 = 4096;
-const MOST_SECRET: u64 = 4096;
+const MAX_LINE_BYTES: u64 = 4096;
+const MAX_SECRET_BYTES: u64 = 4096;
 /// How long a command has to exit after SIGTERM before it is killed.
-const TO_END: Duration = Duration::from_secs(15);
+const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// How long to keep reading output after a command has exited.
-const REST: Duration = Duration::from_secs(2);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replaces `{node}` and `{address}` in each argument of a command template. Arguments are never split.
 ///
 /// Fails if the template is empty or a substituted value is not a valid host name, which rules out values that look
 /// like options.
-pub fn fill(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>, Error> {
-    let refuse = |what: &str| Error::new(FailureKind::Denied, "fill in the command for", node, what);
+pub fn expand_template(template: &[String], node: &str, address: Option<&str>) -> Result<Vec<String>, Error> {
+    let refuse = |reason: &str| Error::new(FailureKind::Denied, "fill in the command for", node, reason);
     if template.is_empty() {
         return Err(refuse("the command is empty"));
     }
     let address = address.unwrap_or_default();
-    let wants = |token: &str| template.iter().any(|word| word.contains(token));
-    let is_plain = |text: &str| super::host::is_host_name(text);
-    if wants("{node}") && !is_plain(node) {
+    let contains_token = |token: &str| template.iter().any(|arg| arg.contains(token));
+    let is_valid_host = |text: &str| super::host::is_host_name(text);
+    if contains_token("{node}") && !is_valid_host(node) {
         return Err(refuse("the node's name is not a valid host name"));
     }
-    if wants("{address}") && !is_plain(address) {
+    if contains_token("{address}") && !is_valid_host(address) {
         return Err(refuse("the node has no address that a host can have"));
     }
-    let fill = |word: &String| word.replace("{node}", node).replace("{address}", address);
-    Ok(template.iter().map(fill).collect())
+    let expand = |arg: &String| arg.replace("{node}", node).replace("{address}", address);
+    Ok(template.iter().map(expand).collect())
 }
 
 /// Runs a command to completion and returns its exit code. Sanitized lines from stdout and stderr are sent to
@@ -55,103 +55,107 @@ pub fn fill(template: &[String], node: &str, address: Option<&str>) -> Result<Ve
 pub async fn run(
     argv: &[String],
     limit: impl Fn() -> Duration + Send,
-    tell: mpsc::Sender<String>,
+    output_tx: mpsc::Sender<String>,
 ) -> Result<i32, Error> {
     let (program, mut command) = process::from_argv(argv)?;
-    let fail = |kind, why: String| Error::new(kind, "run", program, why);
+    let fail = |kind, reason: String| Error::new(kind, "run", program, reason);
     // `ProcessGroup` sends SIGTERM on drop instead
     let mut child = command
         .kill_on_drop(false)
         .process_group(0)
         .spawn()
         .map_err(|error| fail(FailureKind::Local, error.to_string()))?;
-    let mut group = ProcessGroup::of(&child);
-    let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
+    let mut group = ProcessGroup::from_child(&child);
+    let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
         return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
     };
-    let mut reading = pin!(pass_on(out, err, tell).fuse());
-    let on_time = tokio::select! {
-        ended = end_of(&mut child, reading.as_mut()) => Some(ended),
-        () = passed(limit) => None,
+    let mut forwarding = pin!(forward_output(stdout, stderr, output_tx).fuse());
+    let outcome = tokio::select! {
+        exit_status = wait_for_exit(&mut child, forwarding.as_mut()) => Some(exit_status),
+        () = sleep_until_expired(limit) => None,
     };
-    if on_time.is_none() {
+    if outcome.is_none() {
         group.signal(Signal::TERM);
-        if timeout(TO_END, end_of(&mut child, reading.as_mut())).await.is_err() {
+        if timeout(TERMINATION_GRACE_PERIOD, wait_for_exit(&mut child, forwarding.as_mut())).await.is_err() {
             group.signal(Signal::KILL);
         }
     }
-    group.forget();
-    if !reading.is_terminated() {
+    group.disarm();
+    if !forwarding.is_terminated() {
         // A background process may still hold the output pipes open.
-        let _ = timeout(REST, reading).await;
+        let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
     }
-    let Some(ended) = on_time else {
-        let words = "it took too long and was stopped; its result is unknown";
-        return Err(fail(FailureKind::Timeout, words.to_owned()));
+    let Some(exit_status) = outcome else {
+        let text = "it took too long and was stopped; its result is unknown";
+        return Err(fail(FailureKind::Timeout, text.to_owned()));
     };
-    let status = ended.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
+    let status = exit_status.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     status.code().ok_or_else(|| {
         fail(FailureKind::Timeout, "it was stopped by a signal; its result is unknown".to_owned())
     })
 }
 
 /// The number of trailing output lines that `run_check` keeps.
-const LINES: usize = 5;
+const TAIL_LINES: usize = 5;
 
 /// Runs a read-only check command and returns its exit code and last non-empty lines, with secrets redacted.
-pub async fn ask(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>), Error> {
-    let (tell, mut told) = mpsc::channel::<String>(64);
-    let listen = async {
+pub async fn run_check(argv: &[String], limit: Duration) -> Result<(i32, Vec<String>), Error> {
+    let (output_tx, mut output_rx) = mpsc::channel::<String>(64);
+    let collect_tail = async {
         let mut lines = Vec::new();
-        while let Some(line) = told.recv().await {
+        while let Some(line) = output_rx.recv().await {
             if !line.trim().is_empty() {
-                lines.push(scrub(&line));
+                lines.push(redact(&line));
             }
-            if lines.len() > LINES {
+            if lines.len() > TAIL_LINES {
                 lines.remove(0);
             }
         }
         lines
     };
-    let (status, lines) = futures::join!(run(argv, || limit, tell), listen);
+    let (status, lines) = futures::join!(run(argv, || limit, output_tx), collect_tail);
     status.map(|status| (status, lines))
 }
 
 /// Waits for `child` to exit while reading its output, so that it cannot block on a full pipe.
-async fn end_of(
+async fn wait_for_exit(
     child: &mut Child,
-    mut reading: Pin<&mut (impl FusedFuture<Output = ()> + Send)>,
+    mut forwarding: Pin<&mut (impl FusedFuture<Output = ()> + Send)>,
 ) -> std::io::Result<ExitStatus> {
     loop {
         tokio::select! {
-            ended = child.wait() => return ended,
-            () = &mut reading, if !reading.is_terminated() => {}
+            exit_status = child.wait() => return exit_status,
+            () = &mut forwarding, if !forwarding.is_terminated() => {}
         }
     }
 }
 
 /// Completes once `limit` has elapsed, re-reading it after each sleep in case it was extended.
-async fn passed(limit: impl Fn() -> Duration) {
-    let began = Instant::now();
+async fn sleep_until_expired(limit: impl Fn() -> Duration) {
+    let started = Instant::now();
     loop {
-        let left = limit().saturating_sub(began.elapsed());
-        if left.is_zero() {
+        let remaining = limit().saturating_sub(started.elapsed());
+        if remaining.is_zero() {
             return;
         }
-        sleep(left).await;
+        sleep(remaining).await;
     }
 }
 
-async fn pass_on(out: impl AsyncRead + Unpin, err: impl AsyncRead + Unpin, tell: mpsc::Sender<String>) {
-    let (mut out, mut err) = (OutputLines::new(out), OutputLines::new(err));
-    while !(out.is_over && err.is_over) {
+async fn forward_output(
+    stdout: impl AsyncRead + Unpin,
+    stderr: impl AsyncRead + Unpin,
+    output_tx: mpsc::Sender<String>,
+) {
+    let (mut stdout, mut stderr) = (OutputLines::new(stdout), OutputLines::new(stderr));
+    while !(stdout.is_eof && stderr.is_eof) {
         let line = tokio::select! {
-            line = out.next(), if !out.is_over => line,
-            line = err.next(), if !err.is_over => line,
+            line = stdout.next(), if !stdout.is_eof => line,
+            line = stderr.next(), if !stderr.is_eof => line,
         };
         if let Some(line) = line {
             // Keep reading even if the receiver was dropped.
-            let _ = tell.send(line).await;
+            let _ = output_tx.send(line).await;
         }
     }
 }
@@ -160,7 +164,7 @@ async fn pass_on(out: impl AsyncRead + Unpin, err: impl AsyncRead + Unpin, tell:
 struct ProcessGroup(Option<Pid>);
 
 impl ProcessGroup {
-    fn of(child: &Child) -> Self {
+    fn from_child(child: &Child) -> Self {
         Self(child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)))
     }
 
@@ -172,7 +176,7 @@ impl ProcessGroup {
     }
 
     /// Disarms the guard, so that background processes started by the command keep running.
-    fn forget(&mut self) {
+    fn disarm(&mut self) {
         self.0 = None;
     }
 }
@@ -185,14 +189,14 @@ impl Drop for ProcessGroup {
 
 /// A reader of sanitized lines. Trailing output without a newline counts as a line.
 struct OutputLines<R> {
-    from: BufReader<R>,
-    held: Vec<u8>,
-    is_over: bool,
+    reader: BufReader<R>,
+    buffer: Vec<u8>,
+    is_eof: bool,
 }
 
 impl<R: AsyncRead + Unpin> OutputLines<R> {
-    fn new(from: R) -> Self {
-        Self { from: BufReader::new(from), held: Vec::new(), is_over: false }
+    fn new(reader: R) -> Self {
+        Self { reader: BufReader::new(reader), buffer: Vec::new(), is_eof: false }
     }
 
     /// Returns the next line, or `None` at the end of the stream.
@@ -200,16 +204,16 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
     /// This method is cancel safe: a partially read line stays buffered.
     async fn next(&mut self) -> Option<String> {
         loop {
-            let room = MOST_LINE.saturating_sub(self.held.len() as u64).max(1);
-            let read = (&mut self.from).take(room).read_until(b'\n', &mut self.held).await;
-            self.is_over = !matches!(read, Ok(count) if count > 0);
-            let is_line = self.held.ends_with(b"\n") || self.held.len() as u64 >= MOST_LINE;
-            if is_line || (self.is_over && !self.held.is_empty()) {
-                let line = clean(String::from_utf8_lossy(&self.held).trim_end());
-                self.held.clear();
+            let capacity = MAX_LINE_BYTES.saturating_sub(self.buffer.len() as u64).max(1);
+            let read = (&mut self.reader).take(capacity).read_until(b'\n', &mut self.buffer).await;
+            self.is_eof = !matches!(read, Ok(count) if count > 0);
+            let is_line = self.buffer.ends_with(b"\n") || self.buffer.len() as u64 >= MAX_LINE_BYTES;
+            if is_line || (self.is_eof && !self.buffer.is_empty()) {
+                let line = sanitize(String::from_utf8_lossy(&self.buffer).trim_end());
+                self.buffer.clear();
                 return Some(line);
             }
-            if self.is_over {
+            if self.is_eof {
                 return None;
             }
         }
@@ -217,20 +221,20 @@ impl<R: AsyncRead + Unpin> OutputLines<R> {
 }
 
 /// Runs a command and returns the first line of its output as a secret. The output never appears in an error.
-pub async fn secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>, Error> {
+pub async fn read_secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String>, Error> {
     let (program, mut command) = process::from_argv(argv)?;
-    let fail = |kind, why: String| Error::new(kind, "get a password from", program, why);
+    let fail = |kind, reason: String| Error::new(kind, "get a password from", program, reason);
     let mut child =
         command.stderr(Stdio::null()).spawn().map_err(|error| fail(FailureKind::Local, error.to_string()))?;
-    let Some(out) = child.stdout.take() else {
+    let Some(stdout) = child.stdout.take() else {
         return Err(fail(FailureKind::Unexpected, "its output cannot be read".to_owned()));
     };
-    let work = async {
-        let mut text = Zeroizing::new(String::with_capacity(usize::try_from(MOST_SECRET).unwrap_or(0)));
-        out.take(MOST_SECRET).read_to_string(&mut text).await?;
+    let read_output = async {
+        let mut text = Zeroizing::new(String::with_capacity(usize::try_from(MAX_SECRET_BYTES).unwrap_or(0)));
+        stdout.take(MAX_SECRET_BYTES).read_to_string(&mut text).await?;
         Ok::<_, std::io::Error>((text, child.wait().await?))
     };
-    match tokio::time::timeout(limit, work).await {
+    match tokio::time::timeout(limit, read_output).await {
         Ok(Ok((text, status))) if status.success() => {
             let line = text.lines().next().unwrap_or_default();
             if line.is_empty() {
@@ -248,55 +252,58 @@ pub async fn secret(argv: &[String], limit: Duration) -> Result<Zeroizing<String
 mod tests {
     use super::*;
 
-    fn argv(words: &[&str]) -> Vec<String> {
-        words.iter().map(|word| (*word).to_owned()).collect()
+    fn argv(args: &[&str]) -> Vec<String> {
+        args.iter().map(|arg| (*arg).to_owned()).collect()
     }
 
     #[test]
-    fn each_word_of_a_template_stays_one_word() {
+    fn expands_template_and_rejects_unsafe_values() {
         let template = argv(&["talosctl", "reboot", "-n", "{address}", "--why={node} down"]);
-        let filled = fill(&template, "cp-1", Some("10.0.0.1")).expect("filled");
+        let filled = expand_template(&template, "cp-1", Some("10.0.0.1")).expect("filled");
         assert_eq!(filled, ["talosctl", "reboot", "-n", "10.0.0.1", "--why=cp-1 down"]);
         for (name, address) in
             [("-x", "10.0.0.1"), ("cp-1", "$(reboot)"), ("cp-1", "--all"), ("a b", "10.0.0.1")]
         {
-            let refused = fill(&template, name, Some(address)).expect_err(name);
-            assert_eq!(refused.kind, FailureKind::Denied);
+            let error = expand_template(&template, name, Some(address)).expect_err(name);
+            assert_eq!(error.kind, FailureKind::Denied);
         }
     }
 
     #[tokio::test]
-    async fn output_is_told_line_by_line_and_cleaned() {
-        let (tell, mut told) = mpsc::channel(8);
+    async fn streams_sanitized_output_lines() {
+        let (output_tx, mut output_rx) = mpsc::channel(8);
         let script = "printf 'one\\n\\033[31mtwo'; printf 'three\\n' >&2; exit 3";
-        let status = run(&argv(&["sh", "-c", script]), || Duration::from_secs(10), tell.clone()).await;
-        let mut lines: Vec<String> = std::iter::from_fn(|| told.try_recv().ok()).collect();
+        let status = run(&argv(&["sh", "-c", script]), || Duration::from_secs(10), output_tx.clone()).await;
+        let mut lines: Vec<String> = std::iter::from_fn(|| output_rx.try_recv().ok()).collect();
         lines.sort();
         assert_eq!((status.expect("ended"), lines), (3, vec!["one".into(), "three".into(), "two".into()]));
-        let late = run(&argv(&["sleep", "60"]), || Duration::from_millis(50), tell.clone()).await;
-        assert_eq!(late.expect_err("late").kind, FailureKind::Timeout);
-        let none = run(&argv(&["/no/such/program"]), || Duration::from_secs(1), tell).await;
-        assert_eq!(none.expect_err("none").kind, FailureKind::Local);
+        let timed_out = run(&argv(&["sleep", "60"]), || Duration::from_millis(50), output_tx.clone()).await;
+        assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
+        let missing = run(&argv(&["/no/such/program"]), || Duration::from_secs(1), output_tx).await;
+        assert_eq!(missing.expect_err("none").kind, FailureKind::Local);
     }
 
     #[tokio::test]
-    async fn a_program_may_finish_its_work_when_it_is_ended_and_leave_others_behind() {
-        let (tell, mut told) = mpsc::channel(8);
+    async fn terminates_gracefully_and_ignores_background_children() {
+        let (output_tx, mut output_rx) = mpsc::channel(8);
         let script = "trap 'echo saved; exit 0' TERM; sleep 60 & wait";
-        let late = run(&argv(&["sh", "-c", script]), || Duration::from_millis(300), tell.clone()).await;
-        assert_eq!(late.expect_err("late").kind, FailureKind::Timeout);
-        assert_eq!(told.recv().await.as_deref(), Some("saved"));
+        let timed_out =
+            run(&argv(&["sh", "-c", script]), || Duration::from_millis(300), output_tx.clone()).await;
+        assert_eq!(timed_out.expect_err("late").kind, FailureKind::Timeout);
+        assert_eq!(output_rx.recv().await.as_deref(), Some("saved"));
         // A background child that holds the output open does not delay the result.
-        let left = run(&argv(&["sh", "-c", "sleep 20 & exit 0"]), || Duration::from_secs(15), tell).await;
-        assert_eq!(left.expect("ended"), 0);
+        let detached =
+            run(&argv(&["sh", "-c", "sleep 20 & exit 0"]), || Duration::from_secs(15), output_tx).await;
+        assert_eq!(detached.expect("ended"), 0);
     }
 
     #[tokio::test]
-    async fn a_secret_is_the_first_line_and_in_no_error() {
+    async fn reads_secret_from_first_line_without_leaking_it() {
         let limit = Duration::from_secs(10);
-        let got = secret(&argv(&["printf", "PLANTED\\nmore"]), limit).await.expect("a secret");
-        assert_eq!(got.as_str(), "PLANTED");
-        let failed = secret(&argv(&["sh", "-c", "echo PLANTED; exit 1"]), limit).await.expect_err("failed");
+        let password = read_secret(&argv(&["printf", "PLANTED\\nmore"]), limit).await.expect("a secret");
+        assert_eq!(password.as_str(), "PLANTED");
+        let failed =
+            read_secret(&argv(&["sh", "-c", "echo PLANTED; exit 1"]), limit).await.expect_err("failed");
         assert!(!format!("{failed:?}").contains("PLANTED"), "{failed}");
     }
 }

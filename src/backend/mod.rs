@@ -1,6 +1,5 @@
 //! Clients for external systems (Kubernetes, etcd, hosts and disks) that return domain types.
 
-pub mod account;
 pub mod backoff;
 pub mod clock;
 pub mod dial;
@@ -18,4 +17,5 @@ mod process;
 mod proxy;
 pub mod state_file;
 pub mod store;
+pub mod user;
 pub mod webhook;

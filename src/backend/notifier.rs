@@ -1,8 +1,8 @@
 //! Sends notifications to the terminal and to a webhook, for both the console and the command line.
 
 use super::webhook::Webhook;
-use crate::domain::notice::{Cause, Desktop, Notice, escapes, title};
-use crate::domain::report::Report;
+use crate::domain::failure::Failure;
+use crate::domain::notice::{Cause, Desktop, Notice, notification_sequence, title_sequence};
 use std::time::Duration;
 
 /// Notification settings. The default disables all notifications.
@@ -20,24 +20,24 @@ pub struct Notifier {
 
 impl Notifier {
     /// Returns whether notifications with this cause are enabled.
-    pub fn wants(&self, notice: &Notice) -> bool {
-        self.on.contains(&notice.cause)
+    pub fn is_enabled_for(&self, notification: &Notice) -> bool {
+        self.on.contains(&notification.cause)
     }
 
     /// Returns the terminal escape sequences for the configured bell and desktop notification.
-    pub fn escapes(&self, notice: &Notice) -> String {
-        escapes(notice, self.bell, self.desktop)
+    pub fn escape_sequences(&self, notification: &Notice) -> String {
+        notification_sequence(notification, self.bell, self.desktop)
     }
 
     /// Returns the escape sequence that sets the terminal title, or `None` if title updates are disabled.
-    pub fn title(&self, text: &str) -> Option<String> {
-        self.title.then(|| title(text))
+    pub fn title_sequence(&self, text: &str) -> Option<String> {
+        self.title.then(|| title_sequence(text))
     }
 
     /// Posts the notification to the webhook, if one is configured.
-    pub async fn post(&self, notice: &Notice) -> Result<(), Report> {
+    pub async fn post(&self, notification: &Notice) -> Result<(), Failure> {
         match &self.webhook {
-            Some(webhook) => webhook.post(&format!("pitstop: {}", notice.text)).await,
+            Some(webhook) => webhook.post(&format!("pitstop: {}", notification.text)).await,
             None => Ok(()),
         }
     }

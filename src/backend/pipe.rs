@@ -3,8 +3,8 @@
 use super::dial::Stream;
 use super::error::Error;
 use super::process;
-use crate::domain::report::FailureKind;
-use crate::domain::text::clean;
+use crate::domain::failure::FailureKind;
+use crate::domain::text::sanitize;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -17,35 +17,35 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, BufReader,
 use tokio::process::ChildStderr;
 use tokio::time::timeout;
 
-const WORD: Duration = Duration::from_millis(300);
-const MOST_LINE: u64 = 1024;
+const CLOSE_REASON_TIMEOUT: Duration = Duration::from_millis(300);
+const MAX_LINE_BYTES: u64 = 1024;
 
 /// A future that resolves to the transport's reason for closing, if it gave one.
-type EndReason = BoxFuture<'static, Option<String>>;
+type CloseReason = BoxFuture<'static, Option<String>>;
 
 /// A stream that returns its transport's close reason as the error of the read or write that encounters the end.
 pub(super) struct ExplainedStream<S> {
     inner: S,
-    why: Option<EndReason>,
+    close_reason: Option<CloseReason>,
     /// Keeps the transport alive for as long as the stream exists.
-    _carrier: Box<dyn Send>,
+    _transport: Box<dyn Send>,
 }
 
 impl<S> ExplainedStream<S> {
     pub(super) fn new(
         inner: S,
-        why: impl Future<Output = Option<String>> + Send + 'static,
-        carrier: impl Send + 'static,
+        reason: impl Future<Output = Option<String>> + Send + 'static,
+        transport: impl Send + 'static,
     ) -> Self {
-        let why = async move { timeout(WORD, why).await.ok().flatten() };
-        Self { inner, why: Some(why.boxed()), _carrier: Box::new(carrier) }
+        let reason = async move { timeout(CLOSE_REASON_TIMEOUT, reason).await.ok().flatten() };
+        Self { inner, close_reason: Some(reason.boxed()), _transport: Box::new(transport) }
     }
 
-    fn word(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Error>> {
-        let Some(why) = &mut self.why else { return Poll::Ready(None) };
-        let word = ready!(why.poll_unpin(cx));
-        self.why = None;
-        Poll::Ready(word.filter(|word| !word.is_empty()).map(io::Error::other))
+    fn poll_close_reason(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Error>> {
+        let Some(reason) = &mut self.close_reason else { return Poll::Ready(None) };
+        let message = ready!(reason.poll_unpin(cx));
+        self.close_reason = None;
+        Poll::Ready(message.filter(|message| !message.is_empty()).map(io::Error::other))
     }
 }
 
@@ -57,8 +57,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ExplainedStream<S> {
         if read.is_ok() && (buf.filled().len() > before || buf.remaining() == 0) {
             return Poll::Ready(Ok(()));
         }
-        match ready!(this.word(cx)) {
-            Some(word) => Poll::Ready(Err(word)),
+        match ready!(this.poll_close_reason(cx)) {
+            Some(error) => Poll::Ready(Err(error)),
             None => Poll::Ready(read),
         }
     }
@@ -69,7 +69,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
         let this = self.get_mut();
         match ready!(Pin::new(&mut this.inner).poll_write(cx, buf)) {
             Ok(count) => Poll::Ready(Ok(count)),
-            Err(error) => Poll::Ready(Err(ready!(this.word(cx)).unwrap_or(error))),
+            Err(error) => Poll::Ready(Err(ready!(this.poll_close_reason(cx)).unwrap_or(error))),
         }
     }
 
@@ -86,30 +86,30 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainedStream<S> {
 ///
 /// The process is killed when the stream is dropped. It runs in its own process group, so it cannot read from the
 /// terminal. A read that reaches the end of the stream fails with the last line written to stderr.
-pub(super) fn open(argv: &[String]) -> Result<Stream, Error> {
+pub(super) fn spawn_stream(argv: &[String]) -> Result<Stream, Error> {
     let (program, mut command) = process::from_argv(argv)?;
-    let (child, input, output, errors) = process::spawn_piped(command.process_group(0))
+    let (child, input, output, stderr) = process::spawn_piped(command.process_group(0))
         .map_err(|error| Error::new(FailureKind::Local, "run", program, error.to_string()))?;
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
-    let last = Arc::new(Mutex::new(String::new()));
-    let reading = tokio::spawn(keep_last(errors, Arc::clone(&last)));
-    let why = async move {
+    let last_line = Arc::new(Mutex::new(String::new()));
+    let stderr_task = tokio::spawn(track_last_line(stderr, Arc::clone(&last_line)));
+    let reason = async move {
         // A grandchild may hold stderr open, so use whatever has arrived by the timeout.
-        let _ = timeout(WORD / 2, reading).await;
-        let line = last.lock().clone();
+        let _ = timeout(CLOSE_REASON_TIMEOUT / 2, stderr_task).await;
+        let line = last_line.lock().clone();
         Some(if line.is_empty() { format!("{name} ended") } else { format!("{name}: {line}") })
     };
-    Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), why, child)))
+    Ok(Box::new(ExplainedStream::new(tokio::io::join(output, input), reason, child)))
 }
 
 /// Stores the most recent non-empty line of stderr, sanitized, in `last_line`.
-async fn keep_last(errors: ChildStderr, last: Arc<Mutex<String>>) {
-    let mut errors = BufReader::new(errors);
+async fn track_last_line(stderr: ChildStderr, last_line: Arc<Mutex<String>>) {
+    let mut stderr = BufReader::new(stderr);
     let mut line = Vec::new();
-    while let Ok(1..) = (&mut errors).take(MOST_LINE).read_until(b'\n', &mut line).await {
-        let text = clean(String::from_utf8_lossy(&line).trim());
+    while let Ok(1..) = (&mut stderr).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await {
+        let text = sanitize(String::from_utf8_lossy(&line).trim());
         if !text.is_empty() {
-            *last.lock() = text;
+            *last_line.lock() = text;
         }
         line.clear();
     }
@@ -120,34 +120,34 @@ mod tests {
     use super::*;
     use tokio::io::AsyncWriteExt;
 
-    fn argv(words: &[&str]) -> Vec<String> {
-        words.iter().map(|word| (*word).to_owned()).collect()
+    fn argv(args: &[&str]) -> Vec<String> {
+        args.iter().map(|arg| (*arg).to_owned()).collect()
     }
 
     #[tokio::test]
-    async fn input_and_output_are_the_connection() {
-        let mut stream = open(&argv(&["cat"])).expect("started");
+    async fn streams_through_stdin_and_stdout() {
+        let mut stream = spawn_stream(&argv(&["cat"])).expect("started");
         stream.write_all(b"hello").await.expect("written");
-        let mut back = [0; 5];
-        stream.read_exact(&mut back).await.expect("read");
-        assert_eq!(&back, b"hello");
+        let mut echoed = [0; 5];
+        stream.read_exact(&mut echoed).await.expect("read");
+        assert_eq!(&echoed, b"hello");
     }
 
     #[tokio::test]
-    async fn the_last_line_of_errors_is_the_reason() {
+    async fn reports_last_stderr_line_as_error() {
         let script = "echo first >&2; printf 'connection \\033[1mrefused\\n\\n' >&2; exit 1";
-        let mut stream = open(&argv(&["sh", "-c", script])).expect("started");
+        let mut stream = spawn_stream(&argv(&["sh", "-c", script])).expect("started");
         let error = stream.read_u8().await.expect_err("ended");
         assert_eq!(error.to_string(), "sh: connection refused");
-        let mut quiet = open(&argv(&["true"])).expect("started");
+        let mut quiet = spawn_stream(&argv(&["true"])).expect("started");
         assert_eq!(quiet.read_u8().await.expect_err("ended").to_string(), "true ended");
-        let none = open(&argv(&["/no/such/program"])).err().expect("none");
-        assert_eq!(none.kind, FailureKind::Local);
+        let missing = spawn_stream(&argv(&["/no/such/program"])).err().expect("none");
+        assert_eq!(missing.kind, FailureKind::Local);
     }
 
     #[tokio::test]
-    async fn the_program_ends_with_the_stream() {
-        let mut stream = open(&argv(&["sh", "-c", "echo $$; exec cat"])).expect("started");
+    async fn kills_process_when_stream_is_dropped() {
+        let mut stream = spawn_stream(&argv(&["sh", "-c", "echo $$; exec cat"])).expect("started");
         let mut line = String::new();
         BufReader::new(&mut stream).read_line(&mut line).await.expect("its id");
         drop(stream);

@@ -4,7 +4,7 @@
 //! standard input. Output is returned raw: the caller must sanitize it and remove secrets before showing it.
 
 use super::error::Error;
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use std::ffi::OsStr;
 use std::io;
 use std::process::{Output, Stdio};

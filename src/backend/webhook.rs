@@ -4,19 +4,19 @@
 
 use crate::backend::http::tls::{NO_SYSTEM_ROOTS, client_config};
 use crate::backend::http::{PooledClient, USER_AGENT};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use http::{Method, Request, Uri, header};
 use std::fmt;
 use std::time::Duration;
 
-const DEADLINE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client for one webhook URL.
 #[derive(Clone)]
 pub struct Webhook {
     url: Uri,
     host: String,
-    deadline: Duration,
+    timeout: Duration,
     client: PooledClient,
 }
 
@@ -28,18 +28,18 @@ impl fmt::Debug for Webhook {
 
 impl Webhook {
     /// Creates a client for `address` without connecting. Fails unless it is an HTTP or HTTPS URL.
-    pub fn new(address: &str) -> Result<Self, Report> {
-        let wrong = || {
-            Report::new(FailureKind::Local, "the address of the webhook is not one of http:// or https://")
+    pub fn new(address: &str) -> Result<Self, Failure> {
+        let invalid_url = || {
+            Failure::new(FailureKind::Local, "the address of the webhook is not one of http:// or https://")
         };
-        let url: Uri = address.trim().parse().map_err(|_| wrong())?;
-        let host = url.host().map(str::to_owned).ok_or_else(wrong)?;
+        let url: Uri = address.trim().parse().map_err(|_| invalid_url())?;
+        let host = url.host().map(str::to_owned).ok_or_else(invalid_url)?;
         if !matches!(url.scheme_str(), Some("http" | "https")) {
-            return Err(wrong());
+            return Err(invalid_url());
         }
         let tls = client_config(None)
-            .map_err(|error| Report::new(FailureKind::Local, format!("{NO_SYSTEM_ROOTS}: {error}")))?;
-        Ok(Self { url, host, deadline: DEADLINE, client: PooledClient::new(tls) })
+            .map_err(|error| Failure::new(FailureKind::Local, format!("{NO_SYSTEM_ROOTS}: {error}")))?;
+        Ok(Self { url, host, timeout: REQUEST_TIMEOUT, client: PooledClient::new(tls) })
     }
 
     pub fn host(&self) -> &str {
@@ -47,36 +47,37 @@ impl Webhook {
     }
 
     /// Posts `text`. Fails on a timeout, a connection error or a non-2xx response.
-    pub async fn post(&self, text: &str) -> Result<(), Report> {
-        let body = serde_json::json!({ "text": escaped(text) }).to_string();
+    pub async fn post(&self, text: &str) -> Result<(), Failure> {
+        let body = serde_json::json!({ "text": escape_text(text) }).to_string();
         let request = Request::builder()
             .method(Method::POST)
             .uri(self.url.clone())
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, USER_AGENT)
             .body(body.into());
-        let failed = |kind, words: String| Report::new(kind, format!("the webhook at {} {words}", self.host));
+        let failed =
+            |kind, message: String| Failure::new(kind, format!("the webhook at {} {message}", self.host));
         let request = request.map_err(|_| failed(FailureKind::Local, "has no usable address".to_owned()))?;
-        match tokio::time::timeout(self.deadline, self.client.send(request)).await {
+        match tokio::time::timeout(self.timeout, self.client.send(request)).await {
             Err(_) => {
-                let words = format!("did not answer within {} s", self.deadline.as_secs());
-                Err(failed(FailureKind::Timeout, words))
+                let message = format!("did not answer within {} s", self.timeout.as_secs());
+                Err(failed(FailureKind::Timeout, message))
             }
             // hyper's error message may reveal more of the URL than the host.
             Ok(Err(error)) if error.is_connect() => {
                 Err(failed(FailureKind::Unreachable, "cannot be connected to".to_owned()))
             }
             Ok(Err(_)) => Err(failed(FailureKind::Unreachable, "closed the connection".to_owned())),
-            Ok(Ok(answer)) if answer.status().is_success() => Ok(()),
-            Ok(Ok(answer)) => {
-                Err(failed(FailureKind::Refused, format!("answered {}", answer.status().as_u16())))
+            Ok(Ok(response)) if response.status().is_success() => Ok(()),
+            Ok(Ok(response)) => {
+                Err(failed(FailureKind::Refused, format!("answered {}", response.status().as_u16())))
             }
         }
     }
 }
 
 /// Escapes `&`, `<` and `>`, which Slack would otherwise interpret as mentions and links.
-fn escaped(text: &str) -> String {
+fn escape_text(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
@@ -87,57 +88,57 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// Starts a server that replies to one request with `response`. The returned task yields the request.
-    async fn server(answer: &'static str) -> (String, tokio::task::JoinHandle<String>) {
+    async fn spawn_server(response: &'static str) -> (String, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/services/T0/B0/topsecret", listener.local_addr().unwrap());
-        let heard = tokio::spawn(async move {
+        let received = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut heard = String::new();
-            let mut piece = [0; 1024];
-            while !heard.contains("\"}") {
-                let count = stream.read(&mut piece).await.unwrap();
-                heard.push_str(&String::from_utf8_lossy(&piece[..count]));
+            let mut received = String::new();
+            let mut buffer = [0; 1024];
+            while !received.contains("\"}") {
+                let count = stream.read(&mut buffer).await.unwrap();
+                received.push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
-            if answer.is_empty() {
+            if response.is_empty() {
                 std::future::pending::<()>().await;
             }
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            heard
+            stream.write_all(response.as_bytes()).await.unwrap();
+            received
         });
-        (url, heard)
+        (url, received)
     }
 
     #[tokio::test]
-    async fn a_text_is_posted_as_slack_takes_it() {
-        let (url, heard) = server("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
+    async fn posts_text_in_slack_format() {
+        let (url, request) = spawn_server("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
         Webhook::new(&url).unwrap().post("cp-1 <!channel> & more").await.unwrap();
-        let heard = heard.await.unwrap();
-        assert!(heard.starts_with("POST /services/T0/B0/topsecret HTTP/1.1\r\n"), "{heard}");
-        assert!(heard.contains("content-type: application/json"), "{heard}");
-        assert!(heard.ends_with(r#"{"text":"cp-1 &lt;!channel&gt; &amp; more"}"#), "{heard}");
+        let request = request.await.unwrap();
+        assert!(request.starts_with("POST /services/T0/B0/topsecret HTTP/1.1\r\n"), "{request}");
+        assert!(request.contains("content-type: application/json"), "{request}");
+        assert!(request.ends_with(r#"{"text":"cp-1 &lt;!channel&gt; &amp; more"}"#), "{request}");
     }
 
     #[tokio::test]
-    async fn failures_name_the_host_and_never_the_address() {
-        let (refusing, _heard) = server("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await;
-        let (silent, _waits) = server("").await;
+    async fn errors_include_host_but_not_url() {
+        let (refusing, _request) = spawn_server("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await;
+        let (silent, _pending) = spawn_server("").await;
         let closed = "http://127.0.0.1:9/services/topsecret".to_owned();
-        for (url, words) in [
+        for (url, expected) in [
             (refusing, "answered 404"),
             (silent, "did not answer within 0 s"),
             (closed, "cannot be connected to"),
         ] {
             let mut webhook = Webhook::new(&url).unwrap();
-            if words.contains("within") {
-                webhook.deadline = Duration::from_millis(50);
+            if expected.contains("within") {
+                webhook.timeout = Duration::from_millis(50);
             }
-            let report = webhook.post("text").await.unwrap_err();
-            assert_eq!(report.line(), format!("the webhook at 127.0.0.1 {words}"));
+            let failure = webhook.post("text").await.unwrap_err();
+            assert_eq!(failure.to_line(), format!("the webhook at 127.0.0.1 {expected}"));
             assert!(!format!("{webhook:?}").contains("topsecret"));
         }
-        for wrong in ["", "ftp://host/topsecret", "not an address topsecret", "https://"] {
-            let report = Webhook::new(wrong).unwrap_err();
-            assert!(!report.line().contains("topsecret"), "{report}");
+        for invalid in ["", "ftp://host/topsecret", "not an address topsecret", "https://"] {
+            let failure = Webhook::new(invalid).unwrap_err();
+            assert!(!failure.to_line().contains("topsecret"), "{failure}");
         }
     }
 }

@@ -1,33 +1,33 @@
 //! Packs API objects into the capture format, storing identical pod specs and metadata only once.
 
-use super::timing::{PodMaker, Timings, owner_of};
+use super::timing::{Timings, WorkloadKey, controller_of};
 use crate::engine::journal::list_all;
-use crate::sim::scenario::captured::names::Names;
-use crate::sim::scenario::captured::{Capture, Header, Line, Pod, Pods, Spec, usual};
+use crate::sim::scenario::captured::anonymize::Anonymizer;
+use crate::sim::scenario::captured::{Capture, Header, Line, Pod, PodGroup, Spec, defaults};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const TEMPLATES: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
+const TEMPLATE_POINTERS: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/template"];
 
 /// Accumulates and deduplicates the objects of a capture.
 pub struct Packer {
     pub header: Header,
     specs: Vec<Value>,
     /// Maps each serialized pod spec to its index in `specs`.
-    numbers: HashMap<String, usize>,
+    spec_indexes: HashMap<String, usize>,
     objects: Vec<Value>,
-    pods: Vec<Pods>,
+    pods: Vec<PodGroup>,
     /// Maps a spec index and metadata to the index of their group in `pods`.
-    places: HashMap<String, usize>,
+    group_indexes: HashMap<String, usize>,
     timings: Timings,
 }
 
 /// A position to roll back to if a list has to be restarted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PackMark {
+pub(super) struct PackerCheckpoint {
     objects: usize,
 }
 
@@ -36,44 +36,44 @@ impl Packer {
         Self {
             header,
             specs: Vec::new(),
-            numbers: HashMap::new(),
+            spec_indexes: HashMap::new(),
             objects: Vec::new(),
             pods: Vec::new(),
-            places: HashMap::new(),
+            group_indexes: HashMap::new(),
             timings: Timings::default(),
         }
     }
 
     /// Returns the current position for `rollback`.
-    pub(super) fn mark(&self) -> PackMark {
-        PackMark { objects: self.objects.len() }
+    pub(super) fn checkpoint(&self) -> PackerCheckpoint {
+        PackerCheckpoint { objects: self.objects.len() }
     }
 
     /// Discards the objects added since `checkpoint`. Pods are read first, so rolling back to the start also discards
     /// them.
-    pub(super) fn back_to(&mut self, mark: PackMark) {
-        self.objects.truncate(mark.objects);
-        if mark.objects == 0 {
+    pub(super) fn rollback(&mut self, checkpoint: PackerCheckpoint) {
+        self.objects.truncate(checkpoint.objects);
+        if checkpoint.objects == 0 {
             self.pods.clear();
-            self.places.clear();
+            self.group_indexes.clear();
             self.timings = Timings::default();
         }
     }
 
     /// Adds an API object. Events only contribute timings.
-    pub(super) fn take(&mut self, mut object: Value) {
+    pub(super) fn add(&mut self, mut object: Value) {
         match object["kind"].as_str().unwrap_or_default() {
-            "Pod" => self.take_pod(object),
-            "Event" => self.timings.end(&object),
+            "Pod" => self.add_pod(object),
+            "Event" => self.timings.record_event(&object),
             // Skip old revisions without pods, and pitstop's own lock.
             "ReplicaSet" if object["spec"]["replicas"] == 0 && object["status"]["replicas"] == 0 => {}
             "Lease" if object["metadata"]["name"] == "pitstop" => {}
             _ => {
-                for pointer in TEMPLATES {
+                for pointer in TEMPLATE_POINTERS {
                     if let Some(template) = object.pointer_mut(pointer) {
                         let mut spec = template["spec"].take();
-                        usual::leave_out(&mut spec, "");
-                        template["spec"] = self.number(spec).into();
+                        defaults::strip_spec_defaults(&mut spec, "");
+                        template["spec"] = self.intern_spec(spec).into();
                     }
                 }
                 self.objects.push(object);
@@ -81,27 +81,27 @@ impl Packer {
         }
     }
 
-    fn take_pod(&mut self, mut pod: Value) {
-        self.timings.learn(&pod);
+    fn add_pod(&mut self, mut pod: Value) {
+        self.timings.record_pod(&pod);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let (name, node) = (text(&pod["metadata"]["name"]), text(&pod["spec"]["nodeName"]));
         let created = text(&pod["metadata"]["creationTimestamp"]);
-        let unusual = usual::what_is_not(&mut pod);
+        let overrides = defaults::take_overrides(&mut pod);
         let owner = text(&pod["metadata"]["ownerReferences"][0]["kind"]);
-        usual::leave_out(&mut pod["spec"], &owner);
-        let spec = self.number(pod["spec"].take());
+        defaults::strip_spec_defaults(&mut pod["spec"], &owner);
+        let spec = self.intern_spec(pod["spec"].take());
         let metadata = pod["metadata"].take();
         let key = format!("{spec} {metadata}");
-        let place = *self.places.entry(key).or_insert_with(|| {
-            self.pods.push(Pods { metadata, spec, each: Vec::new() });
+        let index = *self.group_indexes.entry(key).or_insert_with(|| {
+            self.pods.push(PodGroup { metadata, spec, each: Vec::new() });
             self.pods.len() - 1
         });
-        self.pods[place].each.push(Pod(name, node, created, unusual.map(Box::new)));
+        self.pods[index].each.push(Pod(name, node, created, overrides.map(Box::new)));
     }
 
-    fn number(&mut self, spec: Value) -> usize {
+    fn intern_spec(&mut self, spec: Value) -> usize {
         let next = self.specs.len();
-        let number = *self.numbers.entry(spec.to_string()).or_insert(next);
+        let number = *self.spec_indexes.entry(spec.to_string()).or_insert(next);
         if number == next {
             self.specs.push(spec);
         }
@@ -109,72 +109,74 @@ impl Packer {
     }
 
     /// Adds the pod termination times that earlier runs in `context` recorded.
-    pub(super) fn recall(&mut self, state_dir: &Path, context: &str) {
+    pub(super) fn load_stop_times(&mut self, state_dir: &Path, context: &str) {
         let records = list_all(state_dir).into_iter().flatten();
         for record in records.filter(|record| record.header.context == context) {
-            for (owner, took) in &record.checkpoint.stops {
-                self.timings.stopped(owner, took.iter().copied().map(Duration::from_millis));
+            for (owner, durations) in &record.checkpoint.stops {
+                self.timings.record_stops(owner, durations.iter().copied().map(Duration::from_millis));
             }
         }
     }
 
     /// Stores the measured timings as annotations for the simulator, and anonymizes names if requested.
     pub(super) fn finish(&mut self) {
-        self.numbers = HashMap::new();
-        self.places = HashMap::new();
-        let owners: HashMap<PodMaker, PodMaker> = self
+        self.spec_indexes = HashMap::new();
+        self.group_indexes = HashMap::new();
+        let owners: HashMap<WorkloadKey, WorkloadKey> = self
             .objects
             .iter()
-            .filter_map(|object| Some((PodMaker::itself(object), owner_of(&object["metadata"])?)))
+            .filter_map(|object| {
+                Some((WorkloadKey::from_object(object), controller_of(&object["metadata"])?))
+            })
             .collect();
-        let takes = std::mem::take(&mut self.timings).by_top(&owners);
+        let timings = std::mem::take(&mut self.timings).into_annotations(&owners);
         for object in &mut self.objects {
-            let own = PodMaker::itself(object);
-            let Some(annotations) = takes.get(owners.get(&own).unwrap_or(&own)) else { continue };
-            for pointer in TEMPLATES {
+            let workload = WorkloadKey::from_object(object);
+            let Some(annotations) = timings.get(owners.get(&workload).unwrap_or(&workload)) else { continue };
+            for pointer in TEMPLATE_POINTERS {
                 if let Some(template) = object.pointer_mut(pointer) {
                     annotate(&mut template["metadata"], annotations);
                 }
             }
         }
         for pods in &mut self.pods {
-            let Some(own) = owner_of(&pods.metadata) else { continue };
-            if let Some(annotations) = takes.get(owners.get(&own).unwrap_or(&own)) {
+            let Some(workload) = controller_of(&pods.metadata) else { continue };
+            if let Some(annotations) = timings.get(owners.get(&workload).unwrap_or(&workload)) {
                 annotate(&mut pods.metadata, annotations);
             }
         }
         if self.header.anonymous {
-            let mut names = Names::default();
-            self.specs.iter_mut().for_each(|spec| names.replace(spec));
-            self.objects.iter_mut().for_each(|object| names.replace(object));
+            let mut names = Anonymizer::default();
+            self.specs.iter_mut().for_each(|spec| names.anonymize(spec));
+            self.objects.iter_mut().for_each(|object| names.anonymize(object));
             for pods in &mut self.pods {
-                names.replace(&mut pods.metadata);
-                for Pod(name, node, _, unusual) in &mut pods.each {
-                    (*name, *node) = (names.name(name), names.name(node));
-                    if let Some(unusual) = unusual {
-                        names.replace(&mut unusual.metadata);
-                        names.replace(&mut unusual.status);
+                names.anonymize(&mut pods.metadata);
+                for Pod(name, node, _, overrides) in &mut pods.each {
+                    (*name, *node) = (names.anonymize_name(name), names.anonymize_name(node));
+                    if let Some(overrides) = overrides {
+                        names.anonymize(&mut overrides.metadata);
+                        names.anonymize(&mut overrides.status);
                     }
                 }
             }
         }
     }
 
-    pub fn nodes(&self) -> usize {
+    pub fn node_count(&self) -> usize {
         self.objects.iter().filter(|object| object["kind"] == "Node").count()
     }
 
     /// Returns the total number of pods in all groups.
-    pub fn pods(&self) -> usize {
+    pub fn pod_count(&self) -> usize {
         self.pods.iter().map(|pods| pods.each.len()).sum()
     }
 
     /// Converts the packed objects to an in-memory capture.
-    pub fn capture(self) -> Capture {
+    pub fn into_capture(self) -> Capture {
         let mut capture = Capture { header: self.header, pods: self.pods, ..Capture::default() };
         capture.specs = self.specs.into_iter().map(Arc::new).collect();
         for mut object in self.objects {
-            capture.fill_in(&mut object);
+            capture.resolve_specs(&mut object);
             capture.objects.push(object);
         }
         capture

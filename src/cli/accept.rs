@@ -1,6 +1,6 @@
 //! Flags that accept a failing check or finding by name, with a reason.
 
-use crate::domain::finding::{Weight, acceptable};
+use crate::domain::finding::{Severity, acceptable_names};
 use crate::domain::gate::GateId;
 use clap::Args;
 
@@ -11,20 +11,21 @@ pub struct AcceptFlags {
     #[arg(long)]
     pub accept_outage: bool,
     /// Continue despite this finding or check, and record the reason in the journal; can be repeated
-    #[arg(long, value_name = "NAME=REASON", value_parser = named)]
+    #[arg(long, value_name = "NAME=REASON", value_parser = parse_acceptance)]
     pub accept: Vec<(String, String)>,
 }
 
 /// Parses `NAME=REASON`. Fails if the name cannot be accepted or the reason is empty.
-pub(super) fn named(text: &str) -> Result<(String, String), String> {
-    let text = &crate::domain::text::clean(text);
+pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
+    let text = &crate::domain::text::sanitize(text);
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));
     let (name, reason) = (name.trim(), reason.trim());
     let id = GateId::from(name);
-    if let (Some(why), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
-        let known: Vec<GateId> = acceptable().collect();
-        let why = if id.weight() == Weight::Word { "no run stops at it" } else { why.words() };
-        return Err(format!("{name} cannot be accepted: {why}; findings: {}", GateId::join(&known)));
+    if let (Some(objection), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
+        let findings: Vec<GateId> = acceptable_names().collect();
+        let objection =
+            if id.weight() == Severity::Word { "no run stops at it" } else { objection.message() };
+        return Err(format!("{name} cannot be accepted: {objection}; findings: {}", GateId::join(&findings)));
     }
     if reason.is_empty() {
         return Err(format!("say why: --accept {name}=\"the reason\""));
@@ -40,11 +41,11 @@ mod tests {
     #[test]
     fn upgrade_rules_are_never_described_as_advisory() {
         for rule in GateId::all_in(GateGroup::Upgrade) {
-            assert_ne!(rule.weight(), Weight::Word, "{rule}");
+            assert_ne!(rule.weight(), Severity::Word, "{rule}");
         }
-        let error = named("V7-one-minor=x").unwrap_err();
+        let error = parse_acceptance("V7-one-minor=x").unwrap_err();
         assert!(error.contains("does not support an upgrade that breaks this rule"), "{error}");
-        assert!(!named("no-such-check=x").unwrap_err().contains("no run stops at it"));
-        assert!(named("nodes-away=x").unwrap_err().contains("no run stops at it"));
+        assert!(!parse_acceptance("no-such-check=x").unwrap_err().contains("no run stops at it"));
+        assert!(parse_acceptance("nodes-away=x").unwrap_err().contains("no run stops at it"));
     }
 }

@@ -4,9 +4,9 @@
 //! and exits. A slow cluster yields no candidates rather than blocking the shell.
 
 use super::Cli;
-use crate::backend::kube::{Cluster, KubeOptions, names};
+use crate::backend::kube::{Cluster, KubeOptions, kubeconfig_names};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::remedy::Remedy;
-use crate::domain::report::{FailureKind, Report};
 use crate::engine::journal;
 use crate::sim::scenario::BUILT_IN;
 use clap::ValueEnum;
@@ -21,13 +21,13 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The environment variable that names the shell requesting completions.
-const VARIABLE: &str = "PITSTOP_COMPLETE";
+const COMPLETE_VAR: &str = "PITSTOP_COMPLETE";
 /// How long to wait for the API server.
-const PATIENCE: Duration = Duration::from_secs(3);
-const ALL: Shells = Shells(&[&Bash, &Elvish, &Fish, &Powershell, &Zsh, &Kubectl]);
+const API_TIMEOUT: Duration = Duration::from_secs(3);
+const SHELLS: Shells = Shells(&[&Bash, &Elvish, &Fish, &Powershell, &Zsh, &Kubectl]);
 
 /// Help text that lists where to install each script.
-pub(super) const PLACES: &str = "\
+pub(super) const INSTALL_HELP: &str = "\
 Where the script goes:
   bash     ~/.local/share/bash-completion/completions/pitstop
   zsh      a file _pitstop in a directory of $fpath
@@ -55,14 +55,14 @@ impl Shell {
     /// Returns the registration script, which calls pitstop for each completion.
     ///
     /// Fails if no script can be generated for this shell.
-    pub fn script(self) -> Result<String, Report> {
-        let wrong = || Report::new(FailureKind::Unexpected, "no completions for this shell");
-        let name = self.to_possible_value().ok_or_else(wrong)?;
-        let completer = ALL.completer(name.get_name()).ok_or_else(wrong)?;
+    pub fn script(self) -> Result<String, Failure> {
+        let unsupported = || Failure::new(FailureKind::Unexpected, "no completions for this shell");
+        let name = self.to_possible_value().ok_or_else(unsupported)?;
+        let completer = SHELLS.completer(name.get_name()).ok_or_else(unsupported)?;
         let mut script = Vec::new();
         completer
-            .write_registration(VARIABLE, "pitstop", "pitstop", "pitstop", &mut script)
-            .map_err(|_| wrong())?;
+            .write_registration(COMPLETE_VAR, "pitstop", "pitstop", "pitstop", &mut script)
+            .map_err(|_| unsupported())?;
         Ok(String::from_utf8_lossy(&script).trim().to_owned())
     }
 }
@@ -70,12 +70,12 @@ impl Shell {
 /// Prints completions if the shell invoked pitstop for them, and returns whether it did.
 ///
 /// Fails if the shell is unknown or the output cannot be written.
-pub fn answer() -> Result<bool, clap::Error> {
-    let here = std::env::current_dir().ok();
-    CompleteEnv::with_factory(Cli::definition)
-        .var(VARIABLE)
-        .shells(ALL)
-        .try_complete(std::env::args_os(), here.as_deref())
+pub fn try_complete() -> Result<bool, clap::Error> {
+    let cwd = std::env::current_dir().ok();
+    CompleteEnv::with_factory(Cli::build_command)
+        .var(COMPLETE_VAR)
+        .shells(SHELLS)
+        .try_complete(std::env::args_os(), cwd.as_deref())
 }
 
 /// Completes `kubectl pitstop`.
@@ -110,12 +110,12 @@ impl EnvCompleter for Kubectl {
     fn write_complete(
         &self,
         command: &mut clap::Command,
-        words: Vec<OsString>,
-        here: Option<&Path>,
+        args: Vec<OsString>,
+        cwd: Option<&Path>,
         out: &mut dyn Write,
     ) -> Result<(), std::io::Error> {
-        let last = words.len().saturating_sub(1);
-        for candidate in engine::complete(command, words, last, here)? {
+        let last = args.len().saturating_sub(1);
+        for candidate in engine::complete(command, args, last, cwd)? {
             let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
             let help = help.lines().next().unwrap_or_default();
             writeln!(out, "{}\t{help}", candidate.get_value().to_string_lossy())?;
@@ -133,24 +133,24 @@ fn candidates(names: impl IntoIterator<Item = (String, String)>) -> Vec<Completi
 }
 
 /// Returns the value of `flag` on the command line being completed. Bash splits `--flag=value` at the equals sign.
-fn given(flag: &str) -> Option<String> {
-    let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let at = words.iter().rposition(|word| word.split('=').next() == Some(flag))?;
-    let value = match words[at].split_once('=') {
+fn flag_value(flag: &str) -> Option<String> {
+    let args: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let index = args.iter().rposition(|arg| arg.split('=').next() == Some(flag))?;
+    let value = match args[index].split_once('=') {
         Some((_, value)) => value,
-        None => words[at + 1..].iter().find(|word| *word != "=")?,
+        None => args[index + 1..].iter().find(|arg| *arg != "=")?,
     };
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-fn options() -> KubeOptions {
+fn kube_options() -> KubeOptions {
     KubeOptions {
-        kubeconfig: given("--kubeconfig").map(Into::into),
-        context: given("--context"),
-        cluster: given("--cluster"),
-        user: given("--user"),
-        as_user: given("--as"),
-        request_timeout: Some(PATIENCE),
+        kubeconfig: flag_value("--kubeconfig").map(Into::into),
+        context: flag_value("--context"),
+        cluster: flag_value("--cluster"),
+        user: flag_value("--user"),
+        as_user: flag_value("--as"),
+        request_timeout: Some(API_TIMEOUT),
         read_only: true,
         ..KubeOptions::default()
     }
@@ -159,25 +159,25 @@ fn options() -> KubeOptions {
 /// Completes the kubeconfig's context names.
 pub(super) fn contexts() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
-        let options = KubeOptions { context: None, ..options() };
-        let known = names(&options).unwrap_or_default();
-        candidates(known.contexts.into_iter().map(|name| (name, String::new())))
+        let options = KubeOptions { context: None, ..kube_options() };
+        let entries = kubeconfig_names(&options).unwrap_or_default();
+        candidates(entries.contexts.into_iter().map(|name| (name, String::new())))
     })
 }
 
 /// Completes the kubeconfig's cluster names.
 pub(super) fn clusters() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
-        let known = names(&options()).unwrap_or_default();
-        candidates(known.clusters.into_iter().map(|name| (name, String::new())))
+        let entries = kubeconfig_names(&kube_options()).unwrap_or_default();
+        candidates(entries.clusters.into_iter().map(|name| (name, String::new())))
     })
 }
 
 /// Completes the kubeconfig's user names.
 pub(super) fn users() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
-        let known = names(&options()).unwrap_or_default();
-        candidates(known.users.into_iter().map(|name| (name, String::new())))
+        let entries = kubeconfig_names(&kube_options()).unwrap_or_default();
+        candidates(entries.users.into_iter().map(|name| (name, String::new())))
     })
 }
 
@@ -187,17 +187,17 @@ pub(super) fn nodes() -> ArgValueCandidates {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
             return Vec::new();
         };
-        let asked = async {
-            let cluster = Cluster::connect(&options()).await.ok()?;
-            cluster.nodes().await.ok()
+        let list_nodes = async {
+            let cluster = Cluster::connect(&kube_options()).await.ok()?;
+            cluster.list_nodes().await.ok()
         };
-        let rows = runtime.block_on(async { tokio::time::timeout(PATIENCE, asked).await });
+        let rows = runtime.block_on(async { tokio::time::timeout(API_TIMEOUT, list_nodes).await });
         runtime.shutdown_background();
         let rows = rows.ok().flatten().unwrap_or_default();
         candidates(rows.into_iter().map(|row| {
-            let mut words = row.roles.clone();
-            words.extend(row.cordoned.then(|| "cordoned".to_owned()));
-            (row.name.0.to_string(), words.join(", "))
+            let mut labels = row.roles.clone();
+            labels.extend(row.cordoned.then(|| "cordoned".to_owned()));
+            (row.name.0.to_string(), labels.join(", "))
         }))
     })
 }
@@ -208,8 +208,8 @@ pub(super) fn runs() -> ArgValueCandidates {
         let records = journal::list(&crate::config::state_dir()).into_iter().flatten();
         candidates(records.map(|record| {
             let nodes: Vec<&str> = record.header.nodes.iter().map(|node| node.as_str()).collect();
-            let words = format!("{} {}, {}", record.header.kind, nodes.join(", "), record.state().word());
-            (record.header.run.0.clone(), words)
+            let help = format!("{} {}, {}", record.header.kind, nodes.join(", "), record.state().label());
+            (record.header.run.0.clone(), help)
         }))
     })
 }
@@ -224,10 +224,10 @@ pub(super) fn remedies() -> ArgValueCandidates {
 /// Completes built-in scenario names and file paths.
 pub(super) fn scenarios() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {
-        let is_begun = |name: &&str| typed.to_str().is_some_and(|typed| name.starts_with(typed));
-        let names = BUILT_IN.iter().map(|(name, _)| *name).filter(is_begun);
-        let mut found = candidates(names.map(|name| (name.to_owned(), String::new())));
-        found.extend(PathCompleter::file().complete(typed));
-        found
+        let has_prefix = |name: &&str| typed.to_str().is_some_and(|typed| name.starts_with(typed));
+        let names = BUILT_IN.iter().map(|(name, _)| *name).filter(has_prefix);
+        let mut completions = candidates(names.map(|name| (name.to_owned(), String::new())));
+        completions.extend(PathCompleter::file().complete(typed));
+        completions
     })
 }

@@ -1,7 +1,7 @@
 //! Drain flags, named after those of `kubectl drain`, and their validation.
 
 use crate::domain::config::DrainOptions;
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::selector;
 use clap::{ArgAction, Args, ValueEnum};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 pub struct DrainFlags {
     /// Ignore DaemonSet-managed pods
     #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, require_equals = true,
-          default_missing_value = "true", value_name = "BOOL", value_parser = super::typed::boolean)]
+          default_missing_value = "true", value_name = "BOOL", value_parser = super::parse::parse_bool)]
     pub ignore_daemonsets: bool,
     /// Evict pods that use emptyDir volumes, losing their data
     #[arg(long)]
@@ -24,7 +24,7 @@ pub struct DrainFlags {
     #[arg(long, default_value_t = -1, value_name = "SECONDS", allow_negative_numbers = true)]
     pub grace_period: i64,
     /// Timeout for draining one node; 0 disables it
-    #[arg(long, default_value = "30m", value_name = "TIME", value_parser = super::seconds_or_span, allow_hyphen_values = true)]
+    #[arg(long, default_value = "30m", value_name = "TIME", value_parser = super::parse_timeout, allow_hyphen_values = true)]
     pub timeout: Duration,
     /// Evict only pods that match this label selector
     #[arg(long, default_value = "", hide_default_value = true, value_name = "SELECTOR")]
@@ -51,28 +51,28 @@ pub struct DrainFlags {
 pub enum DryRun {
     /// Apply the changes
     #[default]
-    #[value(aliases = super::typed::FALSE)]
+    #[value(aliases = super::parse::FALSE)]
     None,
     /// Show the plan
-    #[value(aliases = super::typed::TRUE)]
+    #[value(aliases = super::parse::TRUE)]
     Client,
     /// Same as client; the plan is always based on live server state
     Server,
 }
 
-fn wrong(words: String) -> Report {
-    Report::new(FailureKind::Local, words)
+fn usage_error(message: String) -> Failure {
+    Failure::new(FailureKind::Local, message)
 }
 
 impl Default for DrainFlags {
     fn default() -> Self {
-        let usual = DrainOptions::default();
+        let defaults = DrainOptions::default();
         Self {
-            ignore_daemonsets: usual.ignore_daemonsets,
+            ignore_daemonsets: defaults.ignore_daemonsets,
             delete_emptydir_data: false,
             force: false,
-            grace_period: usual.grace_period,
-            timeout: usual.timeout,
+            grace_period: defaults.grace_period,
+            timeout: defaults.timeout,
             pod_selector: String::new(),
             disable_eviction: false,
             skip_wait_for_delete_timeout: 0,
@@ -88,21 +88,21 @@ impl DrainFlags {
     ///
     /// # Errors
     /// Fails if a number is out of range or the pod selector is invalid.
-    pub fn options(&self) -> Result<DrainOptions, Report> {
+    pub fn options(&self) -> Result<DrainOptions, Failure> {
         if self.grace_period < -1 {
-            let words = format!("--grace-period {} is not a number of seconds", self.grace_period);
-            return Err(wrong(words).hint("-1 leaves each pod its own"));
+            let message = format!("--grace-period {} is not a number of seconds", self.grace_period);
+            return Err(usage_error(message).with_hint("-1 leaves each pod its own"));
         }
         let skip = u64::try_from(self.skip_wait_for_delete_timeout).map_err(|_| {
-            let given = self.skip_wait_for_delete_timeout;
-            wrong(format!("--skip-wait-for-delete-timeout {given} is not a number of seconds"))
+            let value = self.skip_wait_for_delete_timeout;
+            usage_error(format!("--skip-wait-for-delete-timeout {value} is not a number of seconds"))
         })?;
-        let parallel = usize::try_from(self.parallel)
-            .ok()
-            .filter(|count| *count > 0)
-            .ok_or_else(|| wrong(format!("--parallel {} is not possible: use 1 or more", self.parallel)))?;
-        selector::parse(&self.pod_selector)
-            .map_err(|why| wrong(format!("--pod-selector {:?} cannot be read: {why}", self.pod_selector)))?;
+        let parallel = usize::try_from(self.parallel).ok().filter(|count| *count > 0).ok_or_else(|| {
+            usage_error(format!("--parallel {} is not possible: use 1 or more", self.parallel))
+        })?;
+        selector::parse(&self.pod_selector).map_err(|error| {
+            usage_error(format!("--pod-selector {:?} cannot be read: {error}", self.pod_selector))
+        })?;
         Ok(DrainOptions {
             ignore_daemonsets: self.ignore_daemonsets,
             delete_emptydir_data: self.delete_emptydir_data,

@@ -1,11 +1,11 @@
 //! Generates man pages for the program and each subcommand.
 
 use super::Cli;
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use clap::CommandFactory;
 use std::path::Path;
 
-fn definition() -> clap::Command {
+fn build_command() -> clap::Command {
     let mut command = Cli::command().disable_help_subcommand(true);
     command.build();
     command
@@ -15,19 +15,19 @@ fn definition() -> clap::Command {
 ///
 /// # Errors
 /// Fails if the subcommand does not exist.
-pub fn page(names: &[String]) -> Result<String, Report> {
-    let definition = definition();
+pub fn render_page(names: &[String]) -> Result<String, Failure> {
+    let definition = build_command();
     let mut command = &definition;
     for name in names {
         command = command.find_subcommand(name).ok_or_else(|| {
-            let words = names.join(" ");
-            Report::new(FailureKind::NotFound, format!("there is no command {words}"))
-                .hint("pitstop --help lists them")
+            let path = names.join(" ");
+            Failure::new(FailureKind::NotFound, format!("there is no command {path}"))
+                .with_hint("pitstop --help lists them")
         })?;
     }
     let mut text = Vec::new();
     clap_mangen::Man::new(command.clone()).render(&mut text).map_err(|error| {
-        Report::new(FailureKind::Unexpected, format!("the manual could not be written: {error}"))
+        Failure::new(FailureKind::Unexpected, format!("the manual could not be written: {error}"))
     })?;
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
 }
@@ -36,8 +36,8 @@ pub fn page(names: &[String]) -> Result<String, Report> {
 ///
 /// # Errors
 /// Fails if the directory or a page cannot be written.
-pub fn write(dir: &Path) -> Result<(), Report> {
+pub fn write_pages(dir: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir)).map_err(
-        |error| Report::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display())),
+        |error| Failure::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display())),
     )
 }

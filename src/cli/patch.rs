@@ -11,18 +11,18 @@ pub struct PatchFlags {
     /// For reboot and roll: run this on the host before it reboots, as the SSH user and with stdin closed. Split into arguments;
     /// not run in a shell. Example: 'sudo -n env DEBIAN_FRONTEND=noninteractive apt-get -y -o Dpkg::Options::=--force-confold
     /// upgrade'. '' = nothing [default: [cluster.X.reboot] patch]
-    #[arg(long, value_name = "COMMAND", value_parser = Words::parse)]
-    pub patch_command: Option<Words>,
+    #[arg(long, value_name = "COMMAND", value_parser = Argv::parse)]
+    pub patch_command: Option<Argv>,
     /// How long to wait for it; on timeout the run stops and the command keeps running [default: [cluster.X.reboot] patch_timeout]
-    #[arg(long, value_name = "TIME", value_parser = super::seconds_or_span)]
+    #[arg(long, value_name = "TIME", value_parser = super::parse_timeout)]
     pub patch_timeout: Option<Duration>,
 }
 
 /// A command line split into its program and arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Words(pub Vec<String>);
+pub struct Argv(pub Vec<String>);
 
-impl Words {
+impl Argv {
     /// Splits `text` into arguments using shell quoting rules.
     ///
     /// # Errors

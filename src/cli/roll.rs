@@ -1,8 +1,8 @@
 //! Flags for rolls and upgrades, and the intervals they share with single-node runs.
 
 use super::Action;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::roll::{Quota, RollAction, RollOptions};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::roll::{MaxUnavailable, RollAction, RollOptions};
 use crate::domain::upgrade::Upgrade;
 use crate::domain::version::Version;
 use clap::Args;
@@ -13,10 +13,10 @@ use std::time::Duration;
 pub struct Intervals {
     /// Settle time before the final check of a control-plane node [default: [cluster.X.timing] settle_control_plane];
     /// for roll: the pause after each node [default: 15s]
-    #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "TIME", value_parser = super::seconds_or_span)]
+    #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "TIME", value_parser = super::parse_timeout)]
     pub control_plane: Option<Duration>,
     /// Settle time or roll pause for a worker [default: [cluster.X.timing] settle; for roll: 15s]
-    #[arg(long = "node-interval", value_name = "TIME", value_parser = super::seconds_or_span)]
+    #[arg(long = "node-interval", value_name = "TIME", value_parser = super::parse_timeout)]
     pub node: Option<Duration>,
 }
 
@@ -42,7 +42,7 @@ pub struct RollFlags {
     /// For roll: how many workers may be unavailable at once, excluding those already down, as a number or a percentage
     /// of the rolled workers
     #[arg(long, default_value = "1", value_name = "N|P%")]
-    pub max_unavailable: Quota,
+    pub max_unavailable: MaxUnavailable,
     /// For roll: update one worker first, then wait for confirmation (the default)
     #[arg(long, overrides_with = "no_canary")]
     pub canary: bool,
@@ -50,7 +50,7 @@ pub struct RollFlags {
     #[arg(long, overrides_with = "canary")]
     pub no_canary: bool,
     /// For roll with --yes: how long to pause after the canary
-    #[arg(long, default_value = "1m", value_name = "TIME", value_parser = super::seconds_or_span)]
+    #[arg(long, default_value = "1m", value_name = "TIME", value_parser = super::parse_timeout)]
     pub canary_pause: Duration,
     /// For roll: continue with the remaining nodes after a failure
     #[arg(long)]
@@ -62,13 +62,13 @@ pub struct RollFlags {
 
 impl Default for RollFlags {
     fn default() -> Self {
-        let usual = RollOptions::default();
+        let defaults = RollOptions::default();
         Self {
-            action: usual.action,
-            max_unavailable: usual.max_unavailable,
+            action: defaults.action,
+            max_unavailable: defaults.max_unavailable,
             canary: false,
             no_canary: false,
-            canary_pause: usual.canary_pause,
+            canary_pause: defaults.canary_pause,
             keep_going: false,
             all: false,
         }
@@ -80,29 +80,30 @@ impl RollFlags {
     ///
     /// # Errors
     /// Fails if an upgrade has no `--to`, or if `--to` is given for another action.
-    pub fn upgrading(self, asked: Action, flags: UpgradeFlags) -> Result<Self, Report> {
-        let wrong = |words: &str| {
-            Err(Report::new(FailureKind::Local, words).hint(crate::cmd!("pitstop upgrade --to v1.36.3")))
+    pub fn with_upgrade(self, requested: Action, flags: UpgradeFlags) -> Result<Self, Failure> {
+        let usage_error = |message: &str| {
+            Err(Failure::new(FailureKind::Local, message)
+                .with_hint(crate::cmd!("pitstop upgrade --to v1.36.3")))
         };
-        match (asked, flags.to) {
+        match (requested, flags.to) {
             (Action::Upgrade, Some(to)) => {
                 let action = RollAction::Upgrade(Upgrade { to, reboots: flags.reboot });
                 Ok(Self { action, ..self })
             }
-            (Action::Upgrade, None) => wrong("an upgrade needs the version to go to"),
-            (_, Some(_)) => wrong("--to is for upgrade"),
+            (Action::Upgrade, None) => usage_error("an upgrade needs the version to go to"),
+            (_, Some(_)) => usage_error("--to is for upgrade"),
             (_, None) => Ok(self),
         }
     }
 
     /// Converts the flags to `RollOptions`, using the default for each unset interval.
     pub fn options(&self, intervals: Intervals) -> RollOptions {
-        let usual = RollOptions::default();
+        let defaults = RollOptions::default();
         RollOptions {
             action: self.action.clone(),
             max_unavailable: self.max_unavailable,
-            control_plane_interval: intervals.control_plane.unwrap_or(usual.control_plane_interval),
-            node_interval: intervals.node.unwrap_or(usual.node_interval),
+            control_plane_interval: intervals.control_plane.unwrap_or(defaults.control_plane_interval),
+            node_interval: intervals.node.unwrap_or(defaults.node_interval),
             canary: !self.no_canary,
             canary_pause: self.canary_pause,
             keep_going: self.keep_going,

@@ -1,6 +1,6 @@
 //! Arguments of `pitstop runs`.
 
-use super::patch::Words;
+use super::patch::Argv;
 use super::{Output, complete};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -46,10 +46,10 @@ pub enum Runs {
         #[command(flatten)]
         run: EarlierRunArgs,
         /// The patch command that the run was started with, if its journal omits a secret or comes from another machine
-        #[arg(long, value_name = "COMMAND", value_parser = Words::parse)]
-        patch_command: Option<Words>,
+        #[arg(long, value_name = "COMMAND", value_parser = Argv::parse)]
+        patch_command: Option<Argv>,
         /// Continue despite this finding for the rest of the run, with the reason for the journal; may be repeated
-        #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::named)]
+        #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::parse_acceptance)]
         accept: Vec<(String, String)>,
     },
     /// Stop a run after its current step so that a colleague can resume it from any machine

@@ -7,10 +7,10 @@ use super::{
     AcceptFlags, CliCommand, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags, UpgradeFlags,
     complete,
 };
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::kinds::Kind;
 use crate::domain::power::NextBoot;
 use crate::domain::remedy::Remedy;
-use crate::domain::report::{FailureKind, Report};
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
@@ -70,18 +70,17 @@ impl Action {
 }
 
 impl TryFrom<Action> for Kind {
-    type Error = Report;
+    type Error = Failure;
 
-    fn try_from(action: Action) -> Result<Self, Report> {
+    fn try_from(action: Action) -> Result<Self, Failure> {
         match action {
             Action::Run(kind) => Ok(kind),
             Action::Upgrade => Ok(Self::Roll),
-            Action::Restore => {
-                Err(Report::new(FailureKind::Denied, "pitstop never runs a restore").hint(format!(
+            Action::Restore => Err(Failure::new(FailureKind::Denied, "pitstop never runs a restore")
+                .with_hint(format!(
                     "{} prints the commands, with your paths and the newest snapshot",
                     crate::cmd!("pitstop plan restore")
-                )))
-            }
+                ))),
         }
     }
 }
@@ -95,8 +94,8 @@ pub struct PodFlags {
 }
 
 /// Parses a remedy name. The error lists the valid names.
-fn remedy(text: &str) -> Result<Remedy, String> {
-    Remedy::of_name(text).ok_or_else(|| {
+fn parse_remedy(text: &str) -> Result<Remedy, String> {
+    Remedy::from_name(text).ok_or_else(|| {
         let names: Vec<&str> = Remedy::ALL.into_iter().map(Remedy::name).collect();
         format!("no such remedy. There are {}", names.join(", "))
     })
@@ -121,7 +120,7 @@ pub struct RestoreFlags {
 #[derive(Debug, Clone, Args)]
 pub struct KindFlags {
     /// For move: how long to keep the old cluster for rollback before removing it
-    #[arg(long, value_name = "TIME", default_value = "14d", value_parser = super::seconds_or_span, help_heading = "Move")]
+    #[arg(long, value_name = "TIME", default_value = "14d", value_parser = super::parse_timeout, help_heading = "Move")]
     pub keep_old: Duration,
     /// For power-off and power-cycle: the device for the next boot only: pxe, disk, cdrom or bios
     #[arg(long, value_name = "DEVICE", value_parser = NextBoot::from_str, help_heading = "Power")]
@@ -136,7 +135,7 @@ impl Default for KindFlags {
 
 /// Flags shared by `run`, `plan` and `rehearse`.
 #[derive(Debug, Clone, Default, Args)]
-pub struct HowFlags {
+pub struct ExecutionFlags {
     #[command(flatten)]
     pub accept: AcceptFlags,
     #[command(flatten)]
@@ -163,7 +162,7 @@ pub struct PlanArgs {
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide = true)]
     pub dry_run: Option<DryRun>,
     #[command(flatten)]
-    pub how: HowFlags,
+    pub how: ExecutionFlags,
     #[command(flatten)]
     pub pods: PodFlags,
     #[command(flatten)]
@@ -200,11 +199,11 @@ pub struct RunArgs {
     #[command(flatten)]
     pub start: StartFlags,
     #[command(flatten)]
-    pub how: HowFlags,
+    pub how: ExecutionFlags,
     #[command(flatten)]
     pub own: KindFlags,
     /// For resolve: the remedy to apply, as listed by plan resolve
-    #[arg(long, value_name = "NAME", value_parser = remedy, add = complete::remedies(), help_heading = "Resolve")]
+    #[arg(long, value_name = "NAME", value_parser = parse_remedy, add = complete::remedies(), help_heading = "Resolve")]
     pub remedy: Option<Remedy>,
     #[command(flatten)]
     pub pods: PodFlags,
@@ -228,12 +227,12 @@ pub struct RehearseArgs {
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
-    pub how: HowFlags,
+    pub how: ExecutionFlags,
 }
 
 /// Selects nodes by name or label.
 #[derive(Debug, Clone, Args)]
-pub struct Nodes {
+pub struct NodeSelection {
     /// Node names, as NAME or node/NAME
     #[arg(value_name = "NODE", add = complete::nodes())]
     pub nodes: Vec<String>,
@@ -246,7 +245,7 @@ pub struct Nodes {
 #[derive(Debug, Clone, Args)]
 pub struct CordonArgs {
     #[command(flatten)]
-    pub nodes: Nodes,
+    pub nodes: NodeSelection,
     #[command(flatten)]
     pub start: StartFlags,
 }
@@ -256,7 +255,7 @@ pub struct CordonArgs {
 #[command(mut_arg("accept_outage", |arg| arg.hide(true)), mut_arg("no_drain", |arg| arg.hide(true)))]
 pub struct DrainArgs {
     #[command(flatten)]
-    pub nodes: Nodes,
+    pub nodes: NodeSelection,
     #[command(flatten)]
     pub start: StartFlags,
     #[command(flatten)]
@@ -270,7 +269,7 @@ pub struct DrainArgs {
 #[command(mut_arg("parallel", |arg| arg.hide(true)))]
 pub struct RebootArgs {
     #[command(flatten)]
-    pub nodes: Nodes,
+    pub nodes: NodeSelection,
     #[command(flatten)]
     pub start: StartFlags,
     #[command(flatten)]
@@ -288,7 +287,7 @@ pub struct RebootArgs {
 #[command(mut_arg("parallel", |arg| arg.hide(true)))]
 pub struct RollArgs {
     #[command(flatten)]
-    pub nodes: Nodes,
+    pub nodes: NodeSelection,
     #[command(flatten)]
     pub start: StartFlags,
     #[command(flatten)]
@@ -308,7 +307,7 @@ pub struct RollArgs {
 #[command(mut_arg("parallel", |arg| arg.hide(true)), mut_arg("action", |arg| arg.hide(true)))]
 pub struct UpgradeArgs {
     #[command(flatten)]
-    pub nodes: Nodes,
+    pub nodes: NodeSelection,
     #[command(flatten)]
     pub upgrade: UpgradeFlags,
     #[command(flatten)]
@@ -327,7 +326,7 @@ pub struct UpgradeArgs {
 #[derive(Debug, Clone, Args)]
 pub struct ReplaceArgs {
     #[command(flatten)]
-    pub nodes: Nodes,
+    pub nodes: NodeSelection,
     #[command(flatten)]
     pub start: StartFlags,
     #[command(flatten)]
@@ -335,11 +334,11 @@ pub struct ReplaceArgs {
 }
 
 impl RunArgs {
-    fn new(kind: Action, nodes: Nodes, start: StartFlags) -> Self {
+    fn new(kind: Action, nodes: NodeSelection, start: StartFlags) -> Self {
         Self {
             target: RunTarget { kind, nodes: nodes.nodes, selector: nodes.selector },
             start,
-            how: HowFlags::default(),
+            how: ExecutionFlags::default(),
             own: KindFlags::default(),
             remedy: None,
             pods: PodFlags::default(),
@@ -350,29 +349,31 @@ impl RunArgs {
 impl CliCommand {
     /// Expands a shorthand such as `drain` to the equivalent `run` command. Other commands are returned unchanged.
     #[must_use]
-    pub fn spelled_out(self) -> Self {
+    pub fn expand_shorthand(self) -> Self {
         Self::Run(match self {
             Self::Cordon(args) => RunArgs::new(Action::Run(Kind::Cordon), args.nodes, args.start),
             Self::Uncordon(args) => RunArgs::new(Action::Run(Kind::Uncordon), args.nodes, args.start),
             Self::Defrag(args) => RunArgs::new(Action::Run(Kind::Defrag), args.nodes, args.start),
             Self::Drain(DrainArgs { nodes, start, accept, drain }) => {
-                let how = HowFlags { accept, drain, ..HowFlags::default() };
+                let how = ExecutionFlags { accept, drain, ..ExecutionFlags::default() };
                 RunArgs { how, ..RunArgs::new(Action::Run(Kind::Drain), nodes, start) }
             }
             Self::Reboot(RebootArgs { nodes, start, accept, intervals, patch, drain }) => {
-                let how = HowFlags { accept, intervals, patch, drain, ..HowFlags::default() };
+                let how = ExecutionFlags { accept, intervals, patch, drain, ..ExecutionFlags::default() };
                 RunArgs { how, ..RunArgs::new(Action::Run(Kind::Reboot), nodes, start) }
             }
             Self::Roll(RollArgs { nodes, start, accept, intervals, roll, patch, drain }) => {
-                let how = HowFlags { accept, intervals, roll, patch, drain, ..HowFlags::default() };
+                let how =
+                    ExecutionFlags { accept, intervals, roll, patch, drain, ..ExecutionFlags::default() };
                 RunArgs { how, ..RunArgs::new(Action::Run(Kind::Roll), nodes, start) }
             }
             Self::Upgrade(UpgradeArgs { nodes, upgrade, start, accept, intervals, roll, drain }) => {
-                let how = HowFlags { accept, intervals, roll, upgrade, drain, ..HowFlags::default() };
+                let how =
+                    ExecutionFlags { accept, intervals, roll, upgrade, drain, ..ExecutionFlags::default() };
                 RunArgs { how, ..RunArgs::new(Action::Upgrade, nodes, start) }
             }
             Self::Replace(ReplaceArgs { nodes, start, intervals }) => {
-                let how = HowFlags { intervals, ..HowFlags::default() };
+                let how = ExecutionFlags { intervals, ..ExecutionFlags::default() };
                 RunArgs { how, ..RunArgs::new(Action::Run(Kind::Replace), nodes, start) }
             }
             other => return other,

@@ -4,16 +4,16 @@ mod inventory;
 
 use crate::backend::dial::Dialer;
 use crate::backend::kube::Cluster;
-use crate::backend::probe::Asker;
+use crate::backend::probe::Prober;
 use crate::capture;
 use crate::domain::comparison::{Area, Difference, Fields, Inventory, compare};
 use crate::domain::decode::decode;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::probe::{ProbeSpec, ProbeTarget};
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::text::{clean, count};
-use crate::headless::{Exit, Format, json, line, notice};
+use crate::domain::text::{pluralize, sanitize};
+use crate::headless::{Exit, Format, print_json, print_line, print_notice};
 use crate::sim::scenario::captured::{Capture, is_capture};
-use inventory::inventory;
+use inventory::build_inventory;
 use serde::Serialize;
 use std::path::Path;
 
@@ -37,25 +37,25 @@ struct CompareJson<'a> {
 
 impl Side {
     /// Captures a live cluster.
-    pub async fn cluster(cluster: Cluster) -> Result<Self, Report> {
-        notice(&format!("reading {}", cluster.context()));
-        let copy = capture::read(&cluster, false, None).await?.capture();
-        Ok(Self { cluster: Some(cluster), ..Self::copy(copy, None) })
+    pub async fn from_cluster(cluster: Cluster) -> Result<Self, Failure> {
+        print_notice(&format!("reading {}", cluster.context()));
+        let captured = capture::read_cluster(&cluster, false, None).await?.into_capture();
+        Ok(Self { cluster: Some(cluster), ..Self::from_capture(captured, None) })
     }
 
     /// Loads a file written by `pitstop capture`.
-    pub fn file(path: &Path) -> Result<Self, Report> {
-        let wrong = |why: String| {
-            Report::new(FailureKind::Local, format!("{} cannot be compared: {why}", path.display()))
-                .hint("name a context, or a file that pitstop capture wrote")
+    pub fn from_file(path: &Path) -> Result<Self, Failure> {
+        let invalid = |reason: String| {
+            Failure::new(FailureKind::Local, format!("{} cannot be compared: {reason}", path.display()))
+                .with_hint("name a context, or a file that pitstop capture wrote")
         };
-        let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-        let text = decode(&bytes).map_err(wrong)?;
+        let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+        let text = decode(&bytes).map_err(invalid)?;
         if !is_capture(&text) {
-            return Err(wrong("not a copy of a cluster".to_owned()));
+            return Err(invalid("not a copy of a cluster".to_owned()));
         }
-        let copy = Capture::parse(&text).map_err(wrong)?;
-        Ok(Self::copy(copy, Some(path.display().to_string())))
+        let captured = Capture::parse(&text).map_err(invalid)?;
+        Ok(Self::from_capture(captured, Some(path.display().to_string())))
     }
 
     pub fn name(&self) -> &str {
@@ -66,48 +66,53 @@ impl Side {
         &self.inventory
     }
 
-    fn copy(copy: Capture, file: Option<String>) -> Self {
-        let unread = copy.header.unknown.iter();
-        let unknown = unread.map(|one| clean(&format!("{}: {}", one.what, one.why))).collect();
-        let name = clean(&file.unwrap_or_else(|| copy.header.context.clone()));
-        Self { name, inventory: inventory(&copy), unknown, cluster: None }
+    fn from_capture(captured: Capture, file: Option<String>) -> Self {
+        let unreadable = captured.header.unknown.iter();
+        let unknown = unreadable.map(|entry| sanitize(&format!("{}: {}", entry.what, entry.why))).collect();
+        let name = sanitize(&file.unwrap_or_else(|| captured.header.context.clone()));
+        Self { name, inventory: build_inventory(&captured), unknown, cluster: None }
     }
 
     /// Runs the Service probes and adds their results to the inventory.
     ///
     /// Only these go through the API server. Other probes reach the same address from either side.
-    async fn ask(&mut self, probes: &[ProbeSpec]) -> Result<(), Report> {
+    async fn run_probes(&mut self, probes: &[ProbeSpec]) -> Result<(), Failure> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         for spec in probes.iter().filter(|spec| matches!(spec.target, ProbeTarget::Service { .. })) {
-            let answer = Asker::new(spec, cluster, &Dialer::tcp())?.ask().await;
-            let words = answer.failure.unwrap_or_else(|| "answers".to_owned());
-            self.inventory.insert((Area::Probe, spec.name.clone()), Fields::from([("answer", words)]));
+            let result = Prober::new(spec, cluster, &Dialer::tcp())?.probe().await;
+            let status = result.failure.unwrap_or_else(|| "answers".to_owned());
+            self.inventory.insert((Area::Probe, spec.name.clone()), Fields::from([("answer", status)]));
         }
         Ok(())
     }
 }
 
 /// Compares `a` with `b` and prints the differences. Returns `Exit::Findings` if there are any.
-pub async fn side_by_side(
+pub async fn print_comparison(
     mut a: Side,
     mut b: Side,
     probes: &[ProbeSpec],
     format: Format,
-) -> Result<Exit, Report> {
+) -> Result<Exit, Failure> {
     if a.cluster.is_some() && b.cluster.is_some() {
-        a.ask(probes).await?;
-        b.ask(probes).await?;
+        a.run_probes(probes).await?;
+        b.run_probes(probes).await?;
     }
     let differences = compare(&a.inventory, &b.inventory);
-    let unread =
-        |side: &Side| side.unknown.iter().map(|why| format!("{}: {why}", side.name)).collect::<Vec<_>>();
-    let unknown = [unread(&a), unread(&b)].concat();
+    let unreadable = |side: &Side| {
+        side.unknown.iter().map(|reason| format!("{}: {reason}", side.name)).collect::<Vec<_>>()
+    };
+    let unknown = [unreadable(&a), unreadable(&b)].concat();
     match format {
-        Format::Json => json(&CompareJson { a: &a.name, b: &b.name, differences: &differences, unknown })?,
+        Format::Json => {
+            print_json(&CompareJson { a: &a.name, b: &b.name, differences: &differences, unknown })?
+        }
         Format::Text => {
-            lines(&a.name, &b.name, &differences).iter().try_for_each(|text| line(text))?;
-            for why in &unknown {
-                notice(&format!("not compared: {why}"));
+            format_differences(&a.name, &b.name, &differences)
+                .iter()
+                .try_for_each(|text| print_line(text))?;
+            for reason in &unknown {
+                print_notice(&format!("not compared: {reason}"));
             }
         }
     }
@@ -115,22 +120,20 @@ pub async fn side_by_side(
 }
 
 /// Formats `differences` between the sides named `a` and `b` as lines of text.
-pub fn lines(a: &str, b: &str, differences: &[Difference]) -> Vec<String> {
-    let mut lines = vec![format!("{a} and {b}: {}", count(differences.len(), "difference"))];
-    for one in differences {
-        let what = format!("  {} {}", one.area.word(), one.name);
-        match (one.in_a, one.in_b) {
-            (true, false) => lines.push(format!("{what}: only in {a}")),
-            (false, true) => lines.push(format!("{what}: only in {b}")),
+pub fn format_differences(a: &str, b: &str, differences: &[Difference]) -> Vec<String> {
+    let mut lines = vec![format!("{a} and {b}: {}", pluralize(differences.len(), "difference"))];
+    for difference in differences {
+        let heading = format!("  {} {}", difference.area.label(), difference.name);
+        match (difference.in_a, difference.in_b) {
+            (true, false) => lines.push(format!("{heading}: only in {a}")),
+            (false, true) => lines.push(format!("{heading}: only in {b}")),
             _ => {
-                lines.push(format!("{what}:"));
-                let shown = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
-                let fields = one.fields.iter();
-                lines.extend(
-                    fields.map(|field| {
-                        format!("    {}: {} | {}", field.field, shown(&field.a), shown(&field.b))
-                    }),
-                );
+                lines.push(format!("{heading}:"));
+                let or_none = |value: &Option<String>| value.clone().unwrap_or_else(|| "none".to_owned());
+                let fields = difference.fields.iter();
+                lines.extend(fields.map(|field| {
+                    format!("    {}: {} | {}", field.field, or_none(&field.a), or_none(&field.b))
+                }));
             }
         }
     }

@@ -2,14 +2,14 @@
 
 use super::notify::{NotifyConfig, WindowConfig};
 use super::probe::{ComponentConfig, ProbeConfig};
-use super::service::{AroundConfig, BmcConfig, CommandConfig, RebootConfig, ReplaceConfig, UpgradeConfig};
+use super::service::{BmcConfig, CommandConfig, HooksConfig, RebootConfig, ReplaceConfig, UpgradeConfig};
 use super::ssh::SshConfig;
 use crate::backend::etcd::{Access, EtcdOptions};
 use crate::backend::store::{Location, Recipient, S3Options};
 use crate::domain::checklist::ComponentSpec;
 use crate::domain::ids::NodeName;
 use crate::domain::probe::ProbeSpec;
-use crate::domain::time::parse_span;
+use crate::domain::time::parse_duration;
 use crate::domain::window::Windows;
 use crate::engine::settings::Timing;
 use serde::{Deserialize, Deserializer, de};
@@ -46,35 +46,36 @@ pub struct Config {
 impl Config {
     /// Returns the settings for `context`: its own table, else `*`, else the defaults. Tables are not merged.
     pub fn cluster(&self, context: &str) -> ClusterConfig {
-        self.table(context).and_then(|name| self.cluster.get(name)).cloned().unwrap_or_default()
+        self.table_name(context).and_then(|name| self.cluster.get(name)).cloned().unwrap_or_default()
     }
 
     /// Returns the name of the `[cluster.X]` table that applies to `context`, or `None` if the defaults apply.
-    pub fn table(&self, context: &str) -> Option<&str> {
-        let own = self.cluster.get_key_value(context).or_else(|| self.cluster.get_key_value("*"));
-        own.map(|(name, _)| name.as_str())
+    pub fn table_name(&self, context: &str) -> Option<&str> {
+        let entry = self.cluster.get_key_value(context).or_else(|| self.cluster.get_key_value("*"));
+        entry.map(|(name, _)| name.as_str())
     }
 
     /// Returns the names of the `[cluster.X]` tables that match none of `contexts`.
-    pub fn strangers<'a>(&'a self, contexts: &'a [String]) -> impl Iterator<Item = &'a str> {
+    pub fn unused_tables<'a>(&'a self, contexts: &'a [String]) -> impl Iterator<Item = &'a str> {
         self.cluster
             .keys()
             .map(String::as_str)
-            .filter(|name| *name != "*" && !contexts.iter().any(|known| known == name))
+            .filter(|name| *name != "*" && !contexts.iter().any(|context| context == name))
     }
 
     /// Returns the global and per-context probes that apply to `context`.
     pub fn probes(&self, context: &str) -> Vec<ProbeSpec> {
-        let own = self.cluster(context).probe;
-        let all = self.probe.iter().chain(&own).filter(|probe| probe.is_for(context));
-        all.map(|probe| probe.spec.clone()).collect()
+        let per_context = self.cluster(context).probe;
+        let matching = self.probe.iter().chain(&per_context).filter(|probe| probe.applies_to(context));
+        matching.map(|probe| probe.spec.clone()).collect()
     }
 
     /// Returns the global and per-context components that apply to `context`.
     pub fn components(&self, context: &str) -> Vec<ComponentSpec> {
-        let own = self.cluster(context).component;
-        let all = self.component.iter().chain(&own).filter(|component| component.is_for(context));
-        all.map(|component| component.spec.clone()).collect()
+        let per_context = self.cluster(context).component;
+        let matching =
+            self.component.iter().chain(&per_context).filter(|component| component.applies_to(context));
+        matching.map(|component| component.spec.clone()).collect()
     }
 }
 
@@ -117,7 +118,7 @@ pub struct ClusterConfig {
     /// How a failed machine is replaced.
     pub replace: ReplaceConfig,
     /// Hooks that run before and after a run.
-    pub around: AroundConfig,
+    pub around: HooksConfig,
     pub upgrade: UpgradeConfig,
     /// Commands that a roll can run for each node, by name.
     pub command: BTreeMap<String, CommandConfig>,
@@ -138,7 +139,7 @@ impl Default for ClusterConfig {
             ssh: SshConfig::default(),
             reboot: RebootConfig::default(),
             replace: ReplaceConfig::default(),
-            around: AroundConfig::default(),
+            around: HooksConfig::default(),
             upgrade: UpgradeConfig::default(),
             command: BTreeMap::new(),
             bmc: BTreeMap::new(),
@@ -159,8 +160,8 @@ impl ClusterConfig {
     }
 
     /// Resolves relative paths against `base` and expands `~/`.
-    pub(super) fn resolve(&mut self, base: &Path) {
-        let resolve = |path: &mut PathBuf| *path = super::places::resolve(path, base);
+    pub(super) fn resolve_paths(&mut self, base: &Path) {
+        let resolve = |path: &mut PathBuf| *path = super::paths::resolve_path(path, base);
         for path in [&mut self.etcd.ca, &mut self.etcd.cert, &mut self.etcd.key, &mut self.snapshot.dir] {
             path.iter_mut().for_each(resolve);
         }
@@ -170,9 +171,9 @@ impl ClusterConfig {
         for path in [&mut self.snapshot.s3.ca, &mut self.snapshot.s3.credentials] {
             path.iter_mut().for_each(resolve);
         }
-        self.ssh.paths().for_each(resolve);
-        self.probe.iter_mut().for_each(|probe| probe.resolve(base));
-        self.bmc.values_mut().flat_map(BmcConfig::paths).for_each(resolve);
+        self.ssh.paths_mut().for_each(resolve);
+        self.probe.iter_mut().for_each(|probe| probe.resolve_paths(base));
+        self.bmc.values_mut().flat_map(BmcConfig::paths_mut).for_each(resolve);
     }
 }
 
@@ -193,13 +194,13 @@ pub struct EtcdConfig {
     /// A command whose stdin and stdout connect to a member.
     pub command: Vec<String>,
     /// Requirements for the cluster's own scheduled backups.
-    pub backup: ScheduledConfig,
+    pub backup: ScheduledBackupConfig,
 }
 
 /// Requirements for scheduled etcd backups (`[cluster.X.etcd.backup]`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct ScheduledConfig {
+pub struct ScheduledBackupConfig {
     /// The maximum age of the newest successful backup. Not checked if unset.
     pub max_age: Option<Span>,
 }
@@ -224,7 +225,7 @@ impl EtcdConfig {
 #[serde(deny_unknown_fields, default)]
 pub struct SnapshotConfig {
     /// The snapshot directory. Defaults to `snapshots/CONTEXT` in the state directory.
-    #[serde(deserialize_with = "directory")]
+    #[serde(deserialize_with = "deserialize_directory")]
     pub dir: Option<PathBuf>,
     /// A bucket or another directory to upload copies to.
     pub upload: Option<Location>,
@@ -237,7 +238,7 @@ pub struct SnapshotConfig {
 }
 
 /// Deserializes a directory path, rejecting object storage URLs.
-fn directory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
+fn deserialize_directory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
     match Location::deserialize(deserializer)? {
         Location::Directory(dir) => Ok(Some(dir)),
         Location::Bucket(_) => Err(de::Error::custom("this has to be a directory; upload copies to a store")),
@@ -251,7 +252,7 @@ pub struct Span(pub Duration);
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        parse_span(&text).map(Self).map_err(de::Error::custom)
+        parse_duration(&text).map(Self).map_err(de::Error::custom)
     }
 }
 
@@ -281,11 +282,11 @@ impl Default for TimingConfig {
             verify_interval: Span(timing.verify_interval),
             etcd_sample_interval: Span(timing.etcd_sample_interval),
             poll: Span(timing.poll),
-            fresh: Span(timing.fresh),
-            gone: Span(timing.gone),
-            back: Span(timing.back),
-            ready: Span(timing.ready),
-            verify: Span(timing.verify),
+            fresh: Span(timing.stale_after),
+            gone: Span(timing.shutdown_timeout),
+            back: Span(timing.boot_timeout),
+            ready: Span(timing.ready_timeout),
+            verify: Span(timing.verify_timeout),
             lease: Span(timing.lease),
         }
     }
@@ -299,11 +300,11 @@ impl From<&TimingConfig> for Timing {
             verify_interval: config.verify_interval.0,
             etcd_sample_interval: config.etcd_sample_interval.0,
             poll: config.poll.0,
-            fresh: config.fresh.0,
-            gone: config.gone.0,
-            back: config.back.0,
-            ready: config.ready.0,
-            verify: config.verify.0,
+            stale_after: config.fresh.0,
+            shutdown_timeout: config.gone.0,
+            boot_timeout: config.back.0,
+            ready_timeout: config.ready.0,
+            verify_timeout: config.verify.0,
             lease: config.lease.0,
             windows: Windows::default(),
         }

@@ -2,8 +2,8 @@
 
 use crate::backend::webhook::Webhook;
 use crate::domain::decode::decode;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::notice::{Cause, Desktop};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::window::Window;
 use serde::Deserialize;
 use std::fmt;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The environment variable that overrides the configured webhook URL.
-const VARIABLE: &str = "PITSTOP_WEBHOOK";
+const WEBHOOK_ENV_VAR: &str = "PITSTOP_WEBHOOK";
 
 /// A string that is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
@@ -57,36 +57,36 @@ impl Default for NotifyConfig {
 
 impl NotifyConfig {
     /// Resolves `webhook_file` against `base`.
-    pub(super) fn resolve(&mut self, base: &Path) {
-        self.webhook_file.iter_mut().for_each(|path| *path = super::places::resolve(path, base));
+    pub(super) fn resolve_paths(&mut self, base: &Path) {
+        self.webhook_file.iter_mut().for_each(|path| *path = super::paths::resolve_path(path, base));
     }
 
     /// Returns the webhook, if any. The URL comes from the environment, `webhook_file` or `webhook`, in that order.
-    pub fn webhook(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<Webhook>, Report> {
-        let address = match (env(VARIABLE).filter(|text| !text.trim().is_empty()), &self.webhook_file) {
-            (Some(address), _) => Some(address),
+    pub fn webhook(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<Webhook>, Failure> {
+        let url = match (env(WEBHOOK_ENV_VAR).filter(|text| !text.trim().is_empty()), &self.webhook_file) {
+            (Some(url), _) => Some(url),
             (None, Some(path)) => {
                 let text =
                     std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode(&bytes));
                 Some(text.map_err(|why| {
-                    let words = format!("the webhook's file {} cannot be read: {why}", path.display());
-                    Report::new(FailureKind::Local, words)
+                    let message = format!("the webhook's file {} cannot be read: {why}", path.display());
+                    Failure::new(FailureKind::Local, message)
                 })?)
             }
             (None, None) => self.webhook.as_ref().map(|secret| secret.0.clone()),
         };
-        address.map(|address| Webhook::new(&address)).transpose()
+        url.map(|url| Webhook::new(&url)).transpose()
     }
 }
 
 /// A validated maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "WindowTexts")]
+#[serde(try_from = "RawWindow")]
 pub struct WindowConfig(pub Window);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WindowTexts {
+struct RawWindow {
     #[serde(default)]
     days: Vec<String>,
     from: String,
@@ -94,11 +94,11 @@ struct WindowTexts {
     zone: String,
 }
 
-impl TryFrom<WindowTexts> for WindowConfig {
+impl TryFrom<RawWindow> for WindowConfig {
     type Error = String;
 
-    fn try_from(texts: WindowTexts) -> Result<Self, String> {
-        Window::new(&texts.days, &texts.from, &texts.to, &texts.zone).map(Self)
+    fn try_from(raw: RawWindow) -> Result<Self, String> {
+        Window::new(&raw.days, &raw.from, &raw.to, &raw.zone).map(Self)
     }
 }
 
@@ -107,13 +107,13 @@ mod tests {
     use crate::config::parse;
     use std::path::Path;
 
-    fn notify(text: &str) -> super::NotifyConfig {
+    fn parse_notify(text: &str) -> super::NotifyConfig {
         parse(text, Path::new("/etc/pitstop/config.toml")).unwrap().notify
     }
 
     #[test]
-    fn the_address_is_never_shown_and_the_environment_wins() {
-        let config = notify("[notify]\nwebhook = \"https://configured.example/topsecret\"\n");
+    fn webhook_url_is_redacted_and_env_overrides_it() {
+        let config = parse_notify("[notify]\nwebhook = \"https://configured.example/topsecret\"\n");
         assert!(!format!("{config:?}").contains("topsecret"));
         let host = |env: Option<&str>| {
             let webhook = config.webhook(&|_| env.map(str::to_owned)).unwrap().unwrap();
@@ -122,12 +122,12 @@ mod tests {
         assert_eq!(host(None), "configured.example");
         assert_eq!(host(Some("https://env.example/topsecret\n")), "env.example");
         let error = config.webhook(&|_| Some("topsecret".to_owned())).unwrap_err();
-        assert!(!error.line().contains("topsecret"), "{error}");
-        assert!(notify("").webhook(&|_| None).unwrap().is_none());
+        assert!(!error.to_line().contains("topsecret"), "{error}");
+        assert!(parse_notify("").webhook(&|_| None).unwrap().is_none());
     }
 
     #[test]
-    fn a_window_that_is_wrong_is_named_with_its_line() {
+    fn rejects_invalid_window_time() {
         let text = "[[cluster.\"*\".window]]\nfrom = \"22:00\"\nto = \"5\"\nzone = \"UTC\"\n";
         let error = parse(text, Path::new("/etc/pitstop/config.toml")).unwrap_err();
         assert!(error.message.contains("\"5\" is not a time of day"), "{error}");

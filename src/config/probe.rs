@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// A probe and the context globs that it applies to. An empty list matches every context.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "ProbeTexts")]
+#[serde(try_from = "RawProbe")]
 pub struct ProbeConfig {
     pub spec: ProbeSpec,
     contexts: Vec<String>,
@@ -18,7 +18,7 @@ pub struct ProbeConfig {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ProbeTexts {
+struct RawProbe {
     name: Option<String>,
     url: String,
     interval: Option<Span>,
@@ -34,30 +34,30 @@ struct ProbeTexts {
     contexts: Vec<String>,
 }
 
-impl TryFrom<ProbeTexts> for ProbeConfig {
+impl TryFrom<RawProbe> for ProbeConfig {
     type Error = String;
 
-    fn try_from(texts: ProbeTexts) -> Result<Self, String> {
+    fn try_from(raw: RawProbe) -> Result<Self, String> {
         let (pace, budget) = (ProbePace::default(), Budget::default());
-        let target = ProbeTarget::parse(&texts.url)?;
-        let name = match texts.name {
+        let target = ProbeTarget::parse(&raw.url)?;
+        let name = match raw.name {
             Some(name) if name.trim().is_empty() => return Err("a probe's name cannot be empty".to_owned()),
-            Some(name) => crate::domain::text::clean(&name),
+            Some(name) => crate::domain::text::sanitize(&name),
             None => target.host(),
         };
         let pace = ProbePace {
-            interval: texts.interval.map_or(pace.interval, |span| span.0),
-            timeout: texts.timeout.map_or(pace.timeout, |span| span.0),
-            count: texts.count.unwrap_or(pace.count),
-            concurrency: texts.concurrency.unwrap_or(pace.concurrency),
+            interval: raw.interval.map_or(pace.interval, |span| span.0),
+            timeout: raw.timeout.map_or(pace.timeout, |span| span.0),
+            count: raw.count.unwrap_or(pace.count),
+            concurrency: raw.concurrency.unwrap_or(pace.concurrency),
         };
         let budget = Budget {
-            failed: texts.failed.unwrap_or(budget.failed),
-            slow: texts.slow.unwrap_or(budget.slow),
-            slow_after: texts.slow_after.map(|span| span.0),
-            window: texts.window.map_or(budget.window, |span| span.0),
+            failed: raw.failed.unwrap_or(budget.failed),
+            slow: raw.slow.unwrap_or(budget.slow),
+            slow_after: raw.slow_after.map(|span| span.0),
+            window: raw.window.map_or(budget.window, |span| span.0),
         };
-        if pace.interval < compare::LEAST_INTERVAL || pace.timeout.is_zero() || budget.window.is_zero() {
+        if pace.interval < compare::MIN_INTERVAL || pace.timeout.is_zero() || budget.window.is_zero() {
             return Err(format!("probe {name}: interval is 50ms at least, timeout and window are not 0"));
         }
         if !(1..=100_000).contains(&pace.count) || !(1..=64).contains(&pace.concurrency) {
@@ -66,30 +66,30 @@ impl TryFrom<ProbeTexts> for ProbeConfig {
         if budget.failed > 100 || budget.slow > 100 {
             return Err(format!("probe {name}: failed and slow are percentages"));
         }
-        let spec = ProbeSpec { name, target, pace, budget, ca: texts.ca, is_by_hand: false };
-        Ok(Self { spec, contexts: texts.contexts })
+        let spec = ProbeSpec { name, target, pace, budget, ca: raw.ca, is_ad_hoc: false };
+        Ok(Self { spec, contexts: raw.contexts })
     }
 }
 
 impl ProbeConfig {
     /// Resolves the CA path against `base`.
-    pub(super) fn resolve(&mut self, base: &Path) {
-        self.spec.ca.iter_mut().for_each(|path| *path = super::places::resolve(path, base));
+    pub(super) fn resolve_paths(&mut self, base: &Path) {
+        self.spec.ca.iter_mut().for_each(|path| *path = super::paths::resolve_path(path, base));
     }
 
     /// Returns `true` if the probe applies to `context`.
-    pub(super) fn is_for(&self, context: &str) -> bool {
-        is_for(&self.contexts, context)
+    pub(super) fn applies_to(&self, context: &str) -> bool {
+        matches_context(&self.contexts, context)
     }
 }
 
-fn is_for(contexts: &[String], context: &str) -> bool {
+fn matches_context(contexts: &[String], context: &str) -> bool {
     contexts.is_empty() || contexts.iter().any(|pattern| matches_glob(pattern, context))
 }
 
 /// A checklist component and the context globs that it applies to. An empty list matches every context.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "ComponentTexts")]
+#[serde(try_from = "RawComponent")]
 pub struct ComponentConfig {
     pub spec: ComponentSpec,
     contexts: Vec<String>,
@@ -97,12 +97,12 @@ pub struct ComponentConfig {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ComponentTexts {
+struct RawComponent {
     name: String,
     #[serde(default)]
     namespace: Option<String>,
     selector: String,
-    expected: Many,
+    expected: RawExpectedCount,
     #[serde(default)]
     contexts: Vec<String>,
 }
@@ -110,37 +110,37 @@ struct ComponentTexts {
 /// The `expected` key of a component: a number, `"nodes"` or `"control-plane"`.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Many {
+enum RawExpectedCount {
     Count(usize),
     Word(String),
 }
 
-impl TryFrom<ComponentTexts> for ComponentConfig {
+impl TryFrom<RawComponent> for ComponentConfig {
     type Error = String;
 
-    fn try_from(texts: ComponentTexts) -> Result<Self, String> {
-        let name = texts.name;
-        let selector = selector::parse(&texts.selector)
-            .map_err(|why| format!("component {name}: the selector cannot be read: {why}"))?;
-        let expected = match texts.expected {
-            Many::Count(count) => ExpectedCount::Count(count),
-            Many::Word(word) if word == "nodes" => ExpectedCount::Nodes,
-            Many::Word(word) if word == "control-plane" => ExpectedCount::ControlPlanes,
-            Many::Word(_) => {
+    fn try_from(raw: RawComponent) -> Result<Self, String> {
+        let name = raw.name;
+        let selector = selector::parse(&raw.selector)
+            .map_err(|error| format!("component {name}: the selector cannot be read: {error}"))?;
+        let expected = match raw.expected {
+            RawExpectedCount::Count(count) => ExpectedCount::Count(count),
+            RawExpectedCount::Word(keyword) if keyword == "nodes" => ExpectedCount::Nodes,
+            RawExpectedCount::Word(keyword) if keyword == "control-plane" => ExpectedCount::ControlPlanes,
+            RawExpectedCount::Word(_) => {
                 return Err(format!(
                     "component {name}: expected is \"nodes\", \"control-plane\" or a number"
                 ));
             }
         };
-        let namespace = texts.namespace.unwrap_or_else(|| "kube-system".to_owned());
-        Ok(Self { spec: ComponentSpec { name, namespace, selector, expected }, contexts: texts.contexts })
+        let namespace = raw.namespace.unwrap_or_else(|| "kube-system".to_owned());
+        Ok(Self { spec: ComponentSpec { name, namespace, selector, expected }, contexts: raw.contexts })
     }
 }
 
 impl ComponentConfig {
     /// Returns `true` if the component applies to `context`.
-    pub(super) fn is_for(&self, context: &str) -> bool {
-        is_for(&self.contexts, context)
+    pub(super) fn applies_to(&self, context: &str) -> bool {
+        matches_context(&self.contexts, context)
     }
 }
 
@@ -151,13 +151,13 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    fn config(text: &str) -> Result<Config, String> {
-        parse(text, Path::new("/etc/pitstop/config.toml")).map_err(|report| report.message)
+    fn parse_config(text: &str) -> Result<Config, String> {
+        parse(text, Path::new("/etc/pitstop/config.toml")).map_err(|failure| failure.message)
     }
 
     #[test]
-    fn probes_and_components_are_those_of_the_file_and_of_the_context() {
-        let config = config(
+    fn combines_global_and_context_entries() {
+        let config = parse_config(
             "[[probe]]\nurl = \"http://web/x?token=topsecret\"\nca = \"ca.pem\"\n\
              [[probe]]\nname = \"east only\"\nurl = \"tcp://db:5432\"\ncontexts = [\"east*\"]\ninterval = \"2s\"\n\
              [[component]]\nname = \"gateway\"\nnamespace = \"edge\"\nselector = \"app=gateway\"\nexpected = 3\n\
@@ -182,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_no_address_is_shown() {
-        for (text, words) in [
+    fn rejects_invalid_entries_without_leaking_url() {
+        for (text, expected) in [
             ("[[probe]]\nurl = \"ftp://topsecret\"\n", "a probe is http://"),
             ("[[probe]]\nurl = \"http://w\"\ninterval = \"1ms\"\n", "interval is 50ms at least"),
             ("[[probe]]\nurl = \"http://w\"\nfailed = 101\n", "percentages"),
@@ -197,8 +197,8 @@ mod tests {
                 "the selector cannot be read",
             ),
         ] {
-            let why = config(text).expect_err(text);
-            assert!(why.contains(words) && !why.contains("topsecret"), "{why}");
+            let error = parse_config(text).expect_err(text);
+            assert!(error.contains(expected) && !error.contains("topsecret"), "{error}");
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Covers the `reboot`, `replace`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under `[cluster.X]`.
 
 use super::file::{ClusterConfig, Span};
-use crate::backend::power::{Bmc, PasswordFrom, Protocol};
-use crate::engine::service::{Patch, RebootMethod, Replace, ServiceOptions};
+use crate::backend::power::{Bmc, PasswordSource, Protocol};
+use crate::engine::service::{CommandSpec, RebootMethod, ReplaceOptions, ServiceOptions};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How a node is rebooted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum By {
+pub enum RebootExecutor {
     /// Runs `systemctl reboot` over SSH.
     #[default]
     Ssh,
@@ -25,7 +25,7 @@ pub enum By {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RebootConfig {
-    pub executor: By,
+    pub executor: RebootExecutor,
     /// The program and arguments for the `command` executor.
     pub command: Vec<String>,
     pub command_timeout: Span,
@@ -37,7 +37,7 @@ pub struct RebootConfig {
 impl Default for RebootConfig {
     fn default() -> Self {
         Self {
-            executor: By::default(),
+            executor: RebootExecutor::default(),
             command: Vec::new(),
             command_timeout: Span(Duration::from_mins(2)),
             patch: Vec::new(),
@@ -59,18 +59,23 @@ pub struct ReplaceConfig {
 
 impl Default for ReplaceConfig {
     fn default() -> Self {
-        Self { command: Vec::new(), command_timeout: half_an_hour(), check: Vec::new() }
+        Self { command: Vec::new(), command_timeout: default_command_timeout(), check: Vec::new() }
     }
 }
 
-const CHECK: Duration = Duration::from_mins(5);
+const REPLACE_CHECK_TIMEOUT: Duration = Duration::from_mins(5);
 
 impl ReplaceConfig {
-    fn replace(&self) -> Replace {
-        let program =
-            |argv: &Vec<String>, limit| (!argv.is_empty()).then(|| Patch { argv: argv.clone(), limit });
-        let limit = self.command_timeout.0;
-        Replace { command: program(&self.command, limit), check: program(&self.check, CHECK), by_hand: limit }
+    fn options(&self) -> ReplaceOptions {
+        let program = |argv: &Vec<String>, timeout| {
+            (!argv.is_empty()).then(|| CommandSpec { argv: argv.clone(), timeout })
+        };
+        let timeout = self.command_timeout.0;
+        ReplaceOptions {
+            command: program(&self.command, timeout),
+            check: program(&self.check, REPLACE_CHECK_TIMEOUT),
+            manual_timeout: timeout,
+        }
     }
 }
 
@@ -87,7 +92,7 @@ pub struct UpgradeConfig {
 /// Hooks that run before and after a run (`[cluster.X.around]`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct AroundConfig {
+pub struct HooksConfig {
     /// A command to run locally before a run changes its first node. Skipped if empty.
     pub before: Vec<String>,
     /// A command to run locally when a run ends or is aborted. Skipped if empty.
@@ -95,15 +100,15 @@ pub struct AroundConfig {
     pub timeout: Span,
 }
 
-impl Default for AroundConfig {
+impl Default for HooksConfig {
     fn default() -> Self {
         Self { before: Vec::new(), after: Vec::new(), timeout: Span(Duration::from_mins(5)) }
     }
 }
 
-impl AroundConfig {
-    fn command(&self, argv: &[String]) -> Option<Patch> {
-        (!argv.is_empty()).then(|| Patch { argv: argv.to_vec(), limit: self.timeout.0 })
+impl HooksConfig {
+    fn hook(&self, argv: &[String]) -> Option<CommandSpec> {
+        (!argv.is_empty()).then(|| CommandSpec { argv: argv.to_vec(), timeout: self.timeout.0 })
     }
 }
 
@@ -152,11 +157,11 @@ pub struct BmcConfig {
 
 impl BmcConfig {
     /// Returns the paths that must be resolved against the configuration directory.
-    pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+    pub(super) fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         self.password_file.iter_mut().chain(&mut self.ca)
     }
 
-    fn bmc(&self) -> Bmc {
+    fn to_bmc(&self) -> Bmc {
         let protocol = match self.kind {
             BmcKind::Ipmi => Protocol::Ipmi {
                 program: self.ipmitool.clone().unwrap_or_else(|| PathBuf::from("ipmitool")),
@@ -170,8 +175,8 @@ impl BmcConfig {
             },
         };
         let password = match &self.password_file {
-            Some(path) => PasswordFrom::File(path.clone()),
-            None => PasswordFrom::Command(self.password_command.clone()),
+            Some(path) => PasswordSource::File(path.clone()),
+            None => PasswordSource::Command(self.password_command.clone()),
         };
         Bmc { host: self.host.clone(), port: self.port, user: self.user.clone(), password, protocol }
     }
@@ -189,49 +194,49 @@ pub struct CommandConfig {
     /// A command that exits 0 if running `argv` would change nothing further. Skipped if empty.
     #[serde(default)]
     pub check: Vec<String>,
-    #[serde(default = "half_an_hour")]
+    #[serde(default = "default_command_timeout")]
     pub timeout: Span,
 }
 
-fn half_an_hour() -> Span {
+fn default_command_timeout() -> Span {
     Span(Duration::from_mins(30))
 }
 
 impl ClusterConfig {
     /// Returns the hook that `select` picks from each named command, omitting empty ones.
-    fn asked(&self, which: fn(&CommandConfig) -> &Vec<String>) -> BTreeMap<String, Vec<String>> {
-        let all = self.command.iter().map(|(name, command)| (name.clone(), which(command).clone()));
-        all.filter(|(_, argv)| !argv.is_empty()).collect()
+    fn command_hooks(&self, select: fn(&CommandConfig) -> &Vec<String>) -> BTreeMap<String, Vec<String>> {
+        let hooks = self.command.iter().map(|(name, command)| (name.clone(), select(command).clone()));
+        hooks.filter(|(_, argv)| !argv.is_empty()).collect()
     }
 
     /// Collects the reboot, replace, upgrade, hook and BMC settings into `ServiceOptions`.
-    pub fn service(&self) -> ServiceOptions {
+    pub fn service_options(&self) -> ServiceOptions {
         let reboot = &self.reboot;
         let executor = match reboot.executor {
-            By::Ssh => RebootMethod::Ssh,
-            By::Command => RebootMethod::Command(reboot.command.clone()),
-            By::Manual => RebootMethod::Manual,
+            RebootExecutor::Ssh => RebootMethod::Ssh,
+            RebootExecutor::Command => RebootMethod::Command(reboot.command.clone()),
+            RebootExecutor::Manual => RebootMethod::Manual,
         };
         let patch = (!reboot.patch.is_empty())
-            .then(|| Patch { argv: reboot.patch.clone(), limit: reboot.patch_timeout.0 });
+            .then(|| CommandSpec { argv: reboot.patch.clone(), timeout: reboot.patch_timeout.0 });
         ServiceOptions {
-            executor,
-            command_limit: reboot.command_timeout.0,
+            reboot_method: executor,
+            command_timeout: reboot.command_timeout.0,
             patch,
             program: ServiceOptions::default().program,
             commands: self
                 .command
                 .iter()
                 .map(|(name, command)| {
-                    (name.clone(), Patch { argv: command.argv.clone(), limit: command.timeout.0 })
+                    (name.clone(), CommandSpec { argv: command.argv.clone(), timeout: command.timeout.0 })
                 })
                 .collect(),
-            guards: self.asked(|command| &command.before),
-            checks: self.asked(|command| &command.check),
-            bmc: self.bmc.iter().map(|(node, bmc)| (node.clone(), bmc.bmc())).collect(),
-            replace: self.replace.replace(),
-            before: self.around.command(&self.around.before),
-            after: self.around.command(&self.around.after),
+            guards: self.command_hooks(|command| &command.before),
+            checks: self.command_hooks(|command| &command.check),
+            bmc: self.bmc.iter().map(|(node, bmc)| (node.clone(), bmc.to_bmc())).collect(),
+            replace: self.replace.options(),
+            before: self.around.hook(&self.around.before),
+            after: self.around.hook(&self.around.after),
             kubeadm_flags: self.upgrade.flags.clone(),
             images: (!self.upgrade.images.is_empty()).then(|| self.upgrade.images.clone()),
         }

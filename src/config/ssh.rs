@@ -54,7 +54,7 @@ impl Default for SshConfig {
 
 impl SshConfig {
     /// Returns the paths that must be resolved against the configuration directory.
-    pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+    pub(super) fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let lists = [&mut self.identity_files, &mut self.certificates, &mut self.known_hosts];
         lists.into_iter().flatten().chain(&mut self.record).chain(&mut self.ssh_config)
     }
@@ -68,13 +68,13 @@ impl SshConfig {
             identity_files: self.identity_files.clone(),
             certificates: self.certificates.clone(),
             known_hosts: self.known_hosts.clone(),
-            record: Some(self.record.clone().unwrap_or_else(|| state_dir.join("known_hosts"))),
-            agent: self.agent,
+            accepted_keys_file: Some(self.record.clone().unwrap_or_else(|| state_dir.join("known_hosts"))),
+            use_agent: self.agent,
             agent_socket: None,
-            jump: self.jump.clone(),
+            jump_hosts: self.jump.clone(),
             openssh: self.use_ssh_config.then(openssh),
-            asks_reboot_need: self.ask_reboot_needed,
-            connect_timeout: self.connect_timeout.map(|limit| limit.0),
+            auto_check_reboot: self.ask_reboot_needed,
+            connect_timeout: self.connect_timeout.map(|timeout| timeout.0),
             addresses: self.addresses.clone(),
         })
     }

@@ -6,15 +6,15 @@
 use super::filter::Filter;
 use super::list::ListState;
 use super::model::Model;
-use super::panes::{orders, pods::COLUMNS, visible};
+use super::panes::{filter_and_sort, pods::COLUMNS, sortable_names};
 use crate::domain::ids::{NodeName, OpId, PodKey, Text};
 use crate::domain::pod::PodRow;
-use crate::domain::text::natural;
+use crate::domain::text::natural_cmp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The maximum number of pods in one list. The list indicates when it is truncated.
-pub const MOST: usize = 20_000;
+pub const MAX_PODS: usize = 20_000;
 
 /// The set of pods to list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub enum BrowseScope {
 
 /// The state of the pod list overlay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Browse {
+pub struct PodBrowser {
     pub scope: BrowseScope,
     /// The selection, filter and sort order.
     pub list: ListState<PodKey>,
@@ -43,10 +43,10 @@ pub struct Browse {
     pub is_typing: bool,
 }
 
-impl Browse {
+impl PodBrowser {
     /// Creates a list with the least healthy pods first.
     pub fn new(model: &Model, scope: BrowseScope) -> Self {
-        let mut browse = Self {
+        let mut browser = Self {
             scope,
             list: ListState::default(),
             keys: Vec::new(),
@@ -54,8 +54,8 @@ impl Browse {
             is_cut: false,
             is_typing: false,
         };
-        browse.refresh(model);
-        browse
+        browser.refresh(model);
+        browser
     }
 
     /// Returns the selected pod, if any.
@@ -64,49 +64,54 @@ impl Browse {
     }
 
     /// Switches to the next sort order.
-    pub fn sort(&mut self) {
-        self.list.query.next(&orders(COLUMNS));
+    pub fn cycle_sort(&mut self) {
+        self.list.query.cycle_sort(&sortable_names(COLUMNS));
     }
 
     /// Recomputes the visible pods from `model`.
     pub fn refresh(&mut self, model: &Model) {
-        let (mut rows, gone) = self.rows(model);
-        self.is_cut = rows.len() > MOST;
-        rows.truncate(MOST);
-        self.all = rows.len() + gone.len();
+        let (mut rows, deleted) = self.rows(model);
+        self.is_cut = rows.len() > MAX_PODS;
+        rows.truncate(MAX_PODS);
+        self.all = rows.len() + deleted.len();
         rows.sort_by(|a, b| {
-            let within = || natural(&a.key.name, &b.key.name);
-            a.key.namespace.cmp(&b.key.namespace).then_with(within)
+            let by_name = || natural_cmp(&a.key.name, &b.key.name);
+            a.key.namespace.cmp(&b.key.namespace).then_with(by_name)
         });
-        self.keys =
-            visible(model, COLUMNS, &self.list, rows).into_iter().map(|row| row.key.clone()).collect();
+        self.keys = filter_and_sort(model, COLUMNS, &self.list, rows)
+            .into_iter()
+            .map(|row| row.key.clone())
+            .collect();
         let filter = Filter::parse(&self.list.query.filter, &[]);
-        self.keys
-            .extend(gone.into_iter().filter(|key| filter.passes(|| format!("{key} gone"), |_| Vec::new())));
-        self.list.settle(&self.keys);
+        self.keys.extend(
+            deleted.into_iter().filter(|key| filter.matches(|| format!("{key} gone"), |_| Vec::new())),
+        );
+        self.list.ensure_selection(&self.keys);
     }
 
     fn rows<'m>(&self, model: &'m Model) -> (Vec<&'m PodRow>, Vec<PodKey>) {
         let pods = model.known.cluster.pods();
-        let some = |rows: &mut dyn Iterator<Item = &'m PodRow>| (rows.take(MOST + 1).collect(), Vec::new());
+        let limited =
+            |rows: &mut dyn Iterator<Item = &'m PodRow>| (rows.take(MAX_PODS + 1).collect(), Vec::new());
         match &self.scope {
-            BrowseScope::Node(node) => some(&mut pods.on(node).iter().map(|pod| &**pod)),
-            BrowseScope::Namespace(namespace) => some(&mut pods.within(namespace).map(|pod| &**pod)),
-            BrowseScope::All => some(&mut pods.rows().values()),
+            BrowseScope::Node(node) => limited(&mut pods.on_node(node).iter().map(|pod| &**pod)),
+            BrowseScope::Namespace(namespace) => limited(&mut pods.in_namespace(namespace).map(|pod| &**pod)),
+            BrowseScope::All => limited(&mut pods.rows().values()),
             BrowseScope::Run(op) => {
                 let Some(moved) = model.moved.get(op) else { return (Vec::new(), Vec::new()) };
-                let is_there = |key: &&PodKey| pods.rows().contains_key(key);
-                let all = moved.owners.values().flat_map(|owned| &owned.pods);
-                let gone = all.clone().filter(|key| !is_there(key)).cloned().collect();
-                let namespaces: BTreeSet<&Text> = all.map(|key| &key.namespace).collect();
-                let near = namespaces.into_iter().flat_map(|namespace| pods.within(namespace)).take(MOST);
-                let began = model.run(*op).map(|run| run.started);
+                let exists = |key: &&PodKey| pods.rows().contains_key(key);
+                let evicted = moved.owners.values().flat_map(|owned| &owned.pods);
+                let deleted = evicted.clone().filter(|key| !exists(key)).cloned().collect();
+                let namespaces: BTreeSet<&Text> = evicted.map(|key| &key.namespace).collect();
+                let candidates =
+                    namespaces.into_iter().flat_map(|namespace| pods.in_namespace(namespace)).take(MAX_PODS);
+                let started = model.run(*op).map(|run| run.started);
                 // Other pods of the same owners predate the run and are not affected.
                 let is_owned = |pod: &&PodRow| {
                     let owned = pod.owner.as_ref().and_then(|owner| moved.owners.get(&owner.uid));
-                    owned.is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= began)
+                    owned.is_some_and(|owned| owned.pods.contains(&pod.key) || pod.created >= started)
                 };
-                (near.map(|pod| &**pod).filter(is_owned).collect(), gone)
+                (candidates.map(|pod| &**pod).filter(is_owned).collect(), deleted)
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Table cells as text spans with semantic tones. The view maps each tone to a style.
 
 use super::glyph::Glyphs;
-use crate::domain::time::{Stamp, age};
+use crate::domain::time::{Stamp, format_age};
 use serde::{Deserialize, Serialize};
 
 /// The semantic style of a span of text.
@@ -28,37 +28,37 @@ pub enum Tone {
 pub type Cell = Vec<(Tone, String)>;
 
 /// Creates a cell with a single span.
-pub fn say(tone: Tone, text: impl Into<String>) -> Cell {
+pub fn text_cell(tone: Tone, text: impl Into<String>) -> Cell {
     vec![(tone, text.into())]
 }
 
 /// Creates a cell with `text`, or with the placeholder glyph if `text` is empty.
-pub fn or_none(glyphs: &Glyphs, tone: Tone, text: impl Into<String>) -> Cell {
+pub fn text_or_placeholder(glyphs: &Glyphs, tone: Tone, text: impl Into<String>) -> Cell {
     let text = text.into();
-    if text.is_empty() { say(Tone::Muted, glyphs.none) } else { say(tone, text) }
+    if text.is_empty() { text_cell(Tone::Muted, glyphs.none) } else { text_cell(tone, text) }
 }
 
 /// Creates a cell with the time since `at`, formatted like a kubectl age.
-pub fn since(glyphs: &Glyphs, at: Option<Stamp>, now: Stamp) -> Cell {
-    or_none(glyphs, Tone::Text, at.map(|at| age(now.since(at))).unwrap_or_default())
+pub fn age_cell(glyphs: &Glyphs, at: Option<Stamp>, now: Stamp) -> Cell {
+    text_or_placeholder(glyphs, Tone::Text, at.map(|at| format_age(now.since(at))).unwrap_or_default())
 }
 
 /// A status with its glyph, label and tone. It must never appear healthier than it is known to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct StatusBadge {
     pub glyph: &'static str,
-    pub word: String,
+    pub label: String,
     pub tone: Tone,
 }
 
-impl Shown {
-    pub fn new(glyph: &'static str, word: impl Into<String>, tone: Tone) -> Self {
-        Self { glyph, word: word.into(), tone }
+impl StatusBadge {
+    pub fn new(glyph: &'static str, label: impl Into<String>, tone: Tone) -> Self {
+        Self { glyph, label: label.into(), tone }
     }
 
     /// Renders the badge. A healthy status colors only its glyph, so that exceptions stand out.
     pub fn cell(&self) -> Cell {
         let tone = if self.tone == Tone::Good { Tone::Text } else { self.tone };
-        vec![(self.tone, self.glyph.to_owned()), (tone, format!(" {}", self.word))]
+        vec![(self.tone, self.glyph.to_owned()), (tone, format!(" {}", self.label))]
     }
 }

@@ -15,19 +15,19 @@ pub struct Filter {
 struct Term {
     negated: bool,
     key: Option<String>,
-    test: Test,
+    matcher: Matcher,
 }
 
 #[derive(Debug, Clone)]
-enum Test {
+enum Matcher {
     Word(String),
     Pattern(Regex),
 }
 
-impl Test {
+impl Matcher {
     /// Parses a term as a regular expression if it starts with `^` or ends with `$` and is valid, and as a literal
     /// otherwise.
-    fn of(word: &str) -> Self {
+    fn parse(word: &str) -> Self {
         let pattern = (word.starts_with('^') || word.ends_with('$'))
             .then(|| RegexBuilder::new(word).case_insensitive(true).build().ok())
             .flatten();
@@ -35,14 +35,14 @@ impl Test {
     }
 
     /// Returns whether `text` contains the literal, or has a word that matches the pattern.
-    fn is_in(&self, text: &str) -> bool {
+    fn matches_text(&self, text: &str) -> bool {
         match self {
             Self::Word(word) => text.to_lowercase().contains(word),
             Self::Pattern(pattern) => text.split_whitespace().any(|word| pattern.is_match(word)),
         }
     }
 
-    fn is(&self, value: &str) -> bool {
+    fn matches_value(&self, value: &str) -> bool {
         match self {
             Self::Word(word) => value.to_lowercase() == *word,
             Self::Pattern(pattern) => pattern.is_match(value),
@@ -59,7 +59,7 @@ impl Filter {
                 Some((key, word)) if keys.contains(&key) => (Some(key.to_owned()), word),
                 _ => (None, raw),
             };
-            (!word.is_empty()).then(|| Term { negated, key, test: Test::of(word) })
+            (!word.is_empty()).then(|| Term { negated, key, matcher: Matcher::parse(word) })
         });
         Self { terms: terms.collect() }
     }
@@ -70,15 +70,19 @@ impl Filter {
 
     /// Returns whether a row matches. `text` provides the text to search for plain terms, and `column_values` the
     /// values of a named column. Matching ignores case.
-    pub fn passes(&self, text: impl FnOnce() -> String, named: impl Fn(&str) -> Vec<String>) -> bool {
+    pub fn matches(
+        &self,
+        text: impl FnOnce() -> String,
+        column_values: impl Fn(&str) -> Vec<String>,
+    ) -> bool {
         if self.terms.is_empty() {
             return true;
         }
         let text = text();
         self.terms.iter().all(|term| {
             let found = match &term.key {
-                None => term.test.is_in(&text),
-                Some(key) => named(key).iter().any(|value| term.test.is(value)),
+                None => term.matcher.matches_text(&text),
+                Some(key) => column_values(key).iter().any(|value| term.matcher.matches_value(value)),
             };
             found != term.negated
         })
@@ -89,31 +93,31 @@ impl Filter {
 mod tests {
     use super::*;
 
-    fn passes(filter: &str, text: &str) -> bool {
-        Filter::parse(filter, &["node"]).passes(
+    fn is_match(filter: &str, text: &str) -> bool {
+        Filter::parse(filter, &["node"]).matches(
             || text.to_owned(),
             |key| if key == "node" { vec!["CP-1".to_owned()] } else { Vec::new() },
         )
     }
 
     #[test]
-    fn every_word_must_be_found_and_negated_ones_not() {
-        assert!(passes("", "x") && passes("WORK 1", "worker-1") && !passes("work 2", "worker-1"));
-        assert!(passes("!drain", "cordon") && !passes("!cord", "cordon"));
+    fn requires_all_terms_and_honors_negation() {
+        assert!(is_match("", "x") && is_match("WORK 1", "worker-1") && !is_match("work 2", "worker-1"));
+        assert!(is_match("!drain", "cordon") && !is_match("!cord", "cordon"));
     }
 
     #[test]
-    fn a_pattern_is_held_against_each_word() {
-        assert!(passes("^worker-1$", "worker-1 Ready") && !passes("^worker-1$", "worker-10 Ready"));
-        assert!(passes("^worker-1[0-9]$", "worker-10 Ready") && passes("!^CP", "worker-1"));
-        assert!(!passes("^worker-[", "worker-1"), "half a pattern is a word that nothing has");
+    fn matches_pattern_against_each_word() {
+        assert!(is_match("^worker-1$", "worker-1 Ready") && !is_match("^worker-1$", "worker-10 Ready"));
+        assert!(is_match("^worker-1[0-9]$", "worker-10 Ready") && is_match("!^CP", "worker-1"));
+        assert!(!is_match("^worker-[", "worker-1"), "half a pattern is a word that nothing has");
     }
 
     #[test]
-    fn a_known_key_compares_the_whole_value() {
-        assert!(passes("node:cp-1", "") && !passes("node:cp", "") && passes("!node:cp-2", ""));
-        assert!(passes("node:^cp", "") && !passes("node:^worker", ""));
-        assert!(passes("team:web", "team:web/pdb"), "an unknown key is an ordinary word");
-        assert!(passes("node:", "anything"), "a key without a value is being typed");
+    fn column_term_matches_whole_value() {
+        assert!(is_match("node:cp-1", "") && !is_match("node:cp", "") && is_match("!node:cp-2", ""));
+        assert!(is_match("node:^cp", "") && !is_match("node:^worker", ""));
+        assert!(is_match("team:web", "team:web/pdb"), "an unknown key is an ordinary word");
+        assert!(is_match("node:", "anything"), "a key without a value is being typed");
     }
 }

@@ -97,7 +97,7 @@ pub const ASCII: Glyphs = Glyphs {
 };
 
 /// Returns the ASCII replacement for a symbol, or `?` if there is none.
-pub fn twin(symbol: &str) -> &'static str {
+pub fn to_ascii(symbol: &str) -> &'static str {
     match symbol {
         "–" | "—" | "−" | "─" => "-",
         "…" => "~",
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use unicode_width::UnicodeWidthStr;
 
-    fn all(glyphs: &Glyphs) -> Vec<&'static str> {
+    fn all_glyphs(glyphs: &Glyphs) -> Vec<&'static str> {
         let mut all = vec![
             glyphs.good,
             glyphs.cordoned,
@@ -151,20 +151,20 @@ mod tests {
     }
 
     #[test]
-    fn every_sign_is_one_column_wide() {
-        for sign in all(&UNICODE).into_iter().chain(all(&ASCII)) {
-            assert_eq!(sign.width(), 1, "{sign}");
+    fn every_glyph_is_one_column_wide() {
+        for glyph in all_glyphs(&UNICODE).into_iter().chain(all_glyphs(&ASCII)) {
+            assert_eq!(glyph.width(), 1, "{glyph}");
         }
-        assert!(all(&ASCII).iter().all(|sign| sign.is_ascii()));
+        assert!(all_glyphs(&ASCII).iter().all(|glyph| glyph.is_ascii()));
     }
 
     #[test]
-    fn states_of_a_node_differ_in_both_sets() {
+    fn node_state_glyphs_are_distinct() {
         for glyphs in [&UNICODE, &ASCII] {
             let states =
                 [glyphs.good, glyphs.cordoned, glyphs.draining, glyphs.rebooting, glyphs.bad, glyphs.unknown];
-            for (at, sign) in states.iter().enumerate() {
-                assert!(!states[at + 1..].contains(sign), "{sign}");
+            for (index, glyph) in states.iter().enumerate() {
+                assert!(!states[index + 1..].contains(glyph), "{glyph}");
             }
         }
     }

@@ -15,17 +15,17 @@ use super::model::{Model, Pane};
 use ratatui::layout::Rect;
 
 /// The smallest terminal size, in columns and rows, at which the console is drawn.
-pub const LEAST: (u16, u16) = (60, 15);
+pub const MIN_SIZE: (u16, u16) = (60, 15);
 /// The maximum number of banner lines.
-pub const CALLS: u16 = 2;
+pub const MAX_BANNERS: u16 = 2;
 /// The number of columns between adjacent panes.
 const GUTTER: u16 = 3;
 /// The width of the run pane in an 80-column terminal.
-const RUN: u16 = 45;
+const RUN_PANE_WIDTH: u16 = 45;
 
 /// The layout class for a terminal size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum Breakpoint {
     /// Too small to draw any pane.
     TooSmall,
     /// One pane with tabs.
@@ -37,61 +37,61 @@ pub enum Shape {
 }
 
 /// Returns the layout class for `area`.
-pub fn shape(area: Rect) -> Shape {
+pub fn breakpoint_for(area: Rect) -> Breakpoint {
     match (area.width, area.height) {
-        (width, height) if width < LEAST.0 || height < LEAST.1 => Shape::TooSmall,
-        (120.., 30..) => Shape::Four,
-        (80.., 24..) => Shape::Two,
-        _ => Shape::One,
+        (width, height) if width < MIN_SIZE.0 || height < MIN_SIZE.1 => Breakpoint::TooSmall,
+        (120.., 30..) => Breakpoint::Four,
+        (80.., 24..) => Breakpoint::Two,
+        _ => Breakpoint::One,
     }
 }
 
 /// Returns whether the terminal is large enough to draw the console.
-pub fn is_drawn((width, height): (u16, u16)) -> bool {
-    shape(Rect::new(0, 0, width, height)) != Shape::TooSmall
+pub fn is_large_enough((width, height): (u16, u16)) -> bool {
+    breakpoint_for(Rect::new(0, 0, width, height)) != Breakpoint::TooSmall
 }
 
 /// The parts of the model that determine the layout.
 #[derive(Debug, Clone, Copy)]
-pub struct Wants {
+pub struct LayoutInput {
     pub nodes: usize,
     pub members: usize,
     pub budgets: usize,
-    pub blocks: bool,
-    pub run: bool,
+    pub has_blocking_pdbs: bool,
+    pub has_open_run: bool,
     /// The number of banner lines.
-    pub calls: u16,
+    pub banners: u16,
     pub focus: Pane,
     /// Whether only the focused pane is shown.
-    pub alone: bool,
+    pub is_zoomed: bool,
 }
 
-impl Wants {
+impl LayoutInput {
     /// Extracts the layout input from `model`. The view supplies the number of `banners`.
-    pub fn of(model: &Model, calls: u16) -> Self {
+    pub fn from_model(model: &Model, banners: u16) -> Self {
         Self {
             nodes: model.known.cluster.nodes.len(),
             members: model.known.cluster.etcd.as_ref().map_or(0, |view| view.all_members().count()),
             budgets: model.known.cluster.budgets().len(),
-            blocks: !model.in_the_way.is_empty(),
-            run: model.open.is_some(),
-            calls,
+            has_blocking_pdbs: !model.blocking_pdbs.is_empty(),
+            has_open_run: model.open.is_some(),
+            banners,
             focus: model.focus,
-            alone: model.is_zoomed || model.focus == Pane::RollingUpdate,
+            is_zoomed: model.is_zoomed || model.focus == Pane::RollingUpdate,
         }
     }
 }
 
-fn height_of(model: &Model, pane: Pane, calls: u16) -> usize {
+fn pane_height(model: &Model, pane: Pane, banners: u16) -> usize {
     let area = Rect::new(0, 0, model.size.0, model.size.1);
-    let panes = regions(area, &Wants::of(model, calls)).panes;
-    panes.iter().find(|(known, _)| *known == pane).map_or(0, |(_, place)| place.height.into())
+    let panes = compute_regions(area, &LayoutInput::from_model(model, banners)).panes;
+    panes.iter().find(|(candidate, _)| *candidate == pane).map_or(0, |(_, rect)| rect.height.into())
 }
 
 /// Returns the number of rows of the focused list that are always visible, for paging. A summary above the list counts
 /// toward its rows.
-pub fn page(model: &Model) -> usize {
-    let height = (0..=CALLS).map(|calls| height_of(model, model.focus, calls)).min().unwrap_or(0);
+pub fn page_size(model: &Model) -> usize {
+    let height = (0..=MAX_BANNERS).map(|banners| pane_height(model, model.focus, banners)).min().unwrap_or(0);
     // Subtract the title and the table header.
     let rows = match model.focus {
         Pane::Log => height.saturating_sub(1),
@@ -103,15 +103,15 @@ pub fn page(model: &Model) -> usize {
 }
 
 /// Returns the maximum number of node rows on screen.
-pub fn shown_nodes(model: &Model) -> usize {
-    height_of(model, Pane::Nodes, 0).saturating_sub(2)
+pub fn max_visible_nodes(model: &Model) -> usize {
+    pane_height(model, Pane::Nodes, 0).saturating_sub(2)
 }
 
 /// The screen area of each part of the console.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Regions {
     pub header: Rect,
-    pub calls: Rect,
+    pub banners: Rect,
     /// The status line, for information that no pane shows.
     pub status: Rect,
     /// The tab bar, if only one pane fits.
@@ -123,101 +123,114 @@ pub struct Regions {
 }
 
 /// Divides `area` into the console's regions.
-pub fn regions(area: Rect, wants: &Wants) -> Regions {
-    let shape = shape(area);
+pub fn compute_regions(area: Rect, input: &LayoutInput) -> Regions {
+    let breakpoint = breakpoint_for(area);
     let (header, rest) = first_row(area);
     let (body, footer) = split_bottom(rest, 1);
-    let (calls, body) = split_top(body, wants.calls);
+    let (banners, body) = split_top(body, input.banners);
     let (status, body) = first_row(body);
     let (above, message) = split_bottom(body, 1);
-    let body = if shape == Shape::One { body } else { above };
-    let mut regions = Regions { header, calls, status, tabs: None, panes: Vec::new(), message, footer };
-    let shown = if wants.focus == Pane::Run && !wants.run { Pane::Nodes } else { wants.focus };
-    match (shape, wants.run) {
-        (Shape::TooSmall, _) => {}
-        (Shape::One, _) => {
+    let body = if breakpoint == Breakpoint::One { body } else { above };
+    let mut regions = Regions { header, banners, status, tabs: None, panes: Vec::new(), message, footer };
+    let shown = if input.focus == Pane::Run && !input.has_open_run { Pane::Nodes } else { input.focus };
+    match (breakpoint, input.has_open_run) {
+        (Breakpoint::TooSmall, _) => {}
+        (Breakpoint::One, _) => {
             let (tabs, pane) = first_row(body);
             regions.tabs = Some(tabs);
             regions.panes.push((shown, pane));
         }
-        (Shape::Two | Shape::Four, _) if wants.alone => regions.panes.push((shown, body)),
-        (Shape::Two, true) if matches!(wants.focus, Pane::Budgets | Pane::Log) => {
-            below_run(&mut regions, body, wants);
+        (Breakpoint::Two | Breakpoint::Four, _) if input.is_zoomed => regions.panes.push((shown, body)),
+        (Breakpoint::Two, true) if matches!(input.focus, Pane::Budgets | Pane::Log) => {
+            layout_below_run(&mut regions, body, input);
         }
-        (Shape::Two, false) if wants.focus == Pane::Budgets => wide_budgets(&mut regions, body, wants),
-        (Shape::Two | Shape::Four, false) => grid(&mut regions, body, wants),
-        (Shape::Two | Shape::Four, true) => beside_run(&mut regions, body, wants, shape),
+        (Breakpoint::Two, false) if input.focus == Pane::Budgets => {
+            layout_wide_pdbs(&mut regions, body, input)
+        }
+        (Breakpoint::Two | Breakpoint::Four, false) => layout_grid(&mut regions, body, input),
+        (Breakpoint::Two | Breakpoint::Four, true) => layout_with_run(&mut regions, body, input, breakpoint),
     }
     regions
 }
 
-fn height(count: usize, least: u16, most: u16) -> u16 {
-    u16::try_from(count).unwrap_or(u16::MAX).saturating_add(2).clamp(least, most.max(least))
+fn table_height(count: usize, min: u16, max: u16) -> u16 {
+    u16::try_from(count).unwrap_or(u16::MAX).saturating_add(2).clamp(min, max.max(min))
 }
 
 /// Splits off a pane at the top, followed by a blank line, and returns it with the remaining area.
-fn stack(area: Rect, height: u16) -> (Rect, Rect) {
+fn split_stacked(area: Rect, height: u16) -> (Rect, Rect) {
     let (pane, rest) = split_top(area, height);
     (pane, split_top(rest, 1).1)
 }
 
 /// Splits `area` into two columns separated by a gutter.
-fn beside(area: Rect, width: u16) -> (Rect, Rect) {
+fn split_columns(area: Rect, width: u16) -> (Rect, Rect) {
     let (left, rest) = split_left(area, width);
     (left, split_left(rest, GUTTER).1)
 }
 
-fn grid(regions: &mut Regions, body: Rect, wants: &Wants) {
-    let tall = body.height;
-    let (nodes, rest) = stack(body, height(wants.nodes, 6, tall / 2));
-    let (pair, log) = stack(rest, height(wants.members.max(wants.budgets), 5, tall * 3 / 10));
-    let (etcd, budgets) = beside(pair, body.width / 2 - 1);
+fn layout_grid(regions: &mut Regions, body: Rect, input: &LayoutInput) {
+    let total_height = body.height;
+    let (nodes, rest) = split_stacked(body, table_height(input.nodes, 6, total_height / 2));
+    let (pair, log) =
+        split_stacked(rest, table_height(input.members.max(input.budgets), 5, total_height * 3 / 10));
+    let (etcd, budgets) = split_columns(pair, body.width / 2 - 1);
     let panes = [(Pane::Nodes, nodes), (Pane::Etcd, etcd), (Pane::Budgets, budgets), (Pane::Log, log)];
     regions.panes.extend(panes);
 }
 
 /// Gives the focused PDB or log pane the full width, because half is too narrow for its text. The run and the nodes are
 /// placed above it.
-fn below_run(regions: &mut Regions, body: Rect, wants: &Wants) {
-    let most = body.height * 3 / 5;
-    let lower = if wants.focus == Pane::Log { most } else { height(wants.budgets, 6, most) };
-    let (above, wide) = stack(body, body.height - lower - 1);
-    let (run, nodes) = beside(above, RUN + (body.width - 80) / 2);
-    regions.panes.extend([(Pane::Run, run), (Pane::Nodes, nodes), (wants.focus, wide)]);
+fn layout_below_run(regions: &mut Regions, body: Rect, input: &LayoutInput) {
+    let max = body.height * 3 / 5;
+    let lower = if input.focus == Pane::Log { max } else { table_height(input.budgets, 6, max) };
+    let (above, wide) = split_stacked(body, body.height - lower - 1);
+    let (run, nodes) = split_columns(above, RUN_PANE_WIDTH + (body.width - 80) / 2);
+    regions.panes.extend([(Pane::Run, run), (Pane::Nodes, nodes), (input.focus, wide)]);
 }
 
 /// Gives the focused PDB pane the full width when no run is open. The nodes are placed above it.
-fn wide_budgets(regions: &mut Regions, body: Rect, wants: &Wants) {
-    let tall = body.height;
-    let (nodes, rest) = stack(body, height(wants.nodes, 5, tall * 2 / 5));
-    let wanted = height(wants.budgets, 6, tall * 3 / 5);
+fn layout_wide_pdbs(regions: &mut Regions, body: Rect, input: &LayoutInput) {
+    let total_height = body.height;
+    let (nodes, rest) = split_stacked(body, table_height(input.nodes, 5, total_height * 2 / 5));
+    let pdb_height = table_height(input.budgets, 6, total_height * 3 / 5);
     // The log gets the remaining space if that fits a line or two.
-    let has_log = rest.height >= wanted + 5;
-    let (budgets, log) = if has_log { stack(rest, wanted) } else { (rest, rest) };
+    let has_log = rest.height >= pdb_height + 5;
+    let (budgets, log) = if has_log { split_stacked(rest, pdb_height) } else { (rest, rest) };
     regions.panes.extend([(Pane::Nodes, nodes), (Pane::Budgets, budgets)]);
     regions.panes.extend(has_log.then_some((Pane::Log, log)));
 }
 
-fn beside_run(regions: &mut Regions, body: Rect, wants: &Wants, shape: Shape) {
-    let columns = if shape == Shape::Four { body.width * 2 / 3 } else { RUN + (body.width - 80) / 2 };
-    let (run, right) = beside(body, columns);
+fn layout_with_run(regions: &mut Regions, body: Rect, input: &LayoutInput, breakpoint: Breakpoint) {
+    let columns = if breakpoint == Breakpoint::Four {
+        body.width * 2 / 3
+    } else {
+        RUN_PANE_WIDTH + (body.width - 80) / 2
+    };
+    let (run, right) = split_columns(body, columns);
     regions.panes.push((Pane::Run, run));
-    let tall = right.height;
-    let (nodes, rest) =
-        stack(right, height(wants.nodes, 5, if shape == Shape::Four { tall / 3 } else { tall * 2 / 5 }));
+    let total_height = right.height;
+    let (nodes, rest) = split_stacked(
+        right,
+        table_height(
+            input.nodes,
+            5,
+            if breakpoint == Breakpoint::Four { total_height / 3 } else { total_height * 2 / 5 },
+        ),
+    );
     regions.panes.push((Pane::Nodes, nodes));
-    let has_budgets = wants.blocks || wants.focus == Pane::Budgets;
+    let has_budgets = input.has_blocking_pdbs || input.focus == Pane::Budgets;
     // If three panes do not fit below the nodes, the PDB pane replaces the etcd pane while it has the focus.
     let mut below = Vec::new();
-    if shape == Shape::Four || wants.focus != Pane::Budgets {
-        below.push((Pane::Etcd, height(wants.members, 4, tall / 5)));
+    if breakpoint == Breakpoint::Four || input.focus != Pane::Budgets {
+        below.push((Pane::Etcd, table_height(input.members, 4, total_height / 5)));
     }
-    if has_budgets && (shape == Shape::Four || wants.focus == Pane::Budgets) {
-        below.push((Pane::Budgets, height(wants.budgets, 5, tall / 5)));
+    if has_budgets && (breakpoint == Breakpoint::Four || input.focus == Pane::Budgets) {
+        below.push((Pane::Budgets, table_height(input.budgets, 5, total_height / 5)));
     }
     let log = below.into_iter().fold(rest, |rest, (pane, height)| {
-        let (place, rest) = stack(rest, height);
-        regions.panes.push((pane, place));
+        let (rect, rest) = split_stacked(rest, height);
+        regions.panes.push((pane, rect));
         rest
     });
     regions.panes.push((Pane::Log, log));
@@ -259,61 +272,70 @@ pub fn inset(area: Rect, columns: u16) -> Rect {
 
 #[cfg(test)]
 mod tests {
-    use super::Shape::{Four, One, TooSmall, Two};
+    use super::Breakpoint::{Four, One, TooSmall, Two};
     use super::*;
     use proptest::prelude::*;
 
-    fn wants(run: bool, focus: Pane) -> Wants {
-        Wants { nodes: 6, members: 3, budgets: 8, blocks: true, run, calls: run.into(), focus, alone: false }
+    fn layout_input(run: bool, focus: Pane) -> LayoutInput {
+        LayoutInput {
+            nodes: 6,
+            members: 3,
+            budgets: 8,
+            has_blocking_pdbs: true,
+            has_open_run: run,
+            banners: run.into(),
+            focus,
+            is_zoomed: false,
+        }
     }
 
-    fn at(width: u16, height: u16, run: bool) -> Regions {
-        regions(Rect::new(0, 0, width, height), &wants(run, Pane::Nodes))
+    fn regions_at(width: u16, height: u16, run: bool) -> Regions {
+        compute_regions(Rect::new(0, 0, width, height), &layout_input(run, Pane::Nodes))
     }
 
     #[test]
-    fn breakpoints() {
+    fn selects_breakpoint_by_size() {
         let shapes =
             [(59, 40), (200, 14), (60, 15), (79, 50), (80, 23), (80, 24), (119, 40), (120, 29), (120, 30)]
-                .map(|(width, height)| shape(Rect::new(0, 0, width, height)));
+                .map(|(width, height)| breakpoint_for(Rect::new(0, 0, width, height)));
         assert_eq!(shapes, [TooSmall, TooSmall, One, One, One, Two, Two, Two, Four]);
     }
 
     #[test]
-    fn sixteen_steps_fit_beside_the_others_at_80x24() {
-        let regions = at(80, 24, true);
+    fn sixteen_steps_fit_with_other_panes_at_80x24() {
+        let regions = regions_at(80, 24, true);
         let (_, run) = regions.panes.iter().find(|(pane, _)| *pane == Pane::Run).copied().unwrap();
         assert!(run.height > 16 && run.width >= 45, "{run:?}");
         let shown: Vec<Pane> = regions.panes.iter().map(|(pane, _)| *pane).collect();
         assert_eq!(shown, [Pane::Run, Pane::Nodes, Pane::Etcd, Pane::Log]);
-        assert_eq!((regions.calls.width, regions.calls.height), (80, 1));
+        assert_eq!((regions.banners.width, regions.banners.height), (80, 1));
     }
 
     #[test]
-    fn all_five_are_visible_from_120x30() {
-        assert_eq!(at(120, 30, true).panes.len(), 5);
-        assert_eq!(at(120, 30, false).panes.len(), 4);
+    fn shows_all_panes_at_120x30() {
+        assert_eq!(regions_at(120, 30, true).panes.len(), 5);
+        assert_eq!(regions_at(120, 30, false).panes.len(), 4);
     }
 
     proptest! {
         #[test]
         fn regions_stay_on_the_screen_and_do_not_overlap(
-            width in 0u16..260, height in 0u16..90, run: bool, calls in 0..=CALLS, blocks: bool, focus in 0usize..6, alone: bool,
+            width in 0u16..260, height in 0u16..90, run: bool, calls in 0..=MAX_BANNERS, blocks: bool, focus in 0usize..6, alone: bool,
             nodes in 0usize..600, members in 0usize..9, budgets in 0usize..90,
         ) {
             let area = Rect::new(0, 0, width, height);
-            let wants = Wants { nodes, members, budgets, blocks, run, calls, focus: Pane::ALL[focus], alone };
-            let regions = regions(area, &wants);
+            let wants = LayoutInput { nodes, members, budgets, has_blocking_pdbs: blocks, has_open_run: run, banners: calls, focus: Pane::ALL[focus], is_zoomed: alone };
+            let regions = compute_regions(area, &wants);
             let mut all: Vec<Rect> = regions.panes.iter().map(|(_, place)| *place).collect();
             all.extend(regions.tabs);
-            all.extend([regions.header, regions.calls, regions.status, regions.footer]);
+            all.extend([regions.header, regions.banners, regions.status, regions.footer]);
             for (at, one) in all.iter().enumerate() {
                 prop_assert_eq!(one.intersection(area), *one);
                 for other in &all[at + 1..] {
                     prop_assert!(one.intersection(*other).is_empty(), "{:?} {:?}", one, other);
                 }
             }
-            if shape(area) != Shape::TooSmall {
+            if breakpoint_for(area) != Breakpoint::TooSmall {
                 prop_assert!(regions.panes.iter().all(|(_, place)| place.height >= 2 && place.width >= 20));
             }
         }

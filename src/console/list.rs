@@ -28,14 +28,14 @@ impl Query {
     }
 
     /// Switches to the next of `columns`, wrapping around.
-    pub fn next(&mut self, orders: &[&str]) {
-        let at = orders.iter().position(|word| *word == self.sort).map_or(0, |at| at + 1);
-        self.sort_by(orders.get(at).or(orders.first()).copied().unwrap_or("name"));
+    pub fn cycle_sort(&mut self, columns: &[&str]) {
+        let index = columns.iter().position(|column| *column == self.sort).map_or(0, |index| index + 1);
+        self.sort_by(columns.get(index).or(columns.first()).copied().unwrap_or("name"));
     }
 
     /// Sorts by `column` in ascending order.
-    pub fn sort_by(&mut self, word: &str) {
-        word.clone_into(&mut self.sort);
+    pub fn sort_by(&mut self, column: &str) {
+        column.clone_into(&mut self.sort);
         self.descending = false;
     }
 }
@@ -74,23 +74,23 @@ impl<K: Ord + Clone> ListState<K> {
     }
 
     /// Selects the row at `index`, clamped to the last row.
-    pub fn select(&mut self, keys: &[K], place: usize) {
+    pub fn select(&mut self, keys: &[K], index: usize) {
         if let Some(last) = keys.len().checked_sub(1) {
-            self.place = place.min(last);
+            self.place = index.min(last);
             self.selected = keys.get(self.place).cloned();
         }
     }
 
     /// Moves the selection by `delta` rows, or reselects its last position if the row is gone.
-    pub fn step(&mut self, keys: &[K], by: isize) {
+    pub fn move_selection(&mut self, keys: &[K], delta: isize) {
         match self.position(keys) {
-            Some(place) => self.select(keys, place.saturating_add_signed(by)),
+            Some(index) => self.select(keys, index.saturating_add_signed(delta)),
             None => self.select(keys, self.place),
         }
     }
 
     /// Selects the first row unless a visible row is selected.
-    pub fn settle(&mut self, keys: &[K]) {
+    pub fn ensure_selection(&mut self, keys: &[K]) {
         if self.position(keys).is_none() {
             self.select(keys, 0);
         }
@@ -106,9 +106,9 @@ impl<K: Ord + Clone> ListState<K> {
 
 /// Returns which of `len` rows to draw in `height` lines. The selected row is centered as far as possible. Without a
 /// selection, the last rows are shown, as when following a log.
-pub fn window(selected: Option<usize>, len: usize, height: usize) -> Range<usize> {
-    let spare = len.saturating_sub(height);
-    let start = selected.map_or(spare, |place| place.saturating_sub(height / 2).min(spare));
+pub fn visible_range(selected: Option<usize>, len: usize, height: usize) -> Range<usize> {
+    let max_start = len.saturating_sub(height);
+    let start = selected.map_or(max_start, |index| index.saturating_sub(height / 2).min(max_start));
     start..len.min(start + height)
 }
 
@@ -117,34 +117,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_window_keeps_the_selected_row_inside_and_stays_full() {
-        assert_eq!(window(Some(0), 100, 10), 0..10);
-        assert_eq!(window(Some(50), 100, 10), 45..55);
-        assert_eq!(window(Some(99), 100, 10), 90..100);
-        assert_eq!(window(None, 100, 10), 90..100);
-        assert_eq!(window(Some(2), 3, 10), 0..3);
-        assert_eq!(window(Some(0), 0, 10), 0..0);
-        assert_eq!(window(Some(5), 10, 0), 5..5);
+    fn visible_range_contains_selection_and_stays_full() {
+        assert_eq!(visible_range(Some(0), 100, 10), 0..10);
+        assert_eq!(visible_range(Some(50), 100, 10), 45..55);
+        assert_eq!(visible_range(Some(99), 100, 10), 90..100);
+        assert_eq!(visible_range(None, 100, 10), 90..100);
+        assert_eq!(visible_range(Some(2), 3, 10), 0..3);
+        assert_eq!(visible_range(Some(0), 0, 10), 0..0);
+        assert_eq!(visible_range(Some(5), 10, 0), 5..5);
     }
 
     #[test]
-    fn a_vanished_row_does_not_hand_its_selection_to_another() {
+    fn selection_does_not_move_when_row_disappears() {
         let mut list = ListState::default();
         list.select(&["a", "b", "c"], 1);
         assert_eq!(list.current(&["x", "a", "b", "c"]), Some(&"b"), "it follows its key");
         assert_eq!(list.current(&["a", "c"]), None);
-        list.step(&["a", "c"], 1);
+        list.move_selection(&["a", "c"], 1);
         assert_eq!(list.current(&["a", "c"]), Some(&"c"), "a key goes on from its place");
-        list.settle(&["x"]);
+        list.ensure_selection(&["x"]);
         assert_eq!(list.current(&["x"]), Some(&"x"));
     }
 
     #[test]
-    fn steps_stop_at_the_ends() {
+    fn selection_stops_at_list_ends() {
         let mut list = ListState::default();
-        list.step(&[1, 2, 3], -5);
+        list.move_selection(&[1, 2, 3], -5);
         assert_eq!(list.selected, Some(1));
-        list.step(&[1, 2, 3], 50);
+        list.move_selection(&[1, 2, 3], 50);
         assert_eq!(list.selected, Some(3));
     }
 }

@@ -5,27 +5,26 @@
 //! `Effect` values, and takes the time from the timestamps in messages.
 
 pub mod alarm;
-pub mod away;
+pub mod background;
 pub mod blocks;
 pub mod browse;
 pub mod cell;
 pub mod dialog;
-pub mod ending;
+pub mod evicted;
 pub mod filter;
 pub mod forecast;
 pub mod glyph;
-pub mod held;
+pub mod history;
 pub mod keymap;
 pub mod layout;
 pub mod list;
 pub mod model;
 pub mod mouse;
-pub mod moved;
 pub mod msg;
+pub mod outcome;
 pub mod page;
 pub mod palette;
 pub mod panes;
-pub mod past;
 pub mod phase;
 pub mod preflight;
 pub mod record;
@@ -33,6 +32,7 @@ pub mod rolling_update;
 #[cfg(test)]
 pub mod samples;
 pub mod shell;
+pub mod stalled;
 pub mod tail;
 pub mod title;
 pub mod update;

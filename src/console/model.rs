@@ -1,26 +1,27 @@
 //! The console's state. Only `update` changes it, and the view reads it.
 
-use super::away::AwayRun;
+use super::background::BackgroundRun;
 use super::dialog::Dialog;
+use super::evicted::EvictedPods;
 use super::glyph::{self, Glyphs};
-use super::held::Held;
+use super::history::RunHistory;
 use super::keymap::{Command, Preset};
 use super::list::{ListState, Query};
-use super::mouse::Spot;
-use super::moved::Moved;
+use super::mouse::MouseTarget;
 use super::msg::UnfinishedRun;
-use super::past::Past;
-use super::rolling_update::Watch;
+use super::rolling_update::RollWatch;
+use super::stalled::StalledDrain;
 use super::tail::LogTail;
 use crate::domain::access::AccessReview;
 use crate::domain::cluster::ClusterState;
 use crate::domain::config::{DrainOptions, Policy};
 use crate::domain::detail::PodDetail;
 use crate::domain::etcd::Quorum;
+use crate::domain::failure::Failure;
 use crate::domain::feed::{Liveness, Source};
 use crate::domain::finding::Finding;
 use crate::domain::guard::Request;
-use crate::domain::host::{HostFacts, HostQuestion, RebootNeed};
+use crate::domain::host::{HostFacts, RebootNeed, SshPrompt};
 use crate::domain::ids::{BudgetKey, Generation, NodeName, OpId, PodKey};
 use crate::domain::lock::LockChoice;
 use crate::domain::log::{Level, LogLine};
@@ -28,7 +29,6 @@ use crate::domain::notice::{Cause, Notice};
 use crate::domain::power::PowerReading;
 use crate::domain::rehearsal::Rehearsal;
 use crate::domain::remedy::Analysis;
-use crate::domain::report::Report;
 use crate::domain::rollout::Rollouts;
 use crate::domain::run::RunView;
 use crate::domain::time::Stamp;
@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The number of lines that the log pane retains.
-pub const LOG_LINES: usize = 5_000;
+pub const MAX_LOG_LINES: usize = 5_000;
 
 /// A pane, listed in the order of the keys `1` to `6`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ impl Pane {
         [Self::Nodes, Self::Etcd, Self::Budgets, Self::Log, Self::Run, Self::RollingUpdate];
 
     /// Returns the pane's display name.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Nodes => "nodes",
             Self::Etcd => "etcd",
@@ -90,9 +90,9 @@ pub struct Appearance {
 
 /// A host that is unreachable over SSH.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostAway {
+pub struct UnreachableHost {
     pub since: Stamp,
-    pub report: Report,
+    pub report: Failure,
 }
 
 /// The data observed from the current cluster and its hosts.
@@ -107,26 +107,29 @@ pub struct ClusterData {
     #[serde(default)]
     pub rollouts: Rollouts,
     /// The last known etcd quorum, and when it was observed.
-    pub heard: Option<(Quorum, Stamp)>,
+    #[serde(rename = "heard")]
+    pub last_quorum: Option<(Quorum, Stamp)>,
     pub hosts: BTreeMap<NodeName, HostFacts>,
     /// The boot ID for which each host was last probed.
-    #[serde(default)]
-    pub asked: BTreeMap<NodeName, String>,
+    #[serde(default, rename = "asked")]
+    pub probed_boots: BTreeMap<NodeName, String>,
     /// The hosts that are unreachable over SSH.
-    pub away: BTreeMap<NodeName, HostAway>,
+    #[serde(rename = "away")]
+    pub unreachable: BTreeMap<NodeName, UnreachableHost>,
     /// Whether each checked host needs a reboot.
     pub needs: BTreeMap<NodeName, RebootNeed>,
     /// The hosts whose reboot check is in progress.
-    pub asked_need: BTreeSet<NodeName>,
+    #[serde(rename = "asked_need")]
+    pub pending_reboot_checks: BTreeSet<NodeName>,
     pub power: BTreeMap<NodeName, PowerReading>,
     /// The SSH prompts that await an answer.
-    pub questions: Vec<HostQuestion>,
+    pub questions: Vec<SshPrompt>,
     pub version: Option<String>,
     /// The result of the access review for each permission. Empty until the reviews have run.
     pub access: Vec<AccessReview>,
     pub sources: BTreeMap<Source, Liveness>,
     #[serde(default)]
-    pub past: Past,
+    pub past: RunHistory,
     /// The cluster's problems, most serious first, as `pitstop check` lists them.
     #[serde(default)]
     pub findings: Vec<Finding>,
@@ -151,7 +154,7 @@ pub struct LogRing {
 impl LogRing {
     /// Appends a line, dropping the oldest one if there are already `MAX_LOG_LINES`.
     pub fn push(&mut self, line: LogLine) {
-        if self.lines.len() >= LOG_LINES {
+        if self.lines.len() >= MAX_LOG_LINES {
             self.lines.pop_front();
             self.first += 1;
         }
@@ -160,7 +163,7 @@ impl LogRing {
 
     /// Iterates over the lines and their sequence numbers, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, &LogLine)> {
-        self.lines.iter().enumerate().map(|(at, line)| (self.first + at as u64, line))
+        self.lines.iter().enumerate().map(|(index, line)| (self.first + index as u64, line))
     }
 
     /// Iterates over the retained lines starting at sequence number `number`.
@@ -238,12 +241,12 @@ pub struct Inspected {
     pub pod: PodKey,
     pub at: Stamp,
     /// The result of the inspection, or `None` while it is pending.
-    pub found: Option<Result<PodDetail, Report>>,
+    pub found: Option<Result<PodDetail, Failure>>,
 }
 
 /// A notification about a run that awaits user input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WaitsForSomebody {
+pub struct PendingNotification {
     pub since: Stamp,
     pub notice: Notice,
 }
@@ -251,7 +254,8 @@ pub struct WaitsForSomebody {
 /// The console's settings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Setup {
-    pub look: Appearance,
+    #[serde(rename = "look")]
+    pub appearance: Appearance,
     pub preset: Preset,
     /// The policy that limits changes. Its context is set once a kubeconfig is loaded.
     pub policy: Policy,
@@ -259,12 +263,14 @@ pub struct Setup {
     /// This console's identity in the maintenance lock, as `user@host`.
     pub holder: String,
     /// The causes that trigger a notification.
-    pub tells: Vec<Cause>,
+    #[serde(rename = "tells")]
+    pub notify_on: Vec<Cause>,
     /// The delay before a non-urgent notification is sent.
-    pub tells_after: Duration,
+    #[serde(rename = "tells_after")]
+    pub notify_after: Duration,
     /// Whether the theme follows the terminal's background.
-    #[serde(default)]
-    pub asks_background: bool,
+    #[serde(default, rename = "asks_background")]
+    pub auto_theme: bool,
     #[serde(default)]
     pub has_mouse: bool,
     /// The nodes that have a BMC configured.
@@ -278,7 +284,7 @@ pub struct Setup {
 }
 
 /// The arguments of a simulation and its result, which is `None` while it runs.
-pub type Rehearsed = (Vec<String>, Option<Result<Rehearsal, Report>>);
+pub type SimulationState = (Vec<String>, Option<Result<Rehearsal, Failure>>);
 
 /// The complete state of the console.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -303,8 +309,8 @@ pub struct Model {
     /// The runs of this process, oldest first.
     pub runs: Vec<RunView>,
     /// Runs in other contexts.
-    #[serde(default)]
-    pub away: Vec<AwayRun>,
+    #[serde(default, rename = "away")]
+    pub background_runs: Vec<BackgroundRun>,
     /// Runs that were requested but have not reported their plan yet.
     pub starting: BTreeMap<OpId, Request>,
     /// The run that the run pane shows and that the run keys (`N A P T K X`) control.
@@ -314,19 +320,19 @@ pub struct Model {
     pub closed: Option<OpId>,
     /// Whether the banner about unfinished runs is showing, because it has not been dismissed or opened yet.
     pub is_calling: bool,
-    pub calling: BTreeMap<OpId, WaitsForSomebody>,
+    pub calling: BTreeMap<OpId, PendingNotification>,
     /// Runs that need user intervention although a step is still running.
     #[serde(default)]
-    pub held: BTreeMap<OpId, Held>,
+    pub held: BTreeMap<OpId, StalledDrain>,
     /// The pods that each drain evicts.
     #[serde(default)]
-    pub moved: BTreeMap<OpId, Moved>,
+    pub moved: BTreeMap<OpId, EvictedPods>,
     /// The latest diagnosis of each blocking PDB, or why it failed.
     #[serde(with = "super::record::pairs")]
-    pub analyses: BTreeMap<BudgetKey, Result<Analysis, Report>>,
+    pub analyses: BTreeMap<BudgetKey, Result<Analysis, Failure>>,
     /// The PDBs that currently block a drain.
-    #[serde(default)]
-    pub in_the_way: Vec<BudgetKey>,
+    #[serde(default, rename = "in_the_way")]
+    pub blocking_pdbs: Vec<BudgetKey>,
     /// When each pending diagnosis was requested.
     #[serde(with = "super::record::pairs")]
     pub diagnosing: BTreeMap<BudgetKey, Stamp>,
@@ -335,14 +341,14 @@ pub struct Model {
     #[serde(rename = "orphan_at")]
     pub unfinished_at: usize,
     #[serde(default)]
-    pub watch: Watch,
+    pub watch: RollWatch,
     pub lock_choice: LockChoice,
     /// When a letter key last cancelled a dialog. Keys that follow immediately were meant for that dialog too.
-    #[serde(default)]
-    pub said_no: Option<Stamp>,
+    #[serde(default, rename = "said_no")]
+    pub cancelled_at: Option<Stamp>,
     /// The most recent simulation, if any.
     #[serde(default)]
-    pub rehearsed: Option<Rehearsed>,
+    pub rehearsed: Option<SimulationState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preflight: Option<super::preflight::Preflight>,
     #[serde(default)]
@@ -354,7 +360,7 @@ pub struct Model {
     pub searching: Option<String>,
     /// The target and time of the last click, for detecting double clicks.
     #[serde(default)]
-    pub clicked: Option<(Spot, Stamp)>,
+    pub clicked: Option<(MouseTarget, Stamp)>,
     pub flash: Option<Flash>,
     /// The ID of the next operation.
     pub next_op: u64,
@@ -378,7 +384,7 @@ impl Model {
             editing: None,
             dialogs: Vec::new(),
             runs: Vec::new(),
-            away: Vec::new(),
+            background_runs: Vec::new(),
             starting: BTreeMap::new(),
             open: None,
             closed: None,
@@ -387,12 +393,12 @@ impl Model {
             held: BTreeMap::new(),
             moved: BTreeMap::new(),
             analyses: BTreeMap::new(),
-            in_the_way: Vec::new(),
+            blocking_pdbs: Vec::new(),
             diagnosing: BTreeMap::new(),
             unfinished_at: 0,
-            watch: Watch::default(),
+            watch: RollWatch::default(),
             lock_choice: LockChoice::Take,
-            said_no: None,
+            cancelled_at: None,
             rehearsed: None,
             preflight: None,
             inspected: None,
@@ -407,7 +413,7 @@ impl Model {
 
     /// Returns the configured glyph set.
     pub fn glyphs(&self) -> &'static Glyphs {
-        if self.setup.look.ascii { &glyph::ASCII } else { &glyph::UNICODE }
+        if self.setup.appearance.ascii { &glyph::ASCII } else { &glyph::UNICODE }
     }
 
     /// Returns the run that the run pane shows.
@@ -428,14 +434,14 @@ impl Model {
 
     /// Iterates over the runs that have not finished, oldest first.
     pub fn live_runs(&self) -> impl Iterator<Item = &RunView> {
-        self.runs.iter().filter(|run| !run.state.is_over())
+        self.runs.iter().filter(|run| !run.state.is_terminal())
     }
 
     /// Returns whether any run is starting or active, in any context.
-    pub fn is_at_work(&self) -> bool {
+    pub fn has_active_runs(&self) -> bool {
         self.live_runs().next().is_some()
             || !self.starting.is_empty()
-            || self.away.iter().any(AwayRun::is_live)
+            || self.background_runs.iter().any(BackgroundRun::is_live)
     }
 
     /// Returns the active run that involves `node`, if any.

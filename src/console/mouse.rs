@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 /// The element drawn at a screen position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Spot {
+pub enum MouseTarget {
     Pane(Pane),
     Row(Pane, usize),
     /// A key hint. Clicking it presses the key.
     Key(Key),
     Choice(usize),
-    Way(usize),
+    #[serde(rename = "way")]
+    Remedy(usize),
     Item(usize),
     Dialog,
 }

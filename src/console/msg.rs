@@ -1,26 +1,26 @@
 //! The messages that the console core receives and the effects that it returns, as plain data.
 
+use super::history::RunHistory;
 use super::keymap::Key;
-use super::mouse::{Gesture, Spot};
-use super::past::Past;
+use super::mouse::{Gesture, MouseTarget};
 use super::preflight::PreflightResult;
-use super::tail::News;
+use super::tail::LogUpdate;
 use crate::domain::access::AccessReview;
 use crate::domain::actor::Actor;
 use crate::domain::detail::PodDetail;
 use crate::domain::etcd::EtcdView;
+use crate::domain::failure::Failure;
 use crate::domain::feed::{Liveness, Observation, Source};
 use crate::domain::finding::Finding;
 use crate::domain::guard::{Permit, Request};
-use crate::domain::host::{HostFacts, HostQuestion, RebootNeed, UnknownHost};
+use crate::domain::host::{HostFacts, RebootNeed, SshPrompt, UnknownHost};
 use crate::domain::ids::{BudgetKey, Generation, NodeName, OpId, PodKey, RunId};
+use crate::domain::leftover::{LeftoverChange, LeftoverState};
 use crate::domain::log::LogLine;
 use crate::domain::notice::Notice;
-use crate::domain::open_change::{OpenChange, OpenState};
 use crate::domain::power::PowerReading;
 use crate::domain::rehearsal::Rehearsal;
 use crate::domain::remedy::Analysis;
-use crate::domain::report::Report;
 use crate::domain::review::TakeoverReviews;
 use crate::domain::rolling_update::RollingUpdate;
 use crate::domain::run::{RunCommand, RunEvent, RunView};
@@ -34,17 +34,19 @@ pub struct UnfinishedRun {
     /// A short summary of its leftover changes, starting with the node. Empty if they are known only from requests in
     /// the journal.
     pub brief: String,
-    pub words: String,
+    #[serde(rename = "words")]
+    pub description: String,
     pub left: Vec<String>,
     /// The current state of the leftover changes in the cluster. Empty until it has been checked.
     #[serde(default)]
-    pub now: Vec<OpenChange>,
+    pub now: Vec<LeftoverChange>,
     pub at: Stamp,
     pub context: String,
     /// The `user@host` that last executed the run.
     pub holder: String,
     pub request: Request,
-    pub has_asked: bool,
+    #[serde(rename = "has_asked")]
+    pub reboot_requested: bool,
     pub undo: Vec<String>,
     /// Why the run cannot be resumed, or `None` if it can.
     pub obstacle: Option<String>,
@@ -55,30 +57,31 @@ pub struct UnfinishedRun {
 
 impl UnfinishedRun {
     /// Returns whether at least one leftover change was checked and all checked changes have been reverted.
-    pub fn is_put_back(&self) -> bool {
-        let mut known = self.now.iter().filter_map(|one| one.now.as_ref()).peekable();
-        known.peek().is_some() && known.all(|now| *now == OpenState::PutBack)
+    pub fn is_reverted(&self) -> bool {
+        let mut states = self.now.iter().filter_map(|change| change.now.as_ref()).peekable();
+        states.peek().is_some() && states.all(|state| *state == LeftoverState::PutBack)
     }
 
     /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is included if
     /// it differs from `current_context`, because node names can repeat across clusters.
-    pub fn line(&self, here: &str) -> String {
+    pub fn summary(&self, current_context: &str) -> String {
         let mut kind = self.request.kind.to_string();
         if let Some(first) = kind.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-        let of = match self.request.nodes.as_slice() {
+        let target = match self.request.nodes.as_slice() {
             [] => String::new(),
             [node] => format!(" of {node}"),
-            many => format!(" of {} nodes", many.len()),
+            nodes => format!(" of {} nodes", nodes.len()),
         };
-        let place = if self.context == here { String::new() } else { format!(" in {}", self.context) };
-        let left = match (self.is_put_back(), self.brief.is_empty()) {
+        let context =
+            if self.context == current_context { String::new() } else { format!(" in {}", self.context) };
+        let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
             (true, _) => "nothing is left of it".to_owned(),
             (false, true) => self.left.join(", "),
             (false, false) => self.brief.clone(),
         };
-        format!("{kind}{of}{place} was interrupted; {left}")
+        format!("{kind}{target}{context} was interrupted; {leftovers}")
     }
 }
 
@@ -89,7 +92,7 @@ impl UnfinishedRun {
 pub enum Msg {
     Key(Key, Stamp),
     Paste(String),
-    Mouse(Gesture, Spot, Stamp),
+    Mouse(Gesture, MouseTarget, Stamp),
     /// The terminal was resized to the given columns and rows.
     Resize(u16, u16),
     /// The terminal reported its background: `true` for light, `false` for dark.
@@ -103,48 +106,51 @@ pub enum Msg {
     Access(Generation, Vec<AccessReview>),
     Host(Generation, NodeName, HostFacts),
     /// A host was unreachable or responded unexpectedly.
-    HostAway(Generation, NodeName, Report),
+    #[serde(rename = "host_away")]
+    HostUnreachable(Generation, NodeName, Failure),
     /// The result of checking whether a host needs a reboot.
     Need(Generation, NodeName, RebootNeed),
     Power(Generation, NodeName, PowerReading),
-    Past(Past),
-    Rehearsed(Vec<String>, Box<Result<Rehearsal, Report>>),
+    Past(RunHistory),
+    Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
     /// The cluster's problems, most serious first.
     Findings(Generation, Vec<Finding>),
-    Questions(Generation, Vec<HostQuestion>),
+    Questions(Generation, Vec<SshPrompt>),
     /// A masked field was edited. Carries the number of mask characters, never the text.
     Masked(u8),
     /// The result of decrypting the SSH key in the given file.
-    Unlocked(String, Result<(), Report>),
+    Unlocked(String, Result<(), Failure>),
     /// The result of recording the given host's key.
-    Trusted(String, Result<(), Report>),
+    Trusted(String, Result<(), Failure>),
     Run(RunEvent),
     /// A run failed to start, or its task ended without a final event.
-    RunLost(OpId, Report),
+    RunLost(OpId, Failure),
     /// Runs that previous processes left unfinished.
     #[serde(rename = "orphans")]
     Unfinished(Vec<UnfinishedRun>),
     /// The current state of an unfinished run's leftover changes.
-    Stands(RunId, Vec<OpenChange>),
+    Stands(RunId, Vec<LeftoverChange>),
     /// The run of another console or machine that holds the maintenance lock, read from its copy in the cluster.
     Theirs(Generation, Box<RunView>),
-    Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Report>>),
+    Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
     /// The preflight of a request has finished.
     Prepared(Generation, Box<Request>, PreflightResult),
-    Inspected(Generation, PodKey, Box<Result<PodDetail, Report>>),
+    Inspected(Generation, PodKey, Box<Result<PodDetail, Failure>>),
     /// An update from a container log stream, identified by its stream number.
-    Heard(u64, News),
+    #[serde(rename = "heard")]
+    ContainerLog(u64, LogUpdate),
     /// The maintenance that other tools report in their own objects, and the error if the list is incomplete.
-    Actors(Generation, Vec<Actor>, Option<Report>),
+    Actors(Generation, Vec<Actor>, Option<Failure>),
     /// The saved rolling update for the given context was loaded.
     Recalled(String, Box<RollingUpdate>),
     Log(LogLine),
     LogDropped(u64),
-    ShellEnded(NodeName, Result<(), Report>),
+    ShellEnded(NodeName, Result<(), Failure>),
     /// The result of saving a recording: its path and number of messages.
-    Recorded(Result<(String, usize), Report>),
+    Recorded(Result<(String, usize), Failure>),
     /// The process received SIGINT, SIGTERM or SIGHUP. `true` means exit without confirmation.
-    EndAsked(bool),
+    #[serde(rename = "end_asked")]
+    ShutdownRequested(bool),
 }
 
 /// An action that the core requests from the shell.
@@ -175,7 +181,8 @@ pub enum Effect {
     /// Reads the steps of a run that another console or machine is executing.
     Follow(RunId),
     Copy(String),
-    Tell(Notice),
+    #[serde(rename = "tell")]
+    Notify(Notice),
     CopyReport(RunId),
     Record,
     #[serde(rename = "keep_rollout")]
@@ -199,11 +206,13 @@ pub enum Effect {
     Probe(NodeName),
     Unlock(String),
     Trust(UnknownHost),
-    AskNeed(Vec<NodeName>),
+    #[serde(rename = "ask_need")]
+    CheckRebootNeeded(Vec<NodeName>),
     /// Opens a shell on the node, which takes over the terminal until it exits.
     Shell(NodeName),
     Rehearse(Vec<String>),
-    AskPower(NodeName),
+    #[serde(rename = "ask_power")]
+    FetchPowerState(NodeName),
     /// Exits the console after cancelling active runs and waiting for them.
     Quit,
 }

@@ -10,14 +10,14 @@ use crate::domain::ids::NodeName;
 use crate::domain::node::{NodeRow, Readiness};
 use crate::domain::plan::StepKind;
 use crate::domain::run::{RunState, RunView, StepState, StepView};
-use crate::domain::time::{Stamp, brief};
+use crate::domain::time::{Stamp, format_duration};
 use std::time::Duration;
 
 /// The age at which a node's heartbeat is shown as overdue.
 ///
 /// The kubelet renews its lease every 10s. The node controller marks the node Unknown after 40s
 /// (`--node-monitor-grace-period`, 50s since v1.32).
-const SILENT_AFTER: Duration = Duration::from_secs(25);
+const STALE_HEARTBEAT_AGE: Duration = Duration::from_secs(25);
 
 /// The display state of a node, ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ pub enum NodePhase {
 
 impl NodePhase {
     /// Returns the text shown in the node table.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::NotReady(_) => "NotReady",
             Self::Unknown(_) => "Unknown",
@@ -57,7 +57,7 @@ impl NodePhase {
     }
 
     /// Returns the key for sorting by state, where 0 is the most severe.
-    pub fn urgency(self) -> u8 {
+    pub fn sort_rank(self) -> u8 {
         match self {
             Self::NotReady(_) => 0,
             Self::Unknown(_) => 1,
@@ -71,7 +71,7 @@ impl NodePhase {
 
 /// Returns the display state of a node. A drain or reboot in progress takes precedence over the node's status.
 pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
-    if let Some(phase) = model.run_on(&row.name).and_then(|run| phase_by_run(run, &row.name)) {
+    if let Some(phase) = model.run_on(&row.name).and_then(|run| phase_from_run(run, &row.name)) {
         return phase;
     }
     match row.readiness {
@@ -83,16 +83,16 @@ pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
 }
 
 /// Returns the phase implied by the step that `run` is executing on `node`, if any.
-fn phase_by_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
+fn phase_from_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     if let Some(roll) = &run.roll {
-        let turn = roll.turns.iter().find(|turn| turn.node == *node)?;
-        return phase_by_run(turn.child.as_deref()?, node);
+        let node_run = roll.node_runs.iter().find(|node_run| node_run.node == *node)?;
+        return phase_from_run(node_run.child.as_deref()?, node);
     }
     if run.state != RunState::Running {
         return None;
     }
-    let of_node = |view: &&StepView| view.step.node.as_ref().is_none_or(|on| on == node);
-    let running = run.steps.iter().filter(of_node).find_map(|view| match view.state {
+    let applies_to_node = |view: &&StepView| view.step.node.as_ref().is_none_or(|name| name == node);
+    let running = run.steps.iter().filter(applies_to_node).find_map(|view| match view.state {
         StepState::Running(since) => Some((view, since)),
         _ => None,
     });
@@ -100,80 +100,80 @@ fn phase_by_run(run: &RunView, node: &NodeName) -> Option<NodePhase> {
     match view.step.kind {
         StepKind::Drain => {
             let progress = view.progress.as_ref();
-            let figure =
+            let count =
                 |get: fn(&crate::domain::run::Progress) -> Option<u64>| progress.and_then(get).unwrap_or(0);
-            Some(NodePhase::Draining { done: figure(|p| p.done), total: figure(|p| p.total) })
+            Some(NodePhase::Draining { done: count(|p| p.done), total: count(|p| p.total) })
         }
         StepKind::Reboot | StepKind::Down | StepKind::Back => {
-            let before: Duration = run
+            let earlier_steps: Duration = run
                 .steps
                 .iter()
-                .filter(of_node)
+                .filter(applies_to_node)
                 .filter(|view| matches!(view.step.kind, StepKind::Reboot | StepKind::Down))
                 .filter_map(|view| match view.state {
                     StepState::Ended(_, took) => Some(took),
                     _ => None,
                 })
                 .sum();
-            let before = i64::try_from(before.as_millis()).unwrap_or(0);
-            Some(NodePhase::Rebooting(Stamp(since.0.saturating_sub(before))))
+            let earlier_steps = i64::try_from(earlier_steps.as_millis()).unwrap_or(0);
+            Some(NodePhase::Rebooting(Stamp(since.0.saturating_sub(earlier_steps))))
         }
         _ => None,
     }
 }
 
 /// Returns the operation ID and index of the open run's current step, if it is running and has a timeout to extend.
-pub fn extensible(model: &Model) -> Option<(crate::domain::ids::OpId, usize)> {
+pub fn extendable_step(model: &Model) -> Option<(crate::domain::ids::OpId, usize)> {
     let run = model.open_run()?;
-    let at = run.current()?;
-    let view = run.steps.get(at)?;
-    (matches!(view.state, StepState::Running(_)) && !view.step.timeout.is_zero()).then_some((run.op, at))
+    let index = run.current()?;
+    let view = run.steps.get(index)?;
+    (matches!(view.state, StepState::Running(_)) && !view.step.timeout.is_zero()).then_some((run.op, index))
 }
 
 /// Returns when a node booted, preferring the time reported by its host if that is for the current boot ID.
-pub fn booted(model: &Model, row: &NodeRow) -> Option<Stamp> {
+pub fn boot_time(model: &Model, row: &NodeRow) -> Option<Stamp> {
     let facts = model.known.hosts.get(&row.name);
-    let by_host = facts.filter(|facts| row.boot_id.is_empty() || facts.boot_id == row.boot_id);
-    by_host.map(crate::domain::host::HostFacts::booted).or(row.booted)
+    let current_facts = facts.filter(|facts| row.boot_id.is_empty() || facts.boot_id == row.boot_id);
+    current_facts.map(crate::domain::host::HostFacts::boot_time).or(row.booted)
 }
 
 /// Summarizes the etcd quorum. If no member responds, the summary includes the last known quorum.
-pub fn quorum_words(model: &Model) -> Option<String> {
+pub fn describe_quorum(model: &Model) -> Option<String> {
     quorum_summary(model, true)
 }
 
 /// Describes the quorum, lagging members and the last known state. Without `with_prefix`, the leading `etcd` is omitted.
 pub fn quorum_summary(model: &Model, with_prefix: bool) -> Option<String> {
     let etcd = model.known.cluster.etcd.as_ref()?;
-    let mut words = etcd.summary(with_prefix)?;
-    let behind = behind(etcd);
-    if behind > 0 {
-        words.push_str(&format!(", {behind} behind"));
+    let mut summary = etcd.summary(with_prefix)?;
+    let lagging = count_lagging_members(etcd);
+    if lagging > 0 {
+        summary.push_str(&format!(", {lagging} behind"));
     }
-    let heard = model.known.heard.filter(|_| etcd.is_silent());
-    Some(match heard {
-        None => words,
+    let last_known = model.known.last_quorum.filter(|_| etcd.is_unreachable());
+    Some(match last_known {
+        None => summary,
         Some((quorum, at)) => {
-            let age = brief(model.now.since(at));
-            format!("{words} (last known {}/{}, {age} ago)", quorum.healthy, quorum.voters)
+            let age = format_duration(model.now.since(at));
+            format!("{summary} (last known {}/{}, {age} ago)", quorum.healthy, quorum.voters)
         }
     })
 }
 
-fn behind(etcd: &EtcdView) -> usize {
-    etcd.all_members().filter(|member| member.health.is_healthy() && member.is_behind()).count()
+fn count_lagging_members(etcd: &EtcdView) -> usize {
+    etcd.all_members().filter(|member| member.health.is_healthy() && member.is_lagging()).count()
 }
 
 /// Returns the tone for the quorum summary, based on how many more members etcd can lose.
 pub fn quorum_tone(model: &Model) -> Tone {
     let Some(etcd) = &model.known.cluster.etcd else { return Tone::Unknown };
     let margins = || etcd.clusters().map(|cluster| cluster.quorum().map(Quorum::margin));
-    let is_old = matches!(pulse(model, Source::Etcd), SourceState::Lost(_));
+    let is_stale = matches!(source_state(model, Source::Etcd), SourceState::Lost(_));
     match margins().flatten().min().flatten() {
-        _ if is_old || etcd.is_silent() || margins().any(|margin| margin.is_none()) => Tone::Unknown,
+        _ if is_stale || etcd.is_unreachable() || margins().any(|margin| margin.is_none()) => Tone::Unknown,
         None => Tone::Bad,
         Some(0) => Tone::Warn,
-        Some(_) if behind(etcd) > 0 => Tone::Warn,
+        Some(_) if count_lagging_members(etcd) > 0 => Tone::Warn,
         Some(_) => Tone::Text,
     }
 }
@@ -181,10 +181,10 @@ pub fn quorum_tone(model: &Model) -> Tone {
 /// Returns the age of a Ready node's heartbeat if it is overdue.
 ///
 /// Returns `None` unless the API connection is live, because the heartbeat may otherwise just not have been observed.
-pub fn late(model: &Model, row: &NodeRow) -> Option<Duration> {
-    let SourceState::Live(_) = pulse(model, Source::Api) else { return None };
+pub fn overdue_heartbeat_age(model: &Model, row: &NodeRow) -> Option<Duration> {
+    let SourceState::Live(_) = source_state(model, Source::Api) else { return None };
     let age = model.now.since(row.heartbeat?);
-    (row.is_ready() && age >= SILENT_AFTER).then_some(age)
+    (row.is_ready() && age >= STALE_HEARTBEAT_AGE).then_some(age)
 }
 
 /// The health of a data source, based on the age of its last response.
@@ -201,7 +201,7 @@ pub enum SourceState {
 }
 
 /// Returns the current health of `source`.
-pub fn pulse(model: &Model, source: Source) -> SourceState {
+pub fn source_state(model: &Model, source: Source) -> SourceState {
     match model.known.sources.get(&source) {
         None | Some(Liveness::Connecting) => SourceState::Connecting,
         Some(Liveness::Absent(_)) => SourceState::Absent,

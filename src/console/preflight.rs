@@ -1,11 +1,11 @@
 //! The preflight result that the confirmation dialog shows.
 
-use super::dialog::{Confirm, Dialog, Fact, FactTone, VERDICT};
+use super::dialog::{ConfirmDialog, Dialog, Fact, FactTone, VERDICT};
 use super::model::Model;
 use super::msg::Effect;
+use crate::domain::failure::Failure;
 use crate::domain::guard::Request;
-use crate::domain::report::Report;
-use crate::domain::text::count;
+use crate::domain::text::pluralize;
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -20,9 +20,9 @@ pub enum PreflightResult {
     /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be checked.
     Passed { checks: usize, warnings: Vec<String> },
     /// The run would be refused.
-    Refused(Report),
+    Refused(Failure),
     /// The cluster could not be read.
-    Unknown(Report),
+    Unknown(Failure),
 }
 
 /// The preflight of the request in the open confirmation dialog.
@@ -36,7 +36,7 @@ pub struct Preflight {
 }
 
 /// Returns whether the dialog starts a new run other than a remedy, which has its own diagnosis.
-fn applies(confirm: &Confirm) -> bool {
+fn applies(confirm: &ConfirmDialog) -> bool {
     confirm.earlier.is_none() && confirm.request.resolve.is_none() && confirm.request.kind.rules().needs_api
 }
 
@@ -70,31 +70,33 @@ pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
 /// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the preflight has passed.
 ///
 /// `suspected` is a failure that the watches already show; it stands in for the result until that arrives.
-pub fn annotate(model: &Model, confirm: &Confirm, suspected: Option<String>, facts: &mut Vec<Fact>) {
+pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {
     if !applies(confirm) {
         return;
     }
     let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
         (Some(PreflightResult::Passed { checks, warnings }), _) => {
-            facts.extend(warnings.iter().map(|warning| Fact::toned(FactTone::Attention, VERDICT, warning)));
-            let passed = format!("{} passed", count(*checks, "check"));
-            facts.extend((*checks > 0).then(|| Fact::toned(FactTone::Good, "preflight", passed)));
+            facts.extend(
+                warnings.iter().map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)),
+            );
+            let passed = format!("{} passed", pluralize(*checks, "check"));
+            facts.extend((*checks > 0).then(|| Fact::with_tone(FactTone::Good, "preflight", passed)));
             return;
         }
-        (Some(PreflightResult::Refused(report)), _) => {
-            (FactTone::Bad, format!("Preflight fails: {}", report.message), report.hint.clone())
+        (Some(PreflightResult::Refused(failure)), _) => {
+            (FactTone::Bad, format!("Preflight fails: {}", failure.message), failure.hint.clone())
         }
-        (Some(PreflightResult::Unknown(report)), _) => {
-            (FactTone::Attention, format!("Preflight result unknown: {}", report.line()), None)
+        (Some(PreflightResult::Unknown(failure)), _) => {
+            (FactTone::Attention, format!("Preflight result unknown: {}", failure.to_line()), None)
         }
         (None, Some(reason)) => (FactTone::Bad, format!("Preflight fails: {reason}"), None),
-        (None, None) if confirm.request.kind.rules().goes_in_steps => {
+        (None, None) if confirm.request.kind.rules().confirms_each_step => {
             (FactTone::Attention, "Running preflight checks".to_owned(), None)
         }
         (None, None) => return,
     };
     facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
-    let hint = hint.map(|hint| Fact::toned(FactTone::Attention, "hint", hint));
-    facts.splice(0..0, std::iter::once(Fact::toned(tone, VERDICT, text)).chain(hint));
+    let hint = hint.map(|hint| Fact::with_tone(FactTone::Attention, "hint", hint));
+    facts.splice(0..0, std::iter::once(Fact::with_tone(tone, VERDICT, text)).chain(hint));
 }

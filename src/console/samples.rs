@@ -3,7 +3,7 @@
 use super::model::{Model, Setup};
 use super::msg::Msg;
 use super::update::update;
-use crate::domain::budget::{self, Amount, BudgetRow, Demand};
+use crate::domain::budget::{self, Amount, BudgetConstraint, BudgetRow};
 use crate::domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 use crate::domain::feed::{Delta, Observation};
 use crate::domain::ids::{Generation, NodeName};
@@ -35,27 +35,32 @@ pub fn node(name: &str) -> NodeRow {
         created: Some(Stamp(NOW.0 - 30 * 86_400_000)),
         booted: Some(Stamp(NOW.0 - 9 * 86_400_000)),
         pod_capacity: Some(110),
-        ..NodeRow::named(name.into())
+        ..NodeRow::placeholder(name.into())
     }
 }
 
 /// Returns a Ready pod owned by a `ReplicaSet` and labeled `app=APP`.
-pub fn pod(namespace: &str, app: &str, number: usize, on: &str) -> PodRow {
+pub fn pod(namespace: &str, app: &str, number: usize, node_name: &str) -> PodRow {
     let created = Some(Stamp(NOW.0 - 3_600_000));
-    PodRow { node: Some(on.into()), created, ..sample_of(namespace, app, &format!("{app}-{number}")) }
+    PodRow { node: Some(node_name.into()), created, ..sample_of(namespace, app, &format!("{app}-{number}")) }
 }
 
 /// Returns a PDB that selects `app=NAME`.
 pub fn budget(namespace: &str, name: &str, min: i32, healthy: i32) -> BudgetRow {
-    budget::sample_of(namespace, name, Demand::MinAvailable(Amount::Pods(min)), [healthy, min, healthy])
+    budget::sample_of(
+        namespace,
+        name,
+        BudgetConstraint::MinAvailable(Amount::Pods(min)),
+        [healthy, min, healthy],
+    )
 }
 
 /// Returns a healthy etcd member. The member with ID 1 is the leader.
-pub fn member(id: u64, on: &str) -> MemberRow {
+pub fn member(id: u64, node_name: &str) -> MemberRow {
     MemberRow {
         id,
-        name: on.to_owned(),
-        node: Some(on.into()),
+        name: node_name.to_owned(),
+        node: Some(node_name.into()),
         learner: false,
         health: MemberHealth::Healthy,
         status: Some(MemberStatus {
@@ -90,7 +95,7 @@ pub fn etcd() -> EtcdView {
 }
 
 /// Returns a system log line. Any `level` other than `error` or `warn` means info.
-pub fn line(level: &str, on: &str, text: &str) -> LogLine {
+pub fn log_line(level: &str, node_name: &str, text: &str) -> LogLine {
     let level = match level {
         "error" => Level::Error,
         "warn" => Level::Warn,
@@ -101,7 +106,7 @@ pub fn line(level: &str, on: &str, text: &str) -> LogLine {
         level,
         origin: Origin::System,
         op: None,
-        node: Some(NodeName::from(on)),
+        node: Some(NodeName::from(node_name)),
         text: text.to_owned(),
     }
 }
@@ -111,8 +116,8 @@ pub fn line(level: &str, on: &str, text: &str) -> LogLine {
 pub fn model() -> Model {
     let mut model = Model::new(Setup::default(), (120, 40), NOW);
     let cordoned = NodeRow { cordoned: true, ..node("worker-1") };
-    let broken = NodeRow { readiness: Readiness::NotReady, ..node("worker-2") };
-    let nodes = vec![node("cp-1"), node("cp-2"), node("cp-3"), cordoned, broken];
+    let not_ready = NodeRow { readiness: Readiness::NotReady, ..node("worker-2") };
+    let nodes = vec![node("cp-1"), node("cp-2"), node("cp-3"), cordoned, not_ready];
     let pods = vec![
         pod("team-a", "api", 1, "worker-1"),
         pod("team-b", "web", 1, "worker-1"),
@@ -120,14 +125,17 @@ pub fn model() -> Model {
         pod("team-b", "web", 3, "cp-1"),
     ];
     let budgets = vec![budget("team-b", "web", 2, 3), budget("team-a", "api", 1, 1)];
-    let first = Generation(1);
+    let generation = Generation(1);
     for msg in [
-        Msg::Joined(first, "lab".to_owned()),
-        Msg::Seen(first, Observation::Nodes(Delta::Reset(nodes))),
-        Msg::Seen(first, Observation::Pods(vec![Delta::Reset(pods.into_iter().map(Shared::from).collect())])),
-        Msg::Seen(first, Observation::Budgets(Delta::Reset(budgets))),
-        Msg::Seen(first, Observation::Version("v1.34.2".to_owned())),
-        Msg::Etcd(first, etcd()),
+        Msg::Joined(generation, "lab".to_owned()),
+        Msg::Seen(generation, Observation::Nodes(Delta::Reset(nodes))),
+        Msg::Seen(
+            generation,
+            Observation::Pods(vec![Delta::Reset(pods.into_iter().map(Shared::from).collect())]),
+        ),
+        Msg::Seen(generation, Observation::Budgets(Delta::Reset(budgets))),
+        Msg::Seen(generation, Observation::Version("v1.34.2".to_owned())),
+        Msg::Etcd(generation, etcd()),
     ] {
         update(&mut model, msg);
     }
@@ -135,18 +143,18 @@ pub fn model() -> Model {
 }
 
 /// Returns a reboot of `node` that was interrupted during the drain.
-pub fn earlier_run(node: &str) -> crate::console::msg::UnfinishedRun {
+pub fn unfinished_run(node: &str) -> crate::console::msg::UnfinishedRun {
     crate::console::msg::UnfinishedRun {
         run: format!("reboot-{node}").into(),
         brief: format!("{node} is cordoned"),
-        words: "stopped at drain, in lab, by ann@desk".into(),
+        description: "stopped at drain, in lab, by ann@desk".into(),
         left: vec![format!("{node} is cordoned by this run: pitstop uncordon {node}")],
         now: Vec::new(),
         at: NOW,
         context: "lab".into(),
         holder: "ann@desk".into(),
         request: crate::domain::guard::Request::new(crate::domain::plan::Kind::Reboot, vec![node.into()]),
-        has_asked: false,
+        reboot_requested: false,
         undo: vec![format!("uncordon {node}, if this run cordoned it (kubectl uncordon {node})")],
         obstacle: None,
         reviews: None,

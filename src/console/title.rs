@@ -5,9 +5,9 @@ use crate::domain::notice::headline;
 use crate::domain::run::{RunState, RunView};
 
 /// Returns a title with the status of the most urgent run, or else of the rolling update, followed by the context.
-pub fn title(model: &Model) -> String {
+pub fn window_title(model: &Model) -> String {
     let context = &model.setup.policy.context;
-    let place = if context.is_empty() { "pitstop".to_owned() } else { format!("pitstop {context}") };
+    let suffix = if context.is_empty() { "pitstop".to_owned() } else { format!("pitstop {context}") };
     let urgency = |run: &&RunView| match run.state {
         RunState::Failed => 0,
         RunState::Waiting => 1,
@@ -22,14 +22,15 @@ pub fn title(model: &Model) -> String {
             .watch
             .rolling_update
             .headline(model.now)
-            .map_or(place.clone(), |words| format!("{words} - {place}"));
+            .map_or(suffix.clone(), |status| format!("{status} - {suffix}"));
     };
-    let sign = match run.state {
+    let marker = match run.state {
         RunState::Failed => "! ",
         RunState::Waiting | RunState::Paused => "? ",
         RunState::Running if model.held.contains_key(&run.op) => "? ",
         _ => "",
     };
-    let held = model.held.get(&run.op).map(|held| format!(" {}", held.words())).unwrap_or_default();
-    format!("{sign}{}{held} - {place}", headline(run))
+    let blocked =
+        model.held.get(&run.op).map(|blocked| format!(" {}", blocked.describe())).unwrap_or_default();
+    format!("{marker}{}{blocked} - {suffix}", headline(run))
 }

@@ -5,9 +5,9 @@ use crate::domain::apps::AppBefore;
 use crate::domain::baseline::Baseline;
 use crate::domain::change::{Change, RecordedChanges, TemporaryChange};
 use crate::domain::checklist::ExpectedComponent;
-use crate::domain::found::FoundState;
 use crate::domain::ids::{NodeName, PodKey, RunId};
 use crate::domain::node::NodeRow;
+use crate::domain::state_diff::StateSnapshot;
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,8 +32,8 @@ pub struct LostNode {
     pub row: NodeRow,
     /// The node's etcd members, one per etcd cluster. Empty if it had none.
     pub members: Vec<MemberBefore>,
-    #[serde(default)]
-    pub is_asked: bool,
+    #[serde(default, rename = "is_asked")]
+    pub is_requested: bool,
     #[serde(default)]
     pub is_made: bool,
 }
@@ -41,17 +41,17 @@ pub struct LostNode {
 impl Checkpoint {
     /// Returns whether `row` is a different machine with the same name as the run's original node, replaced either by
     /// this run or by a roll's command.
-    pub fn is_new(&self, row: &NodeRow) -> bool {
+    pub fn is_replacement(&self, row: &NodeRow) -> bool {
         let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
         before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
     }
 
     /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track cordons.
-    pub fn note_cordons(&mut self, changes: &RecordedChanges) {
-        let sure = changes.last_first().filter(|change| changes.is_sure(change));
+    pub fn sync_cordons(&mut self, changes: &RecordedChanges) {
+        let confirmed = changes.in_undo_order().filter(|change| changes.is_confirmed(change));
         let node =
             |change: &Change| if let Change::Cordon(node) = change { Some(node.clone()) } else { None };
-        self.cordoned = sure.filter_map(node).collect();
+        self.cordoned = confirmed.filter_map(node).collect();
         self.has_cordoned = !self.cordoned.is_empty();
     }
 }
@@ -60,7 +60,7 @@ impl Checkpoint {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     #[serde(default)]
-    pub found: Option<FoundState>,
+    pub found: Option<StateSnapshot>,
     /// The node's UID. A different UID means a different node.
     pub node_uid: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,8 +100,8 @@ pub struct Checkpoint {
     pub leads_elsewhere: bool,
     #[serde(default)]
     pub snapshot_taken: Option<Stamp>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub members_beside: Vec<MemberBefore>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "members_beside")]
+    pub other_members: Vec<MemberBefore>,
     /// The node's Ready transition time when it came back. A different time means that it went down again.
     #[serde(default)]
     pub returned: Option<Stamp>,
@@ -134,34 +134,34 @@ pub struct Checkpoint {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy_before_defrag: Option<BTreeSet<ControlPlanePart>>,
     pub snapshot: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub snapshots_beside: BTreeMap<String, PathBuf>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", rename = "snapshots_beside")]
+    pub other_snapshots: BTreeMap<String, PathBuf>,
     pub archive: Option<PathBuf>,
     /// Temporary changes that still have to be reverted, in the order they were made.
     #[serde(default)]
     #[serde(rename = "debts")]
-    pub borrowed: Vec<TemporaryChange>,
+    pub pending_reverts: Vec<TemporaryChange>,
     /// Every temporary change, including reverted ones, each with the value from before the first change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "borrowed")]
-    pub ever_borrowed: Vec<TemporaryChange>,
+    pub temporary_changes: Vec<TemporaryChange>,
 }
 
 impl Checkpoint {
     /// Records a temporary change. Only the first change to an object is kept, since it holds the original value.
-    pub fn borrow(&mut self, change: TemporaryChange) {
-        for list in [&mut self.ever_borrowed, &mut self.borrowed] {
-            if !list.iter().any(|known| known.has_the_same_object(&change)) {
+    pub fn record_temporary_change(&mut self, change: TemporaryChange) {
+        for list in [&mut self.temporary_changes, &mut self.pending_reverts] {
+            if !list.iter().any(|existing| existing.has_same_target(&change)) {
                 list.push(change.clone());
             }
         }
     }
 
     /// Returns every temporary change, reverted or not, once per object.
-    pub fn all_borrowed(&self) -> Vec<TemporaryChange> {
-        let mut all = self.ever_borrowed.clone();
-        for change in &self.borrowed {
-            if !all.iter().any(|known| known.has_the_same_object(change)) {
+    pub fn all_temporary_changes(&self) -> Vec<TemporaryChange> {
+        let mut all = self.temporary_changes.clone();
+        for change in &self.pending_reverts {
+            if !all.iter().any(|existing| existing.has_same_target(change)) {
                 all.push(change.clone());
             }
         }

@@ -8,10 +8,10 @@ use super::lock::LeaseRenewer;
 use super::settings::Backends;
 use crate::backend::clock::now;
 use crate::backend::error::Error;
-use crate::backend::kube::{Cluster, Copies};
+use crate::backend::kube::{Cluster, JournalCopies};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::guard::Permit;
 use crate::domain::ids::RunId;
-use crate::domain::report::{FailureKind, Report};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Format version, which is part of the suffix of each copy's name.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// Usable size of the ConfigMap, slightly below its 1 MiB limit.
-const ROOM: usize = 1_000_000;
+const MAX_BYTES: usize = 1_000_000;
 /// The share of `MAX_BYTES` reserved for copies of finished runs.
-const ROOM_OF_OTHERS: usize = 300_000;
+const OTHER_RUNS_MAX_BYTES: usize = 300_000;
 /// How long a copy is kept after the run's last activity.
-const KEPT: Duration = Duration::from_hours(7 * 24);
+const RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// Uploads one run's journal to the cluster.
 pub struct Copier {
@@ -40,59 +40,63 @@ pub struct Copier {
 struct CopierState {
     packer: JournalPacker,
     /// The ConfigMap as last read, or `None` if it has to be fetched.
-    found: Option<Copies>,
+    cached: Option<JournalCopies>,
     /// Entries to delete with the next write.
-    old: BTreeMap<String, Option<Vec<u8>>>,
+    expired: BTreeMap<String, Option<Vec<u8>>>,
     written: Vec<u8>,
-    has_told: bool,
+    has_warned: bool,
     /// Set after a permanent error. No further writes are attempted in this run.
-    is_given_up: bool,
+    is_disabled: bool,
 }
 
 /// Returns the ConfigMap key for a run's copy. Keys are limited to 253 characters, so a long run ID is cut to its end,
 /// which is the unique part.
-fn name(run: &RunId) -> String {
+fn entry_name(run: &RunId) -> String {
     let id = run.as_str();
-    format!("{}.v{FORMAT}.gz", &id[id.ceil_char_boundary(id.len().saturating_sub(230))..])
+    format!("{}.v{FORMAT_VERSION}.gz", &id[id.ceil_char_boundary(id.len().saturating_sub(230))..])
 }
 
 /// Decodes the copy stored under `name`. Fails if the format is unknown or newer than this version supports.
-pub(super) fn read(name: &str, bytes: &[u8], context: &str) -> Result<Arc<JournalCopy>, Report> {
-    let place = format!("the copy {name} in the cluster");
+pub(super) fn decode_copy(name: &str, bytes: &[u8], context: &str) -> Result<Arc<JournalCopy>, Failure> {
+    let origin = format!("the copy {name} in the cluster");
     let version = name.strip_suffix(".gz").and_then(|name| name.rsplit_once(".v")?.1.parse::<u32>().ok());
     match version {
-        Some(FORMAT) => JournalCopy::unpack(bytes, context, &place),
-        Some(newer) if newer > FORMAT => Err(Report::new(
+        Some(FORMAT_VERSION) => JournalCopy::unpack(bytes, context, &origin),
+        Some(newer) if newer > FORMAT_VERSION => Err(Failure::new(
             FailureKind::Local,
             format!(
-                "{place} was written by a newer pitstop (format {newer}; this one reads up to {FORMAT}): use that one"
+                "{origin} was written by a newer pitstop (format {newer}; this one reads up to {FORMAT_VERSION}): use that one"
             ),
         )),
-        _ => Err(Report::new(FailureKind::Unexpected, format!("{place} is not from pitstop"))),
+        _ => Err(Failure::new(FailureKind::Unexpected, format!("{origin} is not from pitstop"))),
     }
 }
 
 /// Returns deletions for entries that are expired or corrupt, and for the oldest ones if other runs exceed their share
 /// of the space.
-fn old(found: &Copies, own: &str) -> BTreeMap<String, Option<Vec<u8>>> {
-    let mut others: Vec<_> = found
+fn expired_entries(copies: &JournalCopies, own_name: &str) -> BTreeMap<String, Option<Vec<u8>>> {
+    let mut others: Vec<_> = copies
         .entries
         .iter()
-        .filter(|(name, _)| *name != own)
+        .filter(|(name, _)| *name != own_name)
         .map(|(name, bytes)| {
-            let last = read(name, bytes, "").and_then(|copy| copy.record()).map(|record| record.last_sign());
+            let last_active = decode_copy(name, bytes, "")
+                .and_then(|copy| copy.record())
+                .map(|record| record.last_activity());
             // Treat a copy written by a newer version as recent, since it cannot be decoded.
-            let last = last.or_else(|report| (report.kind == FailureKind::Local).then(now).ok_or(()));
-            (last.ok(), name, bytes.len())
+            let last_active =
+                last_active.or_else(|failure| (failure.kind == FailureKind::Local).then(now).ok_or(()));
+            (last_active.ok(), name, bytes.len())
         })
         .collect();
-    others.sort_by(|one, two| two.cmp(one));
-    let mut sum = 0;
-    let mut goes = |last: Option<crate::domain::time::Stamp>, length: usize| {
-        sum += length;
-        last.is_none_or(|last| now().since(last) > KEPT) || sum > ROOM_OF_OTHERS
+    others.sort_by(|a, b| b.cmp(a));
+    let mut total_bytes = 0;
+    let mut should_delete = |last_active: Option<crate::domain::time::Stamp>, length: usize| {
+        total_bytes += length;
+        last_active.is_none_or(|last_active| now().since(last_active) > RETENTION)
+            || total_bytes > OTHER_RUNS_MAX_BYTES
     };
-    others.retain(|(last, _, length)| goes(*last, *length));
+    others.retain(|(last_active, _, length)| should_delete(*last_active, *length));
     others.into_iter().map(|(_, name, _)| (name.clone(), None)).collect()
 }
 
@@ -100,95 +104,95 @@ impl Copier {
     pub fn new(backends: &Backends, run: &RunId, permit: &Permit) -> Self {
         let state = CopierState {
             packer: JournalPacker::new(&backends.settings.state_dir, run),
-            found: None,
-            old: BTreeMap::new(),
+            cached: None,
+            expired: BTreeMap::new(),
             written: Vec::new(),
-            has_told: false,
-            is_given_up: false,
+            has_warned: false,
+            is_disabled: false,
         };
         Self {
             cluster: backends.cluster.clone(),
             permit: permit.clone(),
-            name: name(run),
+            name: entry_name(run),
             path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
             state: Mutex::new(state),
         }
     }
 
     /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
-    pub async fn heir(&self) -> Option<String> {
-        let copies = self.cluster.copies().await.ok()?;
-        let there = read(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
-        let here = journal::read(&self.path).ok()?;
-        let header = there.last_header();
-        there.goes_beyond(&here).then(|| {
-            format!("{} went on with run {}, and it is {}", header.holder, header.run, there.state().word())
+    pub async fn describe_takeover(&self) -> Option<String> {
+        let copies = self.cluster.fetch_journal_copies().await.ok()?;
+        let remote = decode_copy(&self.name, copies.entries.get(&self.name)?, "").ok()?.record().ok()?;
+        let local = journal::read(&self.path).ok()?;
+        let header = remote.last_header();
+        remote.is_ahead_of(&local).then(|| {
+            format!("{} went on with run {}, and it is {}", header.holder, header.run, remote.state().label())
         })
     }
 
     /// Uploads the journal if it has changed.
     ///
     /// Returns a warning for the first failure only. A transient failure is reported only if `is_required` is set.
-    pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_due: bool) -> Option<String> {
+    pub async fn copy(&self, renewer: Option<&LeaseRenewer>, is_required: bool) -> Option<String> {
         let mut state = self.state.lock().await;
         // Whoever holds the lock also owns the copy.
-        if state.is_given_up || renewer.is_some_and(|renewer| renewer.gone().is_some()) {
+        if state.is_disabled || renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some()) {
             return None;
         }
         let error = self.write(&mut state, renewer).await.err()?;
         tracing::warn!("no copy of the run in the cluster: {error}");
-        state.is_given_up = !error.kind.is_passing();
-        let is_heard = is_due || state.is_given_up;
-        let is_taken = renewer.is_some_and(|renewer| renewer.gone().is_some());
-        (is_heard && !is_taken && !std::mem::replace(&mut state.has_told, true)).then(|| {
+        state.is_disabled = !error.kind.is_transient();
+        let should_warn = is_required || state.is_disabled;
+        let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
+        (should_warn && !is_lock_lost && !std::mem::replace(&mut state.has_warned, true)).then(|| {
             format!("this run can be resumed only on this machine, as the cluster has no copy of its journal: {error}")
         })
     }
 
     async fn write(&self, state: &mut CopierState, renewer: Option<&LeaseRenewer>) -> Result<(), Error> {
-        let bytes = state.packer.pack(ROOM - ROOM_OF_OTHERS)?;
+        let bytes = state.packer.pack(MAX_BYTES - OTHER_RUNS_MAX_BYTES)?;
         if bytes == state.written {
             return Ok(());
         }
         // After a suspend, another process may have taken over the run and its copy.
         if let Some(renewer) = renewer {
-            renewer.assure().await?;
+            renewer.ensure_held().await?;
         }
-        let mut is_second = false;
+        let mut is_retry = false;
         loop {
-            let found = match &mut state.found {
-                Some(found) => found,
+            let cached = match &mut state.cached {
+                Some(cached) => cached,
                 none => {
-                    let found = self.cluster.copies().await?;
+                    let cached = self.cluster.fetch_journal_copies().await?;
                     // The lock is no longer held, and someone else has resumed the run.
-                    if renewer.is_none() && self.heir().await.is_some() {
+                    if renewer.is_none() && self.describe_takeover().await.is_some() {
                         return Ok(());
                     }
-                    state.old = old(&found, &self.name);
-                    none.insert(found)
+                    state.expired = expired_entries(&cached, &self.name);
+                    none.insert(cached)
                 }
             };
-            let mut entries = state.old.clone();
+            let mut entries = state.expired.clone();
             entries.insert(self.name.clone(), Some(bytes.clone()));
-            match self.cluster.keep_copies(found.version.as_deref(), &entries, &self.permit).await {
+            match self.cluster.write_journal_copies(cached.version.as_deref(), &entries, &self.permit).await {
                 Ok(version) => {
-                    found.version = version;
-                    state.old.clear();
+                    cached.version = version;
+                    state.expired.clear();
                     state.written = bytes;
                     return Ok(());
                 }
                 // Another process wrote to the ConfigMap, for its own run or for this one.
                 Err(error)
-                    if !is_second && matches!(error.kind, FailureKind::Conflict | FailureKind::NotFound) =>
+                    if !is_retry && matches!(error.kind, FailureKind::Conflict | FailureKind::NotFound) =>
                 {
-                    is_second = true;
-                    state.found = None;
+                    is_retry = true;
+                    state.cached = None;
                     if let Some(renewer) = renewer {
-                        renewer.confirm().await?;
+                        renewer.renew_now().await?;
                     }
                 }
                 Err(error) => {
-                    state.found = None;
+                    state.cached = None;
                     return Err(error);
                 }
             }

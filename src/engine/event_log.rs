@@ -2,8 +2,8 @@
 
 use super::journal::{Journal, JournalLine};
 use crate::backend::clock::now;
+use crate::domain::failure::Failure;
 use crate::domain::ids::{OpId, RunId};
-use crate::domain::report::Report;
 use crate::domain::run::{Progress, RunChange, RunEvent, RunView};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -29,36 +29,36 @@ impl EventLog {
         Self { op, run, events, view: Mutex::new(Some(view)), journal: Some(journal) }
     }
 
-    fn note(&self, change: RunChange) -> RunEvent {
+    fn apply_and_persist(&self, change: RunChange) -> RunEvent {
         let event = RunEvent { op: self.op, run: self.run.clone(), at: now(), change };
         let mut view = self.view.lock();
         match view.as_mut() {
             Some(view) => view.apply(&event),
-            None => *view = RunView::begin(&event),
+            None => *view = RunView::from_first_event(&event),
         }
         drop(view);
         if let Some(journal) = &self.journal
-            && let Err(report) = journal.event(&event)
+            && let Err(failure) = journal.write_event(&event)
         {
-            tracing::error!(run = %self.run, "{report}");
+            tracing::error!(run = %self.run, "{failure}");
         }
         event
     }
 
     /// Emits an event that must not be dropped, waiting while the channel is full. A closed channel is ignored.
     pub async fn emit(&self, change: RunChange) {
-        let event = self.note(change);
+        let event = self.apply_and_persist(change);
         drop(self.events.send(event).await);
     }
 
     /// Emits a step's progress. The update is dropped if the channel is full, since the next one supersedes it.
     pub fn progress(&self, step: usize, progress: Progress) {
-        self.pass(RunChange::Progressed { step, progress });
+        self.try_emit(RunChange::Progressed { step, progress });
     }
 
     /// Emits an event that a later one will supersede. The listener misses it if the channel is full.
-    pub fn pass(&self, change: RunChange) {
-        let event = self.note(change);
+    pub fn try_emit(&self, change: RunChange) {
+        let event = self.apply_and_persist(change);
         drop(self.events.try_send(event));
     }
 
@@ -67,8 +67,8 @@ impl EventLog {
     }
 
     /// Calls `f` with the current view. Returns `None` if the run has not been planned yet.
-    pub fn look<T>(&self, at: impl FnOnce(&RunView) -> T) -> Option<T> {
-        self.view.lock().as_ref().map(at)
+    pub fn with_view<T>(&self, f: impl FnOnce(&RunView) -> T) -> Option<T> {
+        self.view.lock().as_ref().map(f)
     }
 
     /// Returns a copy of the current view, or `None` if the run has not been planned yet.
@@ -82,21 +82,21 @@ impl EventLog {
     }
 
     /// Journals something that has already happened. If the disk is full, the line is buffered and written later.
-    pub fn record_or_keep(&self, line: &JournalLine, is_durable: bool) {
+    pub fn record_or_buffer(&self, line: &JournalLine, is_durable: bool) {
         if let Some(journal) = &self.journal
-            && let Err(report) = journal.write_or_keep(line, is_durable)
+            && let Err(failure) = journal.write_or_buffer(line, is_durable)
         {
-            tracing::error!(run = %self.run, "{report}");
+            tracing::error!(run = %self.run, "{failure}");
         }
     }
 
     /// Writes a line that is not an event to the journal, syncing it to disk if `is_durable` is set. Fails if there is
     /// no journal.
-    pub fn record(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
+    pub fn record(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
         match &self.journal {
             Some(journal) => journal.write(line, is_durable),
-            None => Err(Report::new(
-                crate::domain::report::FailureKind::Local,
+            None => Err(Failure::new(
+                crate::domain::failure::FailureKind::Local,
                 "there is no journal, and nothing is changed without one",
             )),
         }

@@ -1,15 +1,15 @@
 //! Stops a run after its current step, and confirms that another machine can resume it.
 
 use super::copier::Copier;
-use super::elsewhere::{self, is_held};
 use super::journal::Record;
-use super::lock::{refusal, watch_duration};
+use super::lock::{refusal_to_error, watch_duration};
+use super::remote_runs::{self, is_held};
 use super::settings::Backends;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::guard::Permit;
 use crate::domain::lock::LeaseRow;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::resume::obstacle;
-use crate::domain::time::brief;
+use crate::domain::resume::resume_blocker;
+use crate::domain::time::format_duration;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -25,11 +25,11 @@ pub async fn hand_over(
     record: &Record,
     permit: &Permit,
     notify: impl Fn(String),
-) -> Result<(), Report> {
+) -> Result<(), Failure> {
     let run = &record.header.run;
     let denied =
-        |why: &str| Report::new(FailureKind::Denied, format!("run {run} cannot be handed over: {why}"));
-    if let Some(why) = record.view.as_ref().filter(|_| !record.is_alive).and_then(obstacle) {
+        |why: &str| Failure::new(FailureKind::Denied, format!("run {run} cannot be handed over: {why}"));
+    if let Some(why) = record.view.as_ref().filter(|_| !record.is_alive).and_then(resume_blocker) {
         return Err(denied(&why));
     }
     let is_local = record.copy.is_none();
@@ -38,12 +38,16 @@ pub async fn hand_over(
     let was_released = match held(backends, record).await? {
         Some(lock) if has_exited(&lock) => false,
         Some(lock) => {
-            backends.cluster.lease_ask(run, &backends.settings.holder, permit).await.map_err(refusal)?;
+            backends
+                .cluster
+                .request_handover(run, &backends.settings.holder, permit)
+                .await
+                .map_err(refusal_to_error)?;
             wait_for_holder(backends, record, lock, &notify).await?
         }
         None if is_local && record.is_alive => {
-            let report = denied("it is running without the maintenance lock, so it cannot be signaled");
-            return Err(report.hint("interrupt it with Ctrl-C, then run this command again"));
+            let failure = denied("it is running without the maintenance lock, so it cannot be signaled");
+            return Err(failure.with_hint("interrupt it with Ctrl-C, then run this command again"));
         }
         None => false,
     };
@@ -51,28 +55,28 @@ pub async fn hand_over(
         && !was_released
         && let Some(why) = Copier::new(backends, run, permit).copy(None, true).await
     {
-        return Err(Report::new(FailureKind::Denied, why));
+        return Err(Failure::new(FailureKind::Denied, why));
     }
     let deadline = Instant::now() + if was_released { FINAL_COPY } else { Duration::ZERO };
     loop {
-        let copy = elsewhere::find(backends, run.as_str()).await?.and_then(|copy| copy.view);
+        let copy = remote_runs::find(backends, run.as_str()).await?.and_then(|copy| copy.view);
         match copy {
             Some(view) if view.ended.is_some() || !was_released => {
-                return obstacle(&view).map_or(Ok(()), |why| Err(denied(&why)));
+                return resume_blocker(&view).map_or(Ok(()), |why| Err(denied(&why)));
             }
             _ if Instant::now() < deadline => sleep(backends.settings.timing.poll).await,
             _ => {
-                let report = denied("it has stopped, but the cluster has no up-to-date copy of its journal");
-                return Err(
-                    report.hint("run this command again, or resume the run, on the machine that ran it last")
-                );
+                let failure = denied("it has stopped, but the cluster has no up-to-date copy of its journal");
+                return Err(failure.with_hint(
+                    "run this command again, or resume the run, on the machine that ran it last",
+                ));
             }
         }
     }
 }
 
-async fn held(backends: &Backends, record: &Record) -> Result<Option<LeaseRow>, Report> {
-    let lock = backends.cluster.lease_read(&backends.settings.lease_namespace).await?;
+async fn held(backends: &Backends, record: &Record) -> Result<Option<LeaseRow>, Failure> {
+    let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     Ok(lock.filter(|lock| is_held(lock, record)))
 }
 
@@ -82,7 +86,7 @@ async fn wait_for_holder(
     record: &Record,
     mut lock: LeaseRow,
     notify: &impl Fn(String),
-) -> Result<bool, Report> {
+) -> Result<bool, Failure> {
     let (mut unchanged_since, mut reported) = (Instant::now(), None);
     loop {
         if reported.as_ref() != Some(&lock.step) {
@@ -96,13 +100,15 @@ async fn wait_for_holder(
             Ok(Some(row)) if row.since != lock.since => {
                 let message = format!("{} has resumed run {} in the meantime", row.holder, record.header.run);
                 return Err(
-                    Report::new(FailureKind::Denied, message).hint("run this command again to stop it")
+                    Failure::new(FailureKind::Denied, message).with_hint("run this command again to stop it")
                 );
             }
-            Ok(Some(row)) if !row.is_still(&lock) => (lock, unchanged_since) = (row, Instant::now()),
+            Ok(Some(row)) if !row.is_unchanged_since(&lock) => {
+                (lock, unchanged_since) = (row, Instant::now())
+            }
             Ok(Some(_)) if unchanged_since.elapsed() < watch_duration(&lock) => {}
             Ok(Some(_)) => {
-                let duration = brief(watch_duration(&lock));
+                let duration = format_duration(watch_duration(&lock));
                 notify(format!(
                     "{} has not renewed the lock for {duration}; its process has stopped",
                     lock.holder
@@ -110,8 +116,8 @@ async fn wait_for_holder(
                 return Ok(false);
             }
             // The holder cannot renew either while the API server is down.
-            Err(report) if report.kind.is_passing() => unchanged_since = Instant::now(),
-            Err(report) => return Err(report),
+            Err(failure) if failure.kind.is_transient() => unchanged_since = Instant::now(),
+            Err(failure) => return Err(failure),
         }
     }
 }

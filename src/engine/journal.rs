@@ -10,22 +10,22 @@
 
 mod commands;
 mod copy;
-mod death;
-mod earlier;
+mod crash;
+mod legacy;
+mod node_runs;
 mod record;
 #[cfg(test)]
 mod tests;
-mod turns;
 
 pub use copy::{JournalCopy, JournalPacker};
-pub use record::{Announced, Record, find, list, list_all, read};
-pub use turns::{turn, turns};
+pub use node_runs::{read_node_run, read_node_runs};
+pub use record::{AnnouncedChange, Record, find, list, list_all, read};
 
 use crate::backend::state_file::create_private_dir;
 use crate::domain::change::Change;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::plan::Kind;
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunChange, RunEvent};
 use crate::domain::time::Stamp;
 use crate::engine::checkpoint::Checkpoint;
@@ -104,7 +104,8 @@ pub enum JournalLine {
         step: usize,
         change: String,
         done: bool,
-        words: String,
+        #[serde(rename = "words")]
+        message: String,
     },
     #[serde(rename = "memory")]
     Checkpoint {
@@ -118,15 +119,15 @@ pub enum JournalLine {
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
-    pages: Mutex<JournalPages<File>>,
+    writer: Mutex<LineWriter<File>>,
 }
 
 /// Maximum number of lines buffered while the disk is full.
-const WAITING: usize = 10_000;
+const MAX_PENDING_LINES: usize = 10_000;
 
 trait Disk {
     fn append(&mut self, bytes: &[u8]) -> std::io::Result<()>;
-    fn cut(&mut self, length: u64) -> std::io::Result<()>;
+    fn truncate_to(&mut self, length: u64) -> std::io::Result<()>;
     fn flush(&mut self) -> std::io::Result<()>;
 }
 
@@ -135,7 +136,7 @@ impl Disk for File {
         self.write_all(bytes)
     }
 
-    fn cut(&mut self, length: u64) -> std::io::Result<()> {
+    fn truncate_to(&mut self, length: u64) -> std::io::Result<()> {
         self.set_len(length)
     }
 
@@ -146,53 +147,53 @@ impl Disk for File {
 
 /// Writes whole lines only. A partially written line is truncated, so that the next one is not appended to it.
 #[derive(Debug)]
-struct JournalPages<D> {
+struct LineWriter<D> {
     disk: D,
     /// Length in bytes of the complete lines written so far.
-    good: u64,
+    valid_len: u64,
     /// Lines that could not be written and must not be lost. They are written before the next line.
-    waiting: VecDeque<Vec<u8>>,
+    pending: VecDeque<Vec<u8>>,
     /// Set once truncating a partial line or syncing has failed, after which the file's contents are unknown.
     is_broken: bool,
 }
 
-impl<D: Disk> JournalPages<D> {
+impl<D: Disk> LineWriter<D> {
     fn new(disk: D) -> Self {
-        Self { disk, good: 0, waiting: VecDeque::new(), is_broken: false }
+        Self { disk, valid_len: 0, pending: VecDeque::new(), is_broken: false }
     }
 
     /// Continues after the first `valid_len` bytes, truncating any partial line that follows them.
-    fn after(mut disk: D, good: u64) -> std::io::Result<Self> {
-        disk.cut(good)?;
+    fn resume(mut disk: D, valid_len: u64) -> std::io::Result<Self> {
+        disk.truncate_to(valid_len)?;
         disk.flush()?;
-        Ok(Self { disk, good, waiting: VecDeque::new(), is_broken: false })
+        Ok(Self { disk, valid_len, pending: VecDeque::new(), is_broken: false })
     }
 
     fn write(&mut self, line: &[u8], is_durable: bool) -> std::io::Result<()> {
-        while let Some(first) = self.waiting.pop_front() {
-            if let Err(error) = self.put(&first, false) {
-                self.waiting.push_front(first);
+        while let Some(first) = self.pending.pop_front() {
+            if let Err(error) = self.append_line(&first, false) {
+                self.pending.push_front(first);
                 return Err(error);
             }
         }
-        self.put(line, is_durable)
+        self.append_line(line, is_durable)
     }
 
-    fn keep(&mut self, line: Vec<u8>) {
-        if self.waiting.len() < WAITING {
-            self.waiting.push_back(line);
+    fn buffer(&mut self, line: Vec<u8>) {
+        if self.pending.len() < MAX_PENDING_LINES {
+            self.pending.push_back(line);
         }
     }
 
-    fn put(&mut self, line: &[u8], is_durable: bool) -> std::io::Result<()> {
+    fn append_line(&mut self, line: &[u8], is_durable: bool) -> std::io::Result<()> {
         if self.is_broken {
             return Err(std::io::Error::other("an earlier line was not written in full"));
         }
         if let Err(error) = self.disk.append(line) {
-            self.is_broken = self.disk.cut(self.good).is_err();
+            self.is_broken = self.disk.truncate_to(self.valid_len).is_err();
             return Err(error);
         }
-        self.good += u64::try_from(line.len()).unwrap_or(u64::MAX);
+        self.valid_len += u64::try_from(line.len()).unwrap_or(u64::MAX);
         if is_durable {
             let flushed = self.disk.flush();
             self.is_broken = flushed.is_err();
@@ -213,24 +214,24 @@ pub fn is_run_id(run: &RunId) -> bool {
     !id.is_empty() && !id.starts_with('.') && !id.contains(|ch: char| ch.is_control() || "/\\".contains(ch))
 }
 
-fn trouble(path: &Path, what: &str, error: &std::io::Error) -> Report {
-    Report::new(FailureKind::Local, format!("the journal {} cannot be {what}: {error}", path.display()))
-        .hint("nothing is changed without a journal: make room or set XDG_STATE_HOME")
+fn io_failure(path: &Path, action: &str, error: &std::io::Error) -> Failure {
+    Failure::new(FailureKind::Local, format!("the journal {} cannot be {action}: {error}", path.display()))
+        .with_hint("nothing is changed without a journal: make room or set XDG_STATE_HOME")
 }
 
 impl Journal {
     /// Creates and locks the journal of a new run. Fails if the file already exists.
-    pub fn create(state_dir: &Path, header: JournalHeader) -> Result<Self, Report> {
+    pub fn create(state_dir: &Path, header: JournalHeader) -> Result<Self, Failure> {
         let directory = directory(state_dir);
         let path = directory.join(format!("{}.jsonl", header.run));
-        create_private_dir(&directory).map_err(|error| trouble(&path, "created", &error))?;
+        create_private_dir(&directory).map_err(|error| io_failure(&path, "created", &error))?;
         let mut options = OpenOptions::new();
         options.append(true).create_new(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.open(&path).map_err(|error| trouble(&path, "created", &error))?;
-        file.try_lock().map_err(|error| trouble(&path, "locked", &std::io::Error::other(error)))?;
-        let journal = Self { path, pages: Mutex::new(JournalPages::new(file)) };
+        let file = options.open(&path).map_err(|error| io_failure(&path, "created", &error))?;
+        file.try_lock().map_err(|error| io_failure(&path, "locked", &std::io::Error::other(error)))?;
+        let journal = Self { path, writer: Mutex::new(LineWriter::new(file)) };
         journal.write(&JournalLine::Header(header), true)?;
         if let Ok(directory) = File::open(directory) {
             // Sync the directory entry too. Not all file systems support this, so ignore errors.
@@ -240,21 +241,21 @@ impl Journal {
     }
 
     /// Opens and locks an existing journal to resume its run. Fails if another process holds it.
-    pub fn reopen(path: &Path) -> Result<(Self, Record), Report> {
+    pub fn reopen(path: &Path) -> Result<(Self, Record), Failure> {
         let mut options = OpenOptions::new();
         let file =
-            options.read(true).append(true).open(path).map_err(|error| trouble(path, "opened", &error))?;
+            options.read(true).append(true).open(path).map_err(|error| io_failure(path, "opened", &error))?;
         match file.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(record::alive(path)),
-            Err(TryLockError::Error(error)) => return Err(trouble(path, "locked", &error)),
+            Err(TryLockError::WouldBlock) => return Err(record::active_elsewhere_failure(path)),
+            Err(TryLockError::Error(error)) => return Err(io_failure(path, "locked", &error)),
         }
         // Read only after locking, since another process may have been writing until then.
-        let text = std::fs::read(path).map_err(|error| trouble(path, "read", &error))?;
+        let text = std::fs::read(path).map_err(|error| io_failure(path, "read", &error))?;
         let record = record::parse(path, &text, false, None)?;
-        let pages =
-            JournalPages::after(file, record.length).map_err(|error| trouble(path, "written", &error))?;
-        Ok((Self { path: path.to_owned(), pages: Mutex::new(pages) }, record))
+        let writer =
+            LineWriter::resume(file, record.length).map_err(|error| io_failure(path, "written", &error))?;
+        Ok((Self { path: path.to_owned(), writer: Mutex::new(writer) }, record))
     }
 
     pub fn path(&self) -> &Path {
@@ -265,38 +266,38 @@ impl Journal {
     ///
     /// Buffered lines are written first, so no change is announced until everything before it is in the journal. The
     /// write deliberately blocks: lines are a few hundred bytes, and callers must wait for the disk.
-    pub fn write(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
-        let text = self.text(line)?;
-        let mut pages = self.pages.lock();
-        let written = pages.write(&text, is_durable || death::is_due(&text));
-        written.map_err(|error| trouble(&self.path, "written", &error))?;
-        death::strike(&text);
+    pub fn write(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
+        let text = self.encode(line)?;
+        let mut writer = self.writer.lock();
+        let written = writer.write(&text, is_durable || crash::is_triggered_by(&text));
+        written.map_err(|error| io_failure(&self.path, "written", &error))?;
+        crash::kill_if_triggered(&text);
         Ok(())
     }
 
     /// Appends a line about something that has already happened. If the write fails, the line is buffered and written
     /// before the next one.
-    pub fn write_or_keep(&self, line: &JournalLine, is_durable: bool) -> Result<(), Report> {
-        let text = self.text(line)?;
-        let mut pages = self.pages.lock();
-        if let Err(error) = pages.write(&text, is_durable || death::is_due(&text)) {
-            pages.keep(text);
-            return Err(trouble(&self.path, "written", &error));
+    pub fn write_or_buffer(&self, line: &JournalLine, is_durable: bool) -> Result<(), Failure> {
+        let text = self.encode(line)?;
+        let mut writer = self.writer.lock();
+        if let Err(error) = writer.write(&text, is_durable || crash::is_triggered_by(&text)) {
+            writer.buffer(text);
+            return Err(io_failure(&self.path, "written", &error));
         }
-        death::strike(&text);
+        crash::kill_if_triggered(&text);
         Ok(())
     }
 
-    fn text(&self, line: &JournalLine) -> Result<Vec<u8>, Report> {
+    fn encode(&self, line: &JournalLine) -> Result<Vec<u8>, Failure> {
         let mut text = serde_json::to_vec(line)
-            .map_err(|error| trouble(&self.path, "written", &std::io::Error::other(error)))?;
+            .map_err(|error| io_failure(&self.path, "written", &std::io::Error::other(error)))?;
         text.push(b'\n');
         Ok(text)
     }
 
     /// Appends an event, syncing those that mark a decision or the end of something. Transient events such as progress
     /// and probe readings are not journaled.
-    pub fn event(&self, event: &RunEvent) -> Result<(), Report> {
+    pub fn write_event(&self, event: &RunEvent) -> Result<(), Failure> {
         let is_durable = match event.change {
             // Node runs have their own journals.
             RunChange::Progressed { .. }
@@ -304,7 +305,7 @@ impl Journal {
             | RunChange::Recorded { patch: None, .. }
             | RunChange::Paced { .. }
             | RunChange::Child { .. } => return Ok(()),
-            RunChange::TurnBegan { .. }
+            RunChange::NodeRunStarted { .. }
             | RunChange::Queued { .. }
             | RunChange::StepEnded { .. }
             | RunChange::Finished { .. }
@@ -318,6 +319,6 @@ impl Journal {
             // The view can be rebuilt from the preceding lines.
             *view = None;
         }
-        self.write_or_keep(&JournalLine::Event { event }, is_durable)
+        self.write_or_buffer(&JournalLine::Event { event }, is_durable)
     }
 }

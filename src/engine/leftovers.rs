@@ -2,10 +2,10 @@
 
 use super::journal::Record;
 use super::settings::Backends;
-use super::{locate, open_changes};
+use super::{change_status, locate_etcd};
 use crate::domain::etcd::EtcdView;
-use crate::domain::open_change::{OpenChange, OpenState};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::leftover::{LeftoverChange, LeftoverState};
 use crate::domain::undo::defrag::disarm;
 use futures::FutureExt as _;
 use std::time::Duration;
@@ -13,37 +13,37 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns what `record`'s run left behind, each entry with its current state. Read-only.
-pub async fn verify(backends: &Backends, record: &Record) -> Vec<OpenChange> {
+pub async fn verify(backends: &Backends, record: &Record) -> Vec<LeftoverChange> {
     let mut entries =
-        open_changes::verify(&backends.cluster, &backends.settings.lease_namespace, record).await;
-    let position = record.open().iter().position(|left| left.change == Some(disarm()));
+        change_status::verify(&backends.cluster, &backends.settings.lease_namespace, record).await;
+    let position = record.leftovers().iter().position(|left| left.change == Some(disarm()));
     if let Some(entry) = position.and_then(|position| entries.get_mut(position))
-        && open_changes::is_of(&backends.cluster, record).await
+        && change_status::is_same_cluster(&backends.cluster, record).await
     {
-        let found = |what: &str, now| OpenChange { what: what.to_owned(), now: Some(now) };
+        let found = |what: &str, now| LeftoverChange { what: what.to_owned(), now: Some(now) };
         *entry = match tokio::time::timeout(TIMEOUT, has_alarm(backends).boxed()).await {
             Ok(Ok(true)) => found(
                 &format!("etcd is full and rejects writes; run {}", crate::cmd!("pitstop defrag")),
-                OpenState::Still,
+                LeftoverState::Still,
             ),
-            Ok(Ok(false)) => found("etcd has no NOSPACE alarm any more", OpenState::PutBack),
-            Ok(Err(report)) => found(&entry.what, OpenState::Unknown(report.line())),
-            Err(_) => found(&entry.what, OpenState::Unknown("etcd did not respond in time".to_owned())),
+            Ok(Ok(false)) => found("etcd has no NOSPACE alarm any more", LeftoverState::PutBack),
+            Ok(Err(failure)) => found(&entry.what, LeftoverState::Unknown(failure.to_line())),
+            Err(_) => found(&entry.what, LeftoverState::Unknown("etcd did not respond in time".to_owned())),
         };
     }
     entries
 }
 
-async fn has_alarm(backends: &Backends) -> Result<bool, Report> {
+async fn has_alarm(backends: &Backends) -> Result<bool, Failure> {
     let etcd =
-        backends.etcd.as_ref().ok_or_else(|| Report::new(FailureKind::Local, "etcd is not configured"))?;
-    locate(backends, &backends.cluster.node_objects().await?).await;
-    let view = etcd.look().await?;
+        backends.etcd.as_ref().ok_or_else(|| Failure::new(FailureKind::Local, "etcd is not configured"))?;
+    locate_etcd(backends, &backends.cluster.list_node_objects().await?).await;
+    let view = etcd.fetch_status().await?;
     // A member without a leader may not have seen the latest alarms.
     let is_current = |cluster: &EtcdView| cluster.members.iter().any(|member| cluster.is_led_by(member));
     match view.clusters().any(EtcdView::has_nospace) {
         false if !view.clusters().all(is_current) => {
-            Err(Report::new(FailureKind::Unreachable, "etcd has no reachable leader"))
+            Err(Failure::new(FailureKind::Unreachable, "etcd has no reachable leader"))
         }
         has_alarm => Ok(has_alarm),
     }

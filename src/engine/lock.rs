@@ -5,11 +5,11 @@
 
 use crate::backend::clock::now;
 use crate::backend::error::Error;
-use crate::backend::kube::{Cluster, LeaseHeld, LeaseRefused};
+use crate::backend::kube::{Cluster, HeldLease, LeaseError};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::guard::Permit;
 use crate::domain::lock::LeaseRow;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::time::{Stamp, brief};
+use crate::domain::time::{Stamp, format_duration};
 use crate::engine::copier::Copier;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,41 +17,41 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The last known state of the lock.
 #[derive(Debug, Clone)]
 struct LockHealth {
     /// When the last successful renewal was sent, by the monotonic clock and by the wall clock, which keeps running
     /// during a suspend.
-    good: (Instant, Stamp),
+    renewed_at: (Instant, Stamp),
     /// Why the lock is no longer held or cannot be renewed.
     loss: Option<LostLock>,
 }
 
 #[derive(Debug, Clone)]
 struct LostLock {
-    words: String,
+    reason: String,
     /// Whether the loss is permanent, because someone else holds the lock or it was deleted.
     is_final: bool,
     /// Whether another process holds the lock for this same run and has taken it over.
-    is_of_heir: bool,
+    is_taken_over: bool,
 }
 
 impl LockHealth {
     fn renewed(at: (Instant, Stamp)) -> Self {
-        Self { good: at, loss: None }
+        Self { renewed_at: at, loss: None }
     }
 
     fn age(&self) -> Duration {
-        self.good.0.elapsed().max(now().since(self.good.1))
+        self.renewed_at.0.elapsed().max(now().since(self.renewed_at.1))
     }
 }
 
 /// Renews the lease in the background until it is dropped or the lease is released.
 pub struct LeaseRenewer {
     renewal: Arc<Renewal>,
-    lasts: Duration,
+    lease_duration: Duration,
     step: watch::Sender<String>,
     stop: CancellationToken,
     _guard: DropGuard,
@@ -59,64 +59,65 @@ pub struct LeaseRenewer {
 
 impl LeaseRenewer {
     /// Starts renewing `held` at a third of its lease duration.
-    pub fn start(cluster: Cluster, held: LeaseHeld, permit: Permit) -> Self {
-        let lasts = held.claim.lasts;
-        let (step, news) = watch::channel(held.claim.step.clone());
+    pub fn start(cluster: Cluster, held: HeldLease, permit: Permit) -> Self {
+        let lease_duration = held.claim.duration;
+        let (step, step_rx) = watch::channel(held.claim.step.clone());
         let (health, _) = watch::channel(LockHealth::renewed((Instant::now(), now())));
         let token = CancellationToken::new();
-        let wanted = CancellationToken::new();
-        let renewal = Arc::new(Renewal { cluster, permit, held: Mutex::new(held), health, wanted });
-        tokio::spawn(renewal.clone().run(lasts / 3, news, token.clone()));
+        let handover_requested = CancellationToken::new();
+        let renewal =
+            Arc::new(Renewal { cluster, permit, held: Mutex::new(held), health, handover_requested });
+        tokio::spawn(renewal.clone().run(lease_duration / 3, step_rx, token.clone()));
         let guard = token.clone().drop_guard();
-        Self { renewal, lasts, step, stop: token, _guard: guard }
+        Self { renewal, lease_duration, step, stop: token, _guard: guard }
     }
 
     /// Records the run's current step in the lease. A change triggers an immediate renewal.
-    pub fn enter(&self, step: &str) {
-        self.step.send_if_modified(|known| {
-            let is_new = known != step;
-            step.clone_into(known);
+    pub fn set_step(&self, step: &str) {
+        self.step.send_if_modified(|current_step| {
+            let is_new = current_step != step;
+            step.clone_into(current_step);
             is_new
         });
     }
 
     /// Returns why the lock is no longer held or reliable, or `None` if it is believed to be held.
-    pub fn lost(&self) -> Option<String> {
+    pub fn loss_reason(&self) -> Option<String> {
         let health = self.renewal.health.borrow();
-        let stale = || format!("it was not renewed for {}", brief(health.age()));
-        let loss = health.loss.as_ref().map(|loss| loss.words.clone());
-        loss.or_else(|| (health.age() > self.lasts).then(stale))
+        let stale = || format!("it was not renewed for {}", format_duration(health.age()));
+        let loss = health.loss.as_ref().map(|loss| loss.reason.clone());
+        loss.or_else(|| (health.age() > self.lease_duration).then(stale))
     }
 
     /// Returns why the lock is permanently lost: someone else holds it, or it was deleted.
-    pub fn gone(&self) -> Option<String> {
+    pub fn permanent_loss_reason(&self) -> Option<String> {
         let health = self.renewal.health.borrow();
-        health.loss.as_ref().filter(|loss| loss.is_final).map(|loss| loss.words.clone())
+        health.loss.as_ref().filter(|loss| loss.is_final).map(|loss| loss.reason.clone())
     }
 
     /// Describes the process that has taken over this run, if one is known.
-    pub fn heir(&self) -> Option<String> {
-        self.renewal.heir()
+    pub fn new_owner(&self) -> Option<String> {
+        self.renewal.new_owner()
     }
 
     /// Cancels `run` when someone requests a handover through the lease.
-    pub fn hands_over(&self, run: CancellationToken) {
-        let wanted = self.renewal.wanted.clone();
-        let asked = async move {
-            wanted.cancelled().await;
+    pub fn cancel_on_handover_request(&self, run: CancellationToken) {
+        let handover_requested = self.renewal.handover_requested.clone();
+        let forward_request = async move {
+            handover_requested.cancelled().await;
             run.cancel();
         };
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(asked));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(forward_request));
     }
 
     /// Cancels `run` when another process takes the run over. If that process has already finished the run, only the
     /// journal copy reveals it.
-    pub fn ends_for_heir(&self, run: CancellationToken, copier: Arc<Copier>) {
+    pub fn cancel_on_takeover(&self, run: CancellationToken, copier: Arc<Copier>) {
         let renewal = self.renewal.clone();
         let watching = async move {
             let is_final = |health: &LockHealth| health.loss.as_ref().is_some_and(|loss| loss.is_final);
             let _ = renewal.health.subscribe().wait_for(is_final).await;
-            if renewal.find_heir(&copier).await.is_some() {
+            if renewal.find_new_owner(&copier).await.is_some() {
                 run.cancel();
             }
         };
@@ -124,63 +125,64 @@ impl LeaseRenewer {
     }
 
     /// Describes the process that has taken over this run, querying the cluster if the lock was not renewed in time.
-    pub async fn find_heir(&self, copier: &Copier) -> Option<String> {
-        if self.lost().is_some() {
-            let _ = self.confirm().await;
+    pub async fn find_new_owner(&self, copier: &Copier) -> Option<String> {
+        if self.loss_reason().is_some() {
+            let _ = self.renew_now().await;
         }
-        self.renewal.find_heir(copier).await
+        self.renewal.find_new_owner(copier).await
     }
 
     /// Ensures that the lock is held, renewing it immediately if renewal is overdue.
-    pub async fn assure(&self) -> Result<(), Error> {
-        if self.lost().is_some() { self.confirm().await } else { Ok(()) }
+    pub async fn ensure_held(&self) -> Result<(), Error> {
+        if self.loss_reason().is_some() { self.renew_now().await } else { Ok(()) }
     }
 
     /// Renews the lock immediately. Fails if the renewal hits a transient error or the lock is lost.
-    pub async fn confirm(&self) -> Result<(), Error> {
-        if self.gone().is_none() {
+    pub async fn renew_now(&self) -> Result<(), Error> {
+        if self.permanent_loss_reason().is_none() {
             let step = self.step.borrow().clone();
             let mut held = self.renewal.held.lock().await;
-            if let Err(LeaseRefused::Failed(error)) = self.renewal.once(&mut held, &step).await
-                && error.kind.is_passing()
+            if let Err(LeaseError::Failed(error)) = self.renewal.renew_once(&mut held, &step).await
+                && error.kind.is_transient()
             {
                 return Err(error);
             }
         }
-        self.lost().map_or(Ok(()), |words| Err(Error::from(lost(&words))))
+        self.loss_reason().map_or(Ok(()), |reason| Err(Error::from(lock_lost_failure(&reason))))
     }
 
     /// Stops renewing and releases the lease, or marks it with `failure_note` if one is given.
-    pub async fn give_back(&self, failure_note: Option<&str>) -> Result<(), Error> {
+    pub async fn release(&self, failure_note: Option<&str>) -> Result<(), Error> {
         self.stop.cancel();
         let held = self.renewal.held.lock().await;
-        match self.renewal.cluster.lease_release(&held, failure_note, &self.renewal.permit).await {
+        match self.renewal.cluster.release_lease(&held, failure_note, &self.renewal.permit).await {
             Ok(()) => Ok(()),
-            Err(refused) => Err(refusal(refused)),
+            Err(refused) => Err(refusal_to_error(refused)),
         }
     }
 }
 
 /// Builds the failure for a run that has lost its lock.
-pub(super) fn lost(words: &str) -> Report {
-    Report::new(FailureKind::Denied, format!("the maintenance lock was lost: {words}"))
-        .hint("abort this run; nothing more is changed")
+pub(super) fn lock_lost_failure(reason: &str) -> Failure {
+    Failure::new(FailureKind::Denied, format!("the maintenance lock was lost: {reason}"))
+        .with_hint("abort this run; nothing more is changed")
 }
 
 /// Builds the failure for a run that another process has taken over.
-pub(super) fn taken(words: &str) -> Report {
-    Report::new(FailureKind::Cancelled, format!("this run goes on elsewhere: {words}"))
-        .hint("nothing is changed here any more")
+pub(super) fn taken_over_failure(reason: &str) -> Failure {
+    Failure::new(FailureKind::Cancelled, format!("this run goes on elsewhere: {reason}"))
+        .with_hint("nothing is changed here any more")
 }
 
 /// Converts a refused lease operation into an error.
-pub(super) fn refusal(refused: LeaseRefused) -> Error {
+pub(super) fn refusal_to_error(refused: LeaseError) -> Error {
     match refused {
-        LeaseRefused::Failed(error) => error,
-        LeaseRefused::Held(row) => {
-            let words = row.words(now());
-            let report = Report::new(FailureKind::Denied, format!("the maintenance lock is held by {words}"));
-            Error::from(report)
+        LeaseError::Failed(error) => error,
+        LeaseError::Held(row) => {
+            let holder = row.describe(now());
+            let failure =
+                Failure::new(FailureKind::Denied, format!("the maintenance lock is held by {holder}"));
+            Error::from(failure)
         }
     }
 }
@@ -208,24 +210,24 @@ pub(super) async fn watch_idle(
     cancel: &CancellationToken,
 ) -> Result<Option<LeaseRow>, Error> {
     if row.lasts > WATCH_LIMIT && !row.is_expired(now()) {
-        return Err(refusal(LeaseRefused::Held(Box::new(row.clone()))));
+        return Err(refusal_to_error(LeaseError::Held(Box::new(row.clone()))));
     }
-    let end = Instant::now() + watch_duration(row);
+    let deadline = Instant::now() + watch_duration(row);
     loop {
         tokio::select! {
             biased;
             () = cancel.cancelled() => {
-                return Err(Report::new(FailureKind::Cancelled, "stopped before taking the lock").into());
+                return Err(Failure::new(FailureKind::Cancelled, "stopped before taking the lock").into());
             }
-            () = tokio::time::sleep_until(end.min(Instant::now() + poll)) => {}
+            () = tokio::time::sleep_until(deadline.min(Instant::now() + poll)) => {}
         }
-        let seen = match cluster.lease_read(namespace).await? {
+        let current = match cluster.fetch_lease(namespace).await? {
             None => return Ok(None),
-            Some(seen) if seen.is_still(row) => seen,
-            Some(seen) => return Err(refusal(LeaseRefused::Held(Box::new(seen)))),
+            Some(current) if current.is_unchanged_since(row) => current,
+            Some(current) => return Err(refusal_to_error(LeaseError::Held(Box::new(current)))),
         };
-        if Instant::now() >= end {
-            return Ok(Some(seen));
+        if Instant::now() >= deadline {
+            return Ok(Some(current));
         }
     }
 }
@@ -233,58 +235,59 @@ pub(super) async fn watch_idle(
 struct Renewal {
     cluster: Cluster,
     permit: Permit,
-    held: Mutex<LeaseHeld>,
+    held: Mutex<HeldLease>,
     health: watch::Sender<LockHealth>,
     /// Cancelled when someone requests a handover.
-    wanted: CancellationToken,
+    handover_requested: CancellationToken,
 }
 
 impl Renewal {
-    fn heir(&self) -> Option<String> {
+    fn new_owner(&self) -> Option<String> {
         let health = self.health.borrow();
-        health.loss.as_ref().filter(|loss| loss.is_of_heir).map(|loss| loss.words.clone())
+        health.loss.as_ref().filter(|loss| loss.is_taken_over).map(|loss| loss.reason.clone())
     }
 
-    async fn find_heir(&self, copier: &Copier) -> Option<String> {
+    async fn find_new_owner(&self, copier: &Copier) -> Option<String> {
         let loss = self.health.borrow().loss.clone().filter(|loss| loss.is_final)?;
-        if !loss.is_of_heir {
-            let loss = LostLock { words: copier.heir().await?, is_final: true, is_of_heir: true };
+        if !loss.is_taken_over {
+            let loss =
+                LostLock { reason: copier.describe_takeover().await?, is_final: true, is_taken_over: true };
             self.health.send_modify(|health| health.loss = Some(loss));
         }
-        self.heir()
+        self.new_owner()
     }
 
     async fn run(
         self: Arc<Self>,
-        every: Duration,
-        mut news: watch::Receiver<String>,
+        period: Duration,
+        mut step_rx: watch::Receiver<String>,
         stop: CancellationToken,
     ) {
-        let mut pause = every;
+        let mut delay = period;
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                changed = news.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => {}
+                changed = step_rx.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(delay) => {}
             }
-            pause = every;
-            let current = news.borrow_and_update().clone();
+            delay = period;
+            let current = step_rx.borrow_and_update().clone();
             let mut held = self.held.lock().await;
             let renewed = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                renewed = self.once(&mut held, &current) => renewed,
+                renewed = self.renew_once(&mut held, &current) => renewed,
             };
             match renewed {
                 Ok(()) => {}
-                Err(LeaseRefused::Held(row)) => {
-                    tracing::error!("the maintenance lock was taken by {}", row.words(now()));
+                Err(LeaseError::Held(row)) => {
+                    tracing::error!("the maintenance lock was taken by {}", row.describe(now()));
                     return;
                 }
                 // The API server may be down while a control-plane node reboots, so retry soon.
-                Err(LeaseRefused::Failed(error)) => {
-                    pause = AGAIN;
+                Err(LeaseError::Failed(error)) => {
+                    delay = RETRY_DELAY;
                     tracing::warn!("the maintenance lock was not renewed: {error}");
                     if error.kind == FailureKind::NotFound {
                         return;
@@ -294,27 +297,27 @@ impl Renewal {
         }
     }
 
-    async fn once(&self, held: &mut LeaseHeld, step: &str) -> Result<(), LeaseRefused> {
+    async fn renew_once(&self, held: &mut HeldLease, step: &str) -> Result<(), LeaseError> {
         let sent = (Instant::now(), now());
-        let renewed = self.cluster.lease_renew(held, step, &self.permit).await;
+        let renewed = self.cluster.renew_lease(held, step, &self.permit).await;
         let loss = match &renewed {
             Ok(()) => {
-                if held.wanted_by.is_some() {
-                    self.wanted.cancel();
+                if held.handover_requested_by.is_some() {
+                    self.handover_requested.cancel();
                 }
                 self.health.send_replace(LockHealth::renewed(sent));
                 return renewed;
             }
-            Err(LeaseRefused::Held(row)) => {
-                let is_of_heir = row.run.as_ref() == Some(&held.claim.run);
-                Some(LostLock { words: row.words(now()), is_final: true, is_of_heir })
+            Err(LeaseError::Held(row)) => {
+                let is_taken_over = row.run.as_ref() == Some(&held.claim.run);
+                Some(LostLock { reason: row.describe(now()), is_final: true, is_taken_over })
             }
-            Err(LeaseRefused::Failed(error)) => match error.kind {
+            Err(LeaseError::Failed(error)) => match error.kind {
                 FailureKind::NotFound | FailureKind::Forbidden | FailureKind::Unauthorized => {
                     Some(LostLock {
-                        words: error.to_string(),
+                        reason: error.to_string(),
                         is_final: error.kind == FailureKind::NotFound,
-                        is_of_heir: false,
+                        is_taken_over: false,
                     })
                 }
                 _ => None,

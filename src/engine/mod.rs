@@ -4,39 +4,39 @@
 //! deadlines and undo; each [`step`] knows one thing; whatever changes the world goes through [`job::Job::change`],
 //! which writes it to the [`journal`] first.
 
-pub mod accepted;
-pub mod account;
+pub mod change_status;
 pub mod checklist;
 pub mod checkpoint;
+pub mod context;
 pub mod copier;
 pub mod drain;
 pub mod driver;
-pub mod elsewhere;
 pub mod event_log;
-pub mod facts;
 pub mod forecast;
-pub mod found;
 pub mod gate;
 pub mod handover;
-pub mod job;
 pub mod journal;
 pub mod kinds;
-pub mod known;
 pub mod leftovers;
 pub mod locate;
 pub mod lock;
-pub mod open_changes;
+pub mod node_cache;
+pub mod observed_state;
 pub mod outage;
+pub mod overrides;
+pub mod plan_input;
 pub mod prepare;
 pub mod probe;
-pub mod rehearsals;
-pub mod reserved;
+pub mod remote_runs;
+pub mod report;
+pub mod reservations;
 pub mod resolve;
 pub mod roll;
 mod roll_context;
 pub mod rolling_updates;
 pub mod service;
 pub mod settings;
+pub mod simulations;
 pub mod spec;
 pub mod step;
 mod system_pods;
@@ -44,10 +44,10 @@ mod system_pods;
 #[cfg(test)]
 mod testing;
 
-pub use driver::{Run, may_take_over, put_back, resume, start, verified_plan};
-pub use facts::PlanInput;
+pub use driver::{Run, check_takeover, resume, start, undo_run, verified_plan};
 pub use kinds::plan;
-pub use locate::locate;
+pub use locate::locate_etcd;
+pub use plan_input::PlanInput;
 pub use prepare::{Caller, Prepared, prepare};
 pub use settings::{Backends, Settings, Timing};
-pub use step::upgrade::{UpgradePlan, upgrade_offers, upgrade_plan, version_skew};
+pub use step::upgrade::{UpgradePlan, check_version_skew, fetch_available_upgrades, plan_upgrade};

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 /// The state of a roll that its node runs can access.
 #[derive(Default)]
 pub struct RollState {
-    under_way: Mutex<BTreeSet<NodeName>>,
+    active_nodes: Mutex<BTreeSet<NodeName>>,
     /// The problems that existed before the first node started.
     baseline: Mutex<Option<Baseline>>,
     apps: Mutex<ReadyPods>,
@@ -37,39 +37,39 @@ pub struct RollContext {
 #[derive(Default)]
 struct ReadyPods {
     /// The highest count seen during the roll.
-    first: BTreeMap<Application, AppBefore>,
+    expected: BTreeMap<Application, AppBefore>,
     /// The original number of ready endpoints of each Service that lost some, by `namespace/name`.
     endpoints: BTreeMap<String, usize>,
     /// Whether `first` or `endpoints` changed since the roll last saved them.
     is_unsaved: bool,
     /// The counts on each active node before it was drained.
-    away: BTreeMap<NodeName, BTreeMap<Application, usize>>,
+    displaced: BTreeMap<NodeName, BTreeMap<Application, usize>>,
 }
 
 impl RollState {
-    fn apps(&self) -> MutexGuard<'_, ReadyPods> {
+    fn lock_apps(&self) -> MutexGuard<'_, ReadyPods> {
         self.apps.lock()
     }
 
     /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the roll.
-    pub(in crate::engine) fn carries(
+    pub(in crate::engine) fn record_node_pods(
         &self,
         node: &NodeName,
-        here: impl Iterator<Item = (Application, usize)>,
+        on_node: impl Iterator<Item = (Application, usize)>,
         before: &mut [AppBefore],
     ) {
-        self.apps().away.insert(node.clone(), here.collect());
+        self.lock_apps().displaced.insert(node.clone(), on_node.collect());
         self.raise_baseline(before);
     }
 
     /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that baseline.
     pub(in crate::engine) fn raise_baseline(&self, before: &mut [AppBefore]) {
-        let mut apps = self.apps();
-        for one in before {
-            match apps.first.get(&one.app).map(|first| first.ready) {
-                Some(ready) if ready >= one.ready => one.ready = ready,
+        let mut apps = self.lock_apps();
+        for entry in before {
+            match apps.expected.get(&entry.app).map(|expected| expected.ready) {
+                Some(ready) if ready >= entry.ready => entry.ready = ready,
                 _ => {
-                    apps.first.insert(one.app.clone(), one.clone());
+                    apps.expected.insert(entry.app.clone(), entry.clone());
                     apps.is_unsaved = true;
                 }
             }
@@ -78,22 +78,22 @@ impl RollState {
 
     /// Records how many ready endpoints a Service had before it lost some. The first count is kept.
     pub(in crate::engine) fn expect_endpoints(&self, service: String, count: usize) {
-        let mut apps = self.apps();
+        let mut apps = self.lock_apps();
         apps.is_unsaved |= !apps.endpoints.contains_key(&service);
         apps.endpoints.entry(service).or_insert(count);
     }
 
     /// Returns the baseline of applications and Services if it changed since the last call.
     pub(in crate::engine) fn take_unsaved(&self) -> Option<(Vec<AppBefore>, BTreeMap<String, usize>)> {
-        let mut apps = self.apps();
+        let mut apps = self.lock_apps();
         let is_unsaved = std::mem::take(&mut apps.is_unsaved);
-        is_unsaved.then(|| (apps.first.values().cloned().collect(), apps.endpoints.clone()))
+        is_unsaved.then(|| (apps.expected.values().cloned().collect(), apps.endpoints.clone()))
     }
 
     /// Restores the baseline and the accepted findings from the roll's checkpoint.
     pub(in crate::engine) fn restore(&self, mut checkpoint: Checkpoint) {
         self.raise_baseline(&mut checkpoint.apps);
-        self.apps().endpoints = checkpoint.endpoints;
+        self.lock_apps().endpoints = checkpoint.endpoints;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
     }
 
@@ -103,15 +103,15 @@ impl RollState {
     }
 
     /// Returns how many Ready pods of `app` were on active nodes other than those in `except`.
-    pub(in crate::engine) fn away(&self, but: &[NodeName], app: &Application) -> usize {
-        let apps = self.apps();
-        let others = apps.away.iter().filter(|(node, _)| !but.contains(node));
+    pub(in crate::engine) fn displaced_pods(&self, except: &[NodeName], app: &Application) -> usize {
+        let apps = self.lock_apps();
+        let others = apps.displaced.iter().filter(|(node, _)| !except.contains(node));
         others.filter_map(|(_, pods)| pods.get(app)).sum()
     }
 
     /// Returns the nodes whose runs are in progress.
-    pub fn under_way(&self) -> BTreeSet<NodeName> {
-        self.under_way.lock().clone()
+    pub fn active_nodes(&self) -> BTreeSet<NodeName> {
+        self.active_nodes.lock().clone()
     }
 
     /// Returns the problems that existed before the first node started, or `None` if they were not recorded.
@@ -120,18 +120,18 @@ impl RollState {
     }
 
     /// Records the problems that existed before the first node started.
-    pub(in crate::engine) fn found(&self, baseline: Baseline) {
+    pub(in crate::engine) fn set_baseline(&self, baseline: Baseline) {
         *self.baseline.lock() = Some(baseline);
     }
 
     /// Marks `node` as in progress.
-    pub(in crate::engine) fn enter(&self, node: &NodeName) {
-        self.under_way.lock().insert(node.clone());
+    pub(in crate::engine) fn add_active(&self, node: &NodeName) {
+        self.active_nodes.lock().insert(node.clone());
     }
 
     /// Marks `node` as no longer in progress and drops its pod counts.
-    pub(in crate::engine) fn leave(&self, node: &NodeName) {
-        self.under_way.lock().remove(node);
-        self.apps().away.remove(node);
+    pub(in crate::engine) fn remove_active(&self, node: &NodeName) {
+        self.active_nodes.lock().remove(node);
+        self.lock_apps().displaced.remove(node);
     }
 }

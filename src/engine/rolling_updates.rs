@@ -3,7 +3,7 @@
 //! Each update is one file under `rollouts/CONTEXT/` in the state directory, replaced atomically on every write.
 
 use crate::backend::state_file::write_atomic;
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::rolling_update::RollingUpdate;
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The file format version. Files with any other version are ignored.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// Number of updates retained per context.
-const KEPT: usize = 10;
+const MAX_FILES: usize = 10;
 /// Updates that start less than this far apart are considered the same update.
-const TWIN: Duration = Duration::from_secs(30);
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(30);
 /// An update that has not been observed for this long is not loaded.
-const PAST: Duration = Duration::from_hours(24);
+const MAX_AGE: Duration = Duration::from_hours(24);
 
 #[derive(Serialize, Deserialize)]
 struct StoredUpdate<R> {
@@ -31,14 +31,14 @@ struct StoredUpdate<R> {
 }
 
 /// Returns the directory that holds the rolling updates of `context`.
-pub fn directory(state_dir: &Path, context: &str) -> PathBuf {
+pub fn context_dir(state_dir: &Path, context: &str) -> PathBuf {
     // File names are limited to 255 bytes.
-    let safe: String = context
+    let sanitized: String = context
         .chars()
         .take(200)
         .map(|ch| if ch.is_ascii_alphanumeric() || matches!(ch, '-' | '_' | '@') { ch } else { '_' })
         .collect();
-    state_dir.join("rollouts").join(if safe.is_empty() { "unnamed".to_owned() } else { safe })
+    state_dir.join("rollouts").join(if sanitized.is_empty() { "unnamed".to_owned() } else { sanitized })
 }
 
 /// Writes the rolling updates of one context.
@@ -49,13 +49,13 @@ pub fn directory(state_dir: &Path, context: &str) -> PathBuf {
 pub struct UpdateWriter {
     state_dir: PathBuf,
     context: String,
-    held: Option<File>,
+    lock: Option<File>,
 }
 
 impl UpdateWriter {
     /// Creates a writer. The lock is not acquired until `save` is called.
     pub fn new(state_dir: PathBuf, context: String) -> Self {
-        Self { state_dir, context, held: None }
+        Self { state_dir, context, lock: None }
     }
 
     pub fn context(&self) -> &str {
@@ -65,22 +65,22 @@ impl UpdateWriter {
     /// Saves `rolling_update` and prunes old files. Does nothing if the update has not started.
     ///
     /// Returns `false` if another process holds the lock.
-    pub fn save(&mut self, rolling_update: &RollingUpdate) -> Result<bool, Report> {
-        let Some(began) = rolling_update.began() else { return Ok(true) };
-        if self.held.is_none() {
-            let dir = directory(&self.state_dir, &self.context);
-            self.held = take(&dir).map_err(|error| unwritten(&dir, &error))?;
-            if self.held.is_none() {
+    pub fn save(&mut self, rolling_update: &RollingUpdate) -> Result<bool, Failure> {
+        let Some(started) = rolling_update.began() else { return Ok(true) };
+        if self.lock.is_none() {
+            let dir = context_dir(&self.state_dir, &self.context);
+            self.lock = try_lock_dir(&dir).map_err(|error| write_failure(&dir, &error))?;
+            if self.lock.is_none() {
                 return Ok(false);
             }
-            forget_twin(&dir, began);
+            remove_duplicates(&dir, started);
         }
-        save(&self.state_dir, &self.context, rolling_update).map(|()| true)
+        write_update(&self.state_dir, &self.context, rolling_update).map(|()| true)
     }
 }
 
 /// Locks `dir`. Returns `None` if another process holds the lock.
-fn take(dir: &Path) -> io::Result<Option<File>> {
+fn try_lock_dir(dir: &Path) -> io::Result<Option<File>> {
     fs::create_dir_all(dir)?;
     let file =
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(dir.join(".lock"))?;
@@ -92,39 +92,42 @@ fn take(dir: &Path) -> io::Result<Option<File>> {
 }
 
 /// Removes files that another process wrote for the same update with a slightly different start time.
-fn forget_twin(dir: &Path, began: Stamp) {
-    for path in files(dir) {
-        let at = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).map(Stamp);
-        if at.is_some_and(|at| at != began && at.since(began).max(began.since(at)) < TWIN) {
+fn remove_duplicates(dir: &Path, started: Stamp) {
+    for path in list_files(dir) {
+        let timestamp = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).map(Stamp);
+        if timestamp.is_some_and(|timestamp| {
+            timestamp != started && timestamp.since(started).max(started.since(timestamp)) < DUPLICATE_WINDOW
+        }) {
             drop(fs::remove_file(path));
         }
     }
 }
 
-fn unwritten(dir: &Path, error: &io::Error) -> Report {
-    Report::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display()))
+fn write_failure(dir: &Path, error: &io::Error) -> Failure {
+    Failure::new(FailureKind::Local, format!("{} cannot be written: {error}", dir.display()))
 }
 
-fn save(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Result<(), Report> {
-    let Some(began) = rolling_update.began() else { return Ok(()) };
-    let dir = directory(state_dir, context);
-    let kept = StoredUpdate { format: FORMAT, context: context.to_owned(), rolling_update };
-    let text = serde_json::to_vec(&kept).map_err(|error| {
-        Report::new(FailureKind::Unexpected, format!("a roll could not be saved: {error}"))
+fn write_update(state_dir: &Path, context: &str, rolling_update: &RollingUpdate) -> Result<(), Failure> {
+    let Some(started) = rolling_update.began() else { return Ok(()) };
+    let dir = context_dir(state_dir, context);
+    let stored = StoredUpdate { format: FORMAT_VERSION, context: context.to_owned(), rolling_update };
+    let contents = serde_json::to_vec(&stored).map_err(|error| {
+        Failure::new(FailureKind::Unexpected, format!("a roll could not be saved: {error}"))
     })?;
-    put(&dir, &format!("{:015}.json", began.0), &text).map_err(|error| unwritten(&dir, &error))?;
+    write_atomically(&dir, &format!("{:015}.json", started.0), &contents)
+        .map_err(|error| write_failure(&dir, &error))?;
     prune(&dir);
     Ok(())
 }
 
 /// Atomically replaces `dir/name` with a file that only the owner can access, syncing both the file and the directory.
-pub(super) fn put(dir: &Path, name: &str, text: &[u8]) -> io::Result<()> {
+pub(super) fn write_atomically(dir: &Path, name: &str, contents: &[u8]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    write_atomic(&dir.join(name), |out| out.write_all(text))
+    write_atomic(&dir.join(name), |out| out.write_all(contents))
 }
 
 /// Lists the stored updates in `dir`, newest first.
-fn files(dir: &Path) -> Vec<PathBuf> {
+fn list_files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|ext| ext == "json")).collect();
@@ -134,7 +137,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn prune(dir: &Path) {
-    for old in files(dir).into_iter().skip(KEPT) {
+    for old in list_files(dir).into_iter().skip(MAX_FILES) {
         drop(fs::remove_file(old));
     }
 }
@@ -142,17 +145,18 @@ fn prune(dir: &Path) {
 /// Loads the newest rolling update of `context` if it was observed within the last day. Returns `None` if its file
 /// cannot be read.
 pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<RollingUpdate> {
-    let path = files(&directory(state_dir, context)).into_iter().next()?;
-    let text = fs::read(&path).ok()?;
-    let kept: StoredUpdate<RollingUpdate> = match serde_json::from_slice(&text) {
-        Ok(kept) => kept,
+    let path = list_files(&context_dir(state_dir, context)).into_iter().next()?;
+    let contents = fs::read(&path).ok()?;
+    let stored: StoredUpdate<RollingUpdate> = match serde_json::from_slice(&contents) {
+        Ok(stored) => stored,
         Err(error) => {
             tracing::warn!("{} cannot be read: {error}", path.display());
             return None;
         }
     };
-    let is_recent = kept.rolling_update.seen().is_some_and(|seen| now.since(seen) < PAST);
-    (kept.format == FORMAT && kept.context == context && is_recent).then_some(kept.rolling_update)
+    let is_recent = stored.rolling_update.last_observed().is_some_and(|seen| now.since(seen) < MAX_AGE);
+    (stored.format == FORMAT_VERSION && stored.context == context && is_recent)
+        .then_some(stored.rolling_update)
 }
 
 #[cfg(test)]
@@ -160,40 +164,40 @@ mod tests {
     use super::*;
     use crate::domain::rolling_update::{RollStage, WatchArgs};
 
-    fn roll(began: i64) -> RollingUpdate {
+    fn update_started_at(started: i64) -> RollingUpdate {
         let mut rolling_update = RollingUpdate::new(WatchArgs::default());
-        rolling_update.stage = RollStage::Rolling { began: Stamp(began) };
+        rolling_update.stage = RollStage::Rolling { began: Stamp(started) };
         rolling_update
     }
 
     #[test]
-    fn one_process_keeps_the_story_and_the_next_one_goes_on_with_it() {
+    fn second_writer_takes_over_when_first_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
-        let pen = || UpdateWriter::new(dir.path().to_owned(), "lab".to_owned());
-        let (mut first, mut second) = (pen(), pen());
-        assert!(first.save(&roll(1_000)).unwrap());
-        assert!(!second.save(&roll(1_400)).unwrap(), "the other one has it");
-        assert!(first.save(&roll(1_000)).unwrap());
+        let new_writer = || UpdateWriter::new(dir.path().to_owned(), "lab".to_owned());
+        let (mut first, mut second) = (new_writer(), new_writer());
+        assert!(first.save(&update_started_at(1_000)).unwrap());
+        assert!(!second.save(&update_started_at(1_400)).unwrap(), "the other one has it");
+        assert!(first.save(&update_started_at(1_000)).unwrap());
         drop(first);
-        assert!(second.save(&roll(1_400)).unwrap());
-        let names: Vec<_> = files(&directory(dir.path(), "lab"));
+        assert!(second.save(&update_started_at(1_400)).unwrap());
+        let names: Vec<_> = list_files(&context_dir(dir.path(), "lab"));
         assert_eq!(names.len(), 1, "one roll, one story: {names:?}");
-        assert!(second.save(&roll(900_000)).unwrap(), "another roll");
-        assert_eq!(files(&directory(dir.path(), "lab")).len(), 2);
+        assert!(second.save(&update_started_at(900_000)).unwrap(), "another roll");
+        assert_eq!(list_files(&context_dir(dir.path(), "lab")).len(), 2);
     }
 
     #[test]
-    fn the_newest_is_read_and_old_ones_go() {
+    fn prunes_old_files_and_ignores_unreadable_ones() {
         let dir = tempfile::tempdir().unwrap();
-        for began in 1..=15 {
-            save(dir.path(), "lab/../x", &roll(began)).unwrap();
+        for started in 1..=15 {
+            write_update(dir.path(), "lab/../x", &update_started_at(started)).unwrap();
         }
-        let kept = directory(dir.path(), "lab/../x");
-        assert_eq!(kept, dir.path().join("rollouts").join("lab____x"));
-        assert_eq!(files(&kept).len(), KEPT);
-        assert!(files(&kept)[0].ends_with("000000000000015.json"));
+        let context_path = context_dir(dir.path(), "lab/../x");
+        assert_eq!(context_path, dir.path().join("rollouts").join("lab____x"));
+        assert_eq!(list_files(&context_path).len(), MAX_FILES);
+        assert!(list_files(&context_path)[0].ends_with("000000000000015.json"));
         assert_eq!(load(dir.path(), "lab/../x", Stamp(0)), None, "nobody has watched it");
-        fs::write(&files(&kept)[0], b"{").unwrap();
+        fs::write(&list_files(&context_path)[0], b"{").unwrap();
         assert_eq!(load(dir.path(), "lab/../x", Stamp(0)), None);
         assert_eq!(load(dir.path(), "other", Stamp(0)), None);
     }

@@ -8,7 +8,7 @@ use crate::domain::checklist::ComponentSpec;
 use crate::domain::plan::{Plan, StepKind};
 use crate::domain::window::Windows;
 use crate::engine::probe::ProbeRunner;
-use crate::engine::reserved::Reserved;
+use crate::engine::reservations::Reservations;
 use crate::engine::service::ServiceOptions;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct Backends {
     /// The SSH client for hosts, or `None` if SSH is not configured.
     pub hosts: Option<Hosts>,
     /// PDB reservations, shared by all drains and remedies in this process.
-    pub reserved: Reserved,
+    pub reserved: Reservations,
     pub probes: ProbeRunner,
     pub settings: Settings,
 }
@@ -35,7 +35,7 @@ pub struct Settings {
     pub holder: String,
     pub lease_namespace: String,
     pub snapshot_dir: PathBuf,
-    pub backup: Backup,
+    pub backup: BackupOptions,
     /// The state directory. Journals are stored in its `runs/` subdirectory.
     pub state_dir: PathBuf,
     pub timing: Timing,
@@ -45,7 +45,7 @@ pub struct Settings {
 
 /// Upload, retention and encryption settings for snapshots and archives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Backup {
+pub struct BackupOptions {
     /// The destination for copies, if any.
     pub upload: Option<Upload>,
     /// Number of snapshots per cluster and archives per node to retain locally. Zero retains all.
@@ -69,15 +69,15 @@ pub struct Timing {
     /// Polling interval for state that cannot be watched.
     pub poll: Duration,
     /// Age beyond which a heartbeat or check result is stale.
-    pub fresh: Duration,
+    pub stale_after: Duration,
     /// How long a host may take to go down after a reboot request.
-    pub gone: Duration,
+    pub shutdown_timeout: Duration,
     /// How long a host may take to respond again after going down.
-    pub back: Duration,
+    pub boot_timeout: Duration,
     /// How long a node may take to become Ready once its host responds.
-    pub ready: Duration,
+    pub ready_timeout: Duration,
     /// How long the checks may take to pass after a reboot.
-    pub verify: Duration,
+    pub verify_timeout: Duration,
     /// Duration of the maintenance lease, which is renewed three times per duration.
     pub lease: Duration,
     pub windows: Windows,
@@ -85,21 +85,21 @@ pub struct Timing {
 
 impl Timing {
     /// Returns the settle period for a node of the given role.
-    pub fn quiet(&self, is_master: bool) -> Duration {
-        if is_master { self.settle_control_plane } else { self.settle }
+    pub fn settle_period(&self, is_control_plane: bool) -> Duration {
+        if is_control_plane { self.settle_control_plane } else { self.settle }
     }
 }
 
 impl Timing {
     /// Returns the time allowed for one round of checks: two etcd samples plus the timeouts of the individual requests.
-    pub fn gates(&self) -> Duration {
+    pub fn checks_timeout(&self) -> Duration {
         self.etcd_sample_interval + Duration::from_mins(1)
     }
 
     /// Returns the settle period that `plan` was built with, or the worker setting if it has no settle step.
-    pub fn quiet_of(&self, plan: &Plan) -> Duration {
+    pub fn planned_settle_period(&self, plan: &Plan) -> Duration {
         let settle = plan.steps.iter().find(|step| step.kind == StepKind::Settle);
-        settle.map_or(self.settle, |step| step.timeout.saturating_sub(self.gates()))
+        settle.map_or(self.settle, |step| step.timeout.saturating_sub(self.checks_timeout()))
     }
 }
 
@@ -112,11 +112,11 @@ impl Default for Timing {
             etcd_sample_interval: Duration::from_secs(5),
             poll: Duration::from_secs(1),
             // A kubelet posts its status between every 10s and every 5m, but renews its lease every 10s.
-            fresh: Duration::from_secs(40),
-            gone: Duration::from_mins(2),
-            back: Duration::from_mins(10),
-            ready: Duration::from_mins(5),
-            verify: Duration::from_mins(5),
+            stale_after: Duration::from_secs(40),
+            shutdown_timeout: Duration::from_mins(2),
+            boot_timeout: Duration::from_mins(10),
+            ready_timeout: Duration::from_mins(5),
+            verify_timeout: Duration::from_mins(5),
             lease: Duration::from_mins(1),
             windows: Windows::default(),
         }

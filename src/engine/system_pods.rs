@@ -8,7 +8,7 @@ use crate::domain::cluster::Pods;
 use crate::domain::pod::PodRow;
 use std::collections::BTreeSet;
 
-fn counts(pod: &PodRow) -> bool {
+fn is_system_pod(pod: &PodRow) -> bool {
     pod.mirror
         || pod.is_daemon()
         || pod.priority_class.starts_with("system-")
@@ -16,8 +16,8 @@ fn counts(pod: &PodRow) -> bool {
 }
 
 /// Fetches at least the system pods. The result may contain all pods if that costs nothing extra.
-pub async fn read(backends: &Backends) -> Result<Pods, Error> {
+pub async fn fetch(backends: &Backends) -> Result<Pods, Error> {
     let configured = backends.settings.components.iter().map(|component| component.namespace.clone());
-    let always: BTreeSet<String> = configured.chain(["kube-system".to_owned()]).collect();
-    backends.cluster.pods_beside(counts, always).await
+    let namespaces: BTreeSet<String> = configured.chain(["kube-system".to_owned()]).collect();
+    backends.cluster.list_pods_in_relevant_namespaces(is_system_pod, namespaces).await
 }

@@ -3,7 +3,7 @@
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
-use crate::engine::settings::{Backup, Settings, Timing};
+use crate::engine::settings::{BackupOptions, Settings, Timing};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(crate) fn settings() -> Settings {
         holder: "ann@desk".into(),
         lease_namespace: "kube-system".into(),
         snapshot_dir: PathBuf::from("/snaps"),
-        backup: Backup::default(),
+        backup: BackupOptions::default(),
         state_dir: PathBuf::from("/state"),
         timing: Timing::default(),
         service: crate::engine::service::ServiceOptions::default(),

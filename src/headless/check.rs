@@ -8,15 +8,15 @@
 //! active tools; PDBs that allow no disruption, are broken or overlap; and unhealthy control-plane components,
 //! system-critical pods, networking, DNS or etcd.
 
-use super::{Exit, Format, json, line, notice};
-use crate::domain::finding::{Finding, findings};
+use super::{Exit, Format, print_json, print_line, print_notice};
+use crate::domain::failure::Failure;
+use crate::domain::finding::{Finding, collect_findings};
 use crate::domain::gate::{Gate, GateId, Verdict};
-use crate::domain::report::Report;
-use crate::domain::text::count;
+use crate::domain::text::pluralize;
 use crate::domain::time::Stamp;
-use crate::engine::gate::{Details, GateInput, ReadingPurpose, host_access, judge};
-use crate::engine::known::explain;
-use crate::engine::{Backends, version_skew};
+use crate::engine::gate::{CheckPurpose, DetailCache, GateInput, evaluate_checks, host_access};
+use crate::engine::node_cache::diagnose_api_failure;
+use crate::engine::{Backends, check_version_skew};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -30,122 +30,129 @@ struct CheckJson<'a> {
     at: Stamp,
     findings: &'a [Finding],
     /// Checks that could not be evaluated.
-    unknown: Vec<Unknown<'a>>,
+    unknown: Vec<UnknownCheckJson<'a>>,
     gates: &'a [Gate],
     /// Checks that were left out because they were not requested.
     not_checked: &'a [GateId],
 }
 
 #[derive(Debug, Serialize)]
-struct Unknown<'a> {
+struct UnknownCheckJson<'a> {
     gate: &'a GateId,
     asks: &'a str,
     why: &'a str,
 }
 
 /// Checks the whole cluster. With `with_hosts`, also logs in to the host of every Ready Linux node.
-pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Report> {
+pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
     // No check can run without the API server, so report one error instead of a list of unknowns.
     if let Err(error) = backends.cluster.version().await {
-        return Err(explain(backends, error.into()).await);
+        return Err(diagnose_api_failure(backends, error.into()).await);
     }
-    let scene = GateInput::read(backends, None, ReadingPurpose::Check).await;
-    if let Err(report) = scene.nodes() {
-        return Err(explain(backends, report).await);
+    let input = GateInput::fetch(backends, None, CheckPurpose::Check).await;
+    if let Err(failure) = input.nodes() {
+        return Err(diagnose_api_failure(backends, failure).await);
     }
-    let mut gates = judge(&scene);
-    gates.extend(version_skew(backends).await);
+    let mut gates = evaluate_checks(&input);
+    gates.extend(check_version_skew(backends).await);
     if with_hosts {
-        let rows = scene.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
-        gates.push(host_access(backends, &scene, rows.cloned().collect(), Duration::MAX).await);
+        let rows = input.cluster.nodes.values().filter(|row| row.is_ready() && !row.is_windows());
+        gates.push(host_access(backends, &input, rows.cloned().collect(), Duration::MAX).await);
     }
     let (not_checked, omitted): (&[GateId], _) = if with_hosts {
         (&[], "")
     } else {
         (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
     };
-    Details::default().add(&backends.cluster, &mut gates).await;
-    let found = findings(&gates, scene.clock);
-    let exit = verdict(&gates);
+    DetailCache::default().annotate(&backends.cluster, &mut gates).await;
+    let all_findings = collect_findings(&gates, input.clock);
+    let exit = exit_status(&gates);
     let context = backends.settings.context.as_str();
     match format {
         Format::Json => {
-            let unknown = unknown(&gates).map(|gate| Unknown {
+            let unknown = unknown_checks(&gates).map(|gate| UnknownCheckJson {
                 gate: &gate.name,
-                asks: &gate.asks,
+                asks: &gate.condition,
                 why: &gate.evidence,
             });
             let unknown = unknown.collect();
-            json(&CheckJson {
+            print_json(&CheckJson {
                 context,
-                verdict: word(exit),
-                at: scene.at,
-                findings: &found,
+                verdict: verdict_label(exit),
+                at: input.at,
+                findings: &all_findings,
                 unknown,
                 gates: &gates,
                 not_checked,
             })?;
         }
-        Format::Text if exit == Exit::Done => line(&format!("{}{omitted}", healthy(context, &gates)))?,
+        Format::Text if exit == Exit::Done => {
+            print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?
+        }
         Format::Text => {
-            for finding in &found {
-                line(&finding.line(scene.clock))?;
+            for finding in &all_findings {
+                print_line(&finding.line(input.clock))?;
             }
-            for words in untold(&gates) {
-                line(&words)?;
+            for message in format_unknown_checks(&gates) {
+                print_line(&message)?;
             }
-            let open = unknown(&gates).count();
-            let not_told = if open > 0 { format!("; {open} unknown") } else { String::new() };
-            notice(&format!("{}{not_told}{omitted}", count(found.len(), "finding")));
+            let unknown_count = unknown_checks(&gates).count();
+            let unknown_suffix =
+                if unknown_count > 0 { format!("; {unknown_count} unknown") } else { String::new() };
+            print_notice(&format!("{}{unknown_suffix}{omitted}", pluralize(all_findings.len(), "finding")));
         }
     }
-    if let Some(words) = backends.cluster.silence() {
-        notice(&words);
+    if let Some(message) = backends.cluster.stall_warning() {
+        print_notice(&message);
     }
     Ok(exit)
 }
 
-fn unknown(gates: &[Gate]) -> impl Iterator<Item = &Gate> {
+fn unknown_checks(gates: &[Gate]) -> impl Iterator<Item = &Gate> {
     gates.iter().filter(|gate| gate.verdict == Verdict::Unknown)
 }
 
 /// Formats the checks that could not be evaluated, one line per distinct cause.
-fn untold(gates: &[Gate]) -> Vec<String> {
+fn format_unknown_checks(gates: &[Gate]) -> Vec<String> {
     let mut causes: Vec<(String, Vec<&str>)> = Vec::new();
-    for gate in unknown(gates) {
-        let why = no_right(&gate.evidence).unwrap_or_else(|| gate.evidence.clone());
-        match causes.iter_mut().find(|(known, _)| *known == why) {
+    for gate in unknown_checks(gates) {
+        let cause = explain_forbidden(&gate.evidence).unwrap_or_else(|| gate.evidence.clone());
+        match causes.iter_mut().find(|(existing, _)| *existing == cause) {
             Some((_, names)) => names.push(gate.name.as_str()),
-            None => causes.push((why, vec![gate.name.as_str()])),
+            None => causes.push((cause, vec![gate.name.as_str()])),
         }
     }
-    causes.into_iter().map(|(why, names)| format!("? {why} (not told: {})", names.join(", "))).collect()
+    causes.into_iter().map(|(cause, names)| format!("? {cause} (not told: {})", names.join(", "))).collect()
 }
 
 /// Rewrites an RBAC denial as a message with a fix. Returns `None` for any other evidence.
-fn no_right(evidence: &str) -> Option<String> {
-    let (_, refused) = evidence.split_once(" cannot ")?;
-    let resource = refused.split_once("resource \"")?.1.split('"').next()?;
+fn explain_forbidden(evidence: &str) -> Option<String> {
+    let (_, denial) = evidence.split_once(" cannot ")?;
+    let resource = denial.split_once("resource \"")?.1.split('"').next()?;
     Some(format!("not allowed to read {resource}. Bind the ClusterRole pitstop-viewer of rbac.yaml"))
 }
 
 /// Formats the summary for a healthy cluster, such as `ok: lab: 13 of 15 checks pass; not applicable: workers (there is
 /// no worker)`.
-fn healthy(context: &str, gates: &[Gate]) -> String {
-    let left_out: Vec<String> = gates
+fn format_healthy(context: &str, gates: &[Gate]) -> String {
+    let not_applicable: Vec<String> = gates
         .iter()
         .filter(|gate| gate.verdict == Verdict::NotApplicable)
         .map(|gate| format!("{} ({})", gate.name, gate.evidence))
         .collect();
-    let passed = gates.len() - left_out.len();
-    if left_out.is_empty() {
-        return format!("ok: {context}: {} pass", count(passed, "check"));
+    let passed = gates.len() - not_applicable.len();
+    if not_applicable.is_empty() {
+        return format!("ok: {context}: {} pass", pluralize(passed, "check"));
     }
-    format!("ok: {context}: {passed} of {} checks pass; not applicable: {}", gates.len(), left_out.join(", "))
+    format!(
+        "ok: {context}: {passed} of {} checks pass; not applicable: {}",
+        gates.len(),
+        not_applicable.join(", ")
+    )
 }
 
-fn verdict(gates: &[Gate]) -> Exit {
-    let any = |wanted: &Verdict| gates.iter().any(|gate| gate.verdict == *wanted);
+fn exit_status(gates: &[Gate]) -> Exit {
+    let any = |expected: &Verdict| gates.iter().any(|gate| gate.verdict == *expected);
     if any(&Verdict::Failed) {
         Exit::Findings
     } else if any(&Verdict::Unknown) {
@@ -155,7 +162,7 @@ fn verdict(gates: &[Gate]) -> Exit {
     }
 }
 
-fn word(exit: Exit) -> &'static str {
+fn verdict_label(exit: Exit) -> &'static str {
     match exit {
         Exit::Done => "pass",
         Exit::Findings => "findings",
@@ -168,16 +175,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_said_once() {
-        let gate = |name: &str, why: &str| Gate::new(name, "x", Verdict::Unknown, why, Stamp(0));
+    fn groups_unknown_checks_by_cause() {
+        let gate = |name: &str, cause: &str| Gate::new(name, "x", Verdict::Unknown, cause, Stamp(0));
         let gates = [gate("a", "no key"), gate("b", "no right"), gate("c", "no key")];
-        assert_eq!(untold(&gates), ["? no key (not told: a, c)", "? no right (not told: b)"]);
-        let refused = |verb: &str| {
+        assert_eq!(format_unknown_checks(&gates), ["? no key (not told: a, c)", "? no right (not told: b)"]);
+        let denial = |verb: &str| {
             format!("x is forbidden: User \"a\" cannot {verb} resource \"leases\" in API group \"c\"")
         };
-        let gates = [gate("a", &refused("get")), gate("b", &refused("list"))];
+        let gates = [gate("a", &denial("get")), gate("b", &denial("list"))];
         assert_eq!(
-            untold(&gates),
+            format_unknown_checks(&gates),
             [
                 "? not allowed to read leases. Bind the ClusterRole pitstop-viewer of rbac.yaml (not told: a, b)"
             ]
@@ -185,11 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_weighs_more_than_what_is_not_known() {
+    fn failed_check_outranks_unknown() {
         let gate = |verdict| Gate::new("x", "x", verdict, "x", Stamp(0));
-        let of = |verdicts: Vec<Verdict>| verdict(&verdicts.into_iter().map(gate).collect::<Vec<_>>());
-        assert_eq!(of(vec![Verdict::Passed, Verdict::NotApplicable]), Exit::Done);
-        assert_eq!(of(vec![Verdict::Passed, Verdict::Unknown]), Exit::Error);
-        assert_eq!(of(vec![Verdict::Unknown, Verdict::Failed]), Exit::Findings);
+        let exit_for =
+            |verdicts: Vec<Verdict>| exit_status(&verdicts.into_iter().map(gate).collect::<Vec<_>>());
+        assert_eq!(exit_for(vec![Verdict::Passed, Verdict::NotApplicable]), Exit::Done);
+        assert_eq!(exit_for(vec![Verdict::Passed, Verdict::Unknown]), Exit::Error);
+        assert_eq!(exit_for(vec![Verdict::Unknown, Verdict::Failed]), Exit::Findings);
     }
 }

@@ -1,10 +1,10 @@
 //! Formats a drain forecast as text, or as JSON with stable field names.
 
-use super::text::wrapped;
+use super::text::wrap_labeled;
 use crate::domain::drain::PodClass;
 use crate::domain::forecast::{DrainBlock, DrainVerdict, Expectation, Forecast, NodeForecast, Replacement};
 use crate::domain::ids::PodKey;
-use crate::engine::forecast::{DrainForecast, counts, words};
+use crate::engine::forecast::{DrainForecast, describe_pod, summarize_pods};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use std::collections::BTreeMap;
 #[derive(Debug, Serialize)]
 pub(super) struct ForecastJson {
     #[serde(flatten)]
-    verdict: VerdictPage,
+    verdict: VerdictJson,
     /// The forecast for each node, in drain order.
-    nodes: Vec<NodePage>,
+    nodes: Vec<NodeJson>,
     /// One message for each input that could not be read.
     notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct VerdictPage {
+struct VerdictJson {
     /// `finishes`, `waits`, `blocked` or `unclear`.
     verdict: &'static str,
     summary: String,
-    blocks: Vec<BlockPage>,
+    blocks: Vec<BlockJson>,
     /// The PDBs that the drain waits for, as `namespace/name`.
     waits_for: Vec<String>,
     /// The reasons why the outcome cannot be predicted.
@@ -33,7 +33,7 @@ struct VerdictPage {
 
 /// A pod that blocks the drain.
 #[derive(Debug, Serialize)]
-struct BlockPage {
+struct BlockJson {
     namespace: String,
     pod: String,
     /// The blocking PDB as `namespace/name`, or null if the cause is not a PDB.
@@ -46,15 +46,15 @@ struct BlockPage {
 }
 
 #[derive(Debug, Serialize)]
-struct NodePage {
+struct NodeJson {
     node: String,
     #[serde(flatten)]
-    verdict: VerdictPage,
-    pods: Vec<PodPage>,
+    verdict: VerdictJson,
+    pods: Vec<PodJson>,
 }
 
 #[derive(Debug, Serialize)]
-struct PodPage {
+struct PodJson {
     namespace: String,
     name: String,
     uid: String,
@@ -76,20 +76,20 @@ struct PodPage {
 }
 
 impl ForecastJson {
-    pub(super) fn new(told: &DrainForecast) -> Self {
+    pub(super) fn new(forecast: &DrainForecast) -> Self {
         Self {
-            verdict: VerdictPage::new(&told.verdict()),
-            nodes: told.nodes.iter().map(NodePage::new).collect(),
-            notes: told.notes.clone(),
+            verdict: VerdictJson::new(&forecast.verdict()),
+            nodes: forecast.nodes.iter().map(NodeJson::new).collect(),
+            notes: forecast.notes.clone(),
         }
     }
 }
 
-impl VerdictPage {
+impl VerdictJson {
     fn new(verdict: &DrainVerdict) -> Self {
-        let mut page = Self {
+        let mut json = Self {
             verdict: "finishes",
-            summary: verdict.words(),
+            summary: verdict.describe(),
             blocks: Vec::new(),
             waits_for: Vec::new(),
             unclear: Vec::new(),
@@ -97,23 +97,23 @@ impl VerdictPage {
         match verdict {
             DrainVerdict::Finishes => {}
             DrainVerdict::Waits { on } => {
-                page.verdict = "waits";
-                page.waits_for = on.iter().map(ToString::to_string).collect();
+                json.verdict = "waits";
+                json.waits_for = on.iter().map(ToString::to_string).collect();
             }
             DrainVerdict::Blocked { by } => {
-                page.verdict = "blocked";
-                page.blocks = by.iter().map(BlockPage::new).collect();
+                json.verdict = "blocked";
+                json.blocks = by.iter().map(BlockJson::new).collect();
             }
-            DrainVerdict::Unclear { why } => {
-                page.verdict = "unclear";
-                page.unclear.clone_from(why);
+            DrainVerdict::Unclear { why: reason } => {
+                json.verdict = "unclear";
+                json.unclear.clone_from(reason);
             }
         }
-        page
+        json
     }
 }
 
-impl BlockPage {
+impl BlockJson {
     fn new(block: &DrainBlock) -> Self {
         Self {
             namespace: block.pod.namespace.clone().into(),
@@ -127,40 +127,42 @@ impl BlockPage {
     }
 }
 
-impl NodePage {
+impl NodeJson {
     fn new(node: &NodeForecast) -> Self {
         Self {
             node: node.node.0.clone().into(),
-            verdict: VerdictPage::new(&node.verdict),
-            pods: node.pods.iter().map(PodPage::new).collect(),
+            verdict: VerdictJson::new(&node.verdict),
+            pods: node.pods.iter().map(PodJson::new).collect(),
         }
     }
 }
 
-impl PodPage {
+impl PodJson {
     fn new(pod: &Forecast) -> Self {
         let (class, reasons) = match &pod.class {
             PodClass::Evict => ("evict", Vec::new()),
-            PodClass::Skip(why) => ("skip", why.clone()),
-            PodClass::Refuse(why) => ("refuse", why.clone()),
+            PodClass::Skip(reason) => ("skip", reason.clone()),
+            PodClass::Refuse(reason) => ("refuse", reason.clone()),
             PodClass::Terminating => ("terminating", Vec::new()),
             PodClass::Finished => ("finished", Vec::new()),
         };
-        let (expected, budget, why) = match &pod.expectation {
+        let (expected, budget, reason) = match &pod.expectation {
             Expectation::Moves => ("moves", None, None),
             Expectation::Stays => ("stays", None, None),
-            Expectation::Waits { budget, why } => ("waits", Some(budget), Some(why)),
-            Expectation::Blocked { budget, why, .. } => ("blocked", budget.as_ref(), Some(why)),
-            Expectation::Unclear { budget, why } => ("unclear", budget.as_ref(), Some(why)),
+            Expectation::Waits { budget, why: reason } => ("waits", Some(budget), Some(reason)),
+            Expectation::Blocked { budget, why: reason, .. } => ("blocked", budget.as_ref(), Some(reason)),
+            Expectation::Unclear { budget, why: reason } => ("unclear", budget.as_ref(), Some(reason)),
         };
         let (replacement, replacement_why, tied_to) = match &pod.replacement {
             Replacement::None => ("none", None, None),
             Replacement::Elsewhere => ("elsewhere", None, None),
-            Replacement::Nowhere { why, tied_to, .. } => ("nowhere", Some(why), tied_to.as_ref()),
-            Replacement::Unclear { why } | Replacement::Behind { why } => ("unclear", Some(why), None),
+            Replacement::Nowhere { why: reason, tied_to, .. } => ("nowhere", Some(reason), tied_to.as_ref()),
+            Replacement::Unclear { why: reason } | Replacement::Behind { why: reason } => {
+                ("unclear", Some(reason), None)
+            }
             Replacement::Lost => ("lost", None, None),
-            Replacement::FailsJob { why } => ("lost", Some(why), None),
-            Replacement::Returns { why } => ("returns", Some(why), None),
+            Replacement::FailsJob { why: reason } => ("lost", Some(reason), None),
+            Replacement::Returns { why: reason } => ("returns", Some(reason), None),
         };
         Self {
             namespace: pod.pod.namespace.clone().into(),
@@ -170,7 +172,7 @@ impl PodPage {
             reasons,
             expected,
             budget: budget.map(ToString::to_string),
-            why: why.cloned(),
+            why: reason.cloned(),
             replacement,
             replacement_why: replacement_why.cloned(),
             tied_to: tied_to.map(ToString::to_string),
@@ -183,61 +185,62 @@ impl PodPage {
 const WIDTH: usize = 80;
 
 /// Formats a forecast for 80 columns: the verdict first, then the blockers, then the remaining pods.
-pub(super) fn lines(label: &str, told: &DrainForecast) -> Vec<String> {
-    let mut lines = wrapped(label, &told.verdict().words(), WIDTH);
-    for note in &told.notes {
-        lines.extend(wrapped("note: ", note, WIDTH));
+pub(super) fn format_forecast(label: &str, forecast: &DrainForecast) -> Vec<String> {
+    let mut lines = wrap_labeled(label, &forecast.verdict().describe(), WIDTH);
+    for note in &forecast.notes {
+        lines.extend(wrap_labeled("note: ", note, WIDTH));
     }
-    for node in &told.nodes {
+    for node in &forecast.nodes {
         lines.push(String::new());
-        if told.nodes.len() > 1 {
-            lines.extend(wrapped(&format!("{}: ", node.node), &node.verdict.words(), WIDTH));
-            lines.extend(wrapped("  ", &counts(&node.pods), WIDTH));
+        if forecast.nodes.len() > 1 {
+            lines.extend(wrap_labeled(&format!("{}: ", node.node), &node.verdict.describe(), WIDTH));
+            lines.extend(wrap_labeled("  ", &summarize_pods(&node.pods), WIDTH));
         } else {
-            lines.extend(wrapped(&format!("{}: ", node.node), &counts(&node.pods), WIDTH));
+            lines.extend(wrap_labeled(&format!("{}: ", node.node), &summarize_pods(&node.pods), WIDTH));
         }
-        lines.extend(of_pods(&node.pods));
+        lines.extend(format_pods(&node.pods));
     }
     lines
 }
 
 /// Formats a node's pods. Pods that delay or block the drain are listed individually, and the rest are grouped by
 /// outcome.
-fn of_pods(pods: &[Forecast]) -> Vec<String> {
+fn format_pods(pods: &[Forecast]) -> Vec<String> {
     let mut lines = Vec::new();
-    let (mut go, mut rest): (Vec<&PodKey>, BTreeMap<String, Vec<&PodKey>>) = (Vec::new(), BTreeMap::new());
+    let (mut evictable, mut rest): (Vec<&PodKey>, BTreeMap<String, Vec<&PodKey>>) =
+        (Vec::new(), BTreeMap::new());
     for rank in 0..4 {
-        for pod in pods.iter().filter(|pod| place(pod) == rank) {
-            lines.extend(wrapped(
-                &format!("  {} ", mark(pod)),
-                &format!("{}: {}", pod.pod, words(pod)),
+        for pod in pods.iter().filter(|pod| sort_rank(pod) == rank) {
+            lines.extend(wrap_labeled(
+                &format!("  {} ", status_marker(pod)),
+                &format!("{}: {}", pod.pod, describe_pod(pod)),
                 WIDTH,
             ));
         }
     }
-    for pod in pods.iter().filter(|pod| place(pod) == 4) {
+    for pod in pods.iter().filter(|pod| sort_rank(pod) == 4) {
         match (&pod.class, &pod.expectation) {
-            (PodClass::Evict, Expectation::Moves) => go.push(&pod.pod),
-            _ => rest.entry(words(pod)).or_default().push(&pod.pod),
+            (PodClass::Evict, Expectation::Moves) => evictable.push(&pod.pod),
+            _ => rest.entry(describe_pod(pod)).or_default().push(&pod.pod),
         }
     }
     let list = |pods: &[&PodKey]| pods.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    if !go.is_empty() {
-        lines.extend(wrapped("  can go now: ", &list(&go), WIDTH));
+    if !evictable.is_empty() {
+        lines.extend(wrap_labeled("  can go now: ", &list(&evictable), WIDTH));
     }
-    for (words, pods) in &rest {
-        lines.extend(wrapped(&format!("  {words}: "), &list(pods), WIDTH));
+    for (description, pods) in &rest {
+        lines.extend(wrap_labeled(&format!("  {description}: "), &list(pods), WIDTH));
     }
     for pod in pods {
         for warning in &pod.warnings {
-            lines.extend(wrapped("  ! ", &format!("{}: {warning}", pod.pod), WIDTH));
+            lines.extend(wrap_labeled("  ! ", &format!("{}: {warning}", pod.pod), WIDTH));
         }
     }
     lines
 }
 
 /// Returns the pod's position in the listing, from 0 (refused) to 4 (no problem).
-fn place(pod: &Forecast) -> usize {
+fn sort_rank(pod: &Forecast) -> usize {
     match (&pod.class, &pod.expectation) {
         (PodClass::Refuse(_), _) => 0,
         (_, Expectation::Blocked { .. }) => 1,
@@ -247,8 +250,8 @@ fn place(pod: &Forecast) -> usize {
     }
 }
 
-fn mark(pod: &Forecast) -> &'static str {
-    match place(pod) {
+fn status_marker(pod: &Forecast) -> &'static str {
+    match sort_rank(pod) {
         0 | 1 => "NO ",
         2 => "?  ",
         _ => "...",

@@ -1,10 +1,10 @@
 //! `pitstop runs handover`: stops a run after its current step so that a colleague can resume it.
 
-use super::{Exit, Format, json, line, notice};
+use super::{Exit, Format, print_json, print_line, print_notice};
 use crate::domain::config::Policy;
-use crate::domain::guard::{Confirmation, GuardInput, Permit, PermitFor, Request, grant_for};
+use crate::domain::failure::Failure;
+use crate::domain::guard::{Confirmation, GuardInput, Permit, PermitPurpose, Request, grant_for};
 use crate::domain::plan::Kind;
-use crate::domain::report::Report;
 use crate::engine::journal::Record;
 use crate::engine::{Backends, handover};
 
@@ -14,21 +14,21 @@ pub async fn hand_over(
     policy: &Policy,
     record: &Record,
     format: Format,
-) -> Result<Exit, Report> {
+) -> Result<Exit, Failure> {
     let run = &record.header.run;
-    let permit = permit(policy, record)?;
-    handover::hand_over(backends, record, &permit, |text| notice(&text)).await?;
+    let permit = grant_handover(policy, record)?;
+    handover::hand_over(backends, record, &permit, |text| print_notice(&text)).await?;
     let resume = crate::cmd!("pitstop runs resume {}", run);
     match format {
-        Format::Json => json(&serde_json::json!({"run": run, "resume": resume}))?,
-        Format::Text => line(&format!("handed over: your colleague types: {resume}"))?,
+        Format::Json => print_json(&serde_json::json!({"run": run, "resume": resume}))?,
+        Format::Text => print_line(&format!("handed over: your colleague types: {resume}"))?,
     }
     Ok(Exit::Done)
 }
 
 /// Grants a permit without prompting, because the user named the run and a handover only changes who continues it.
-fn permit(policy: &Policy, record: &Record) -> Result<Permit, Report> {
+fn grant_handover(policy: &Policy, record: &Record) -> Result<Permit, Failure> {
     let request = Request::new(Kind::Unlock, record.header.nodes.clone());
-    let given = Confirmation::Flag { context: Some(policy.context.clone()) };
-    grant_for(PermitFor::Begin, policy, &request, GuardInput::default(), given)
+    let confirmation = Confirmation::Flag { context: Some(policy.context.clone()) };
+    grant_for(PermitPurpose::Begin, policy, &request, GuardInput::default(), confirmation)
 }

@@ -4,35 +4,35 @@
 
 use super::prompt::{self, LinePrompt};
 use crate::backend::host::Hosts;
-use crate::domain::host::{HostQuestion, UnknownHost};
+use crate::domain::failure::Failure;
+use crate::domain::host::{SshPrompt, UnknownHost};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
-use crate::domain::report::Report;
 use std::path::PathBuf;
 
-const TRIES: usize = 3;
+const MAX_PASSPHRASE_ATTEMPTS: usize = 3;
 /// The maximum number of connection attempts per host. Each jump host or key may need its own prompt.
-const ROUNDS: usize = 8;
+const MAX_CONNECT_ATTEMPTS: usize = 8;
 
 /// Connects to the host of each node, prompting as needed. Unreachable hosts are left for the checks to report.
-pub(super) async fn introduce(
+pub(super) async fn authenticate_hosts(
     hosts: &Hosts,
     rows: &[NodeRow],
     prompt: &mut LinePrompt,
-) -> Result<(), Report> {
-    if !prompt::is_possible() {
+) -> Result<(), Failure> {
+    if !prompt::is_interactive() {
         return Ok(());
     }
     for row in rows {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_CONNECT_ATTEMPTS {
             if hosts.boot_id(row).await.is_ok() {
                 break;
             }
-            let questions = hosts.questions().borrow().clone();
+            let questions = hosts.watch_prompts().borrow().clone();
             let Some(question) = questions.first() else { break };
             let is_answered = match question {
-                HostQuestion::Passphrase(path) => unlock(hosts, path, prompt).await?,
-                HostQuestion::HostKey(host) => trust(hosts, host, prompt).await?,
+                SshPrompt::Passphrase(path) => prompt_for_passphrase(hosts, path, prompt).await?,
+                SshPrompt::HostKey(host) => prompt_for_host_key(hosts, host, prompt).await?,
             };
             if !is_answered {
                 return Ok(());
@@ -43,36 +43,41 @@ pub(super) async fn introduce(
 }
 
 /// Prompts for the passphrase of the key at `path`. Returns whether the key was unlocked.
-async fn unlock(hosts: &Hosts, path: &str, prompt: &mut LinePrompt) -> Result<bool, Report> {
-    for _ in 0..TRIES {
-        let Some(typed) = prompt.ask_masked(&format!("passphrase of the key {path} (empty = none):")).await?
+async fn prompt_for_passphrase(hosts: &Hosts, path: &str, prompt: &mut LinePrompt) -> Result<bool, Failure> {
+    for _ in 0..MAX_PASSPHRASE_ATTEMPTS {
+        let Some(passphrase) =
+            prompt.read_secret(&format!("passphrase of the key {path} (empty = none):")).await?
         else {
             return Ok(false);
         };
-        match hosts.unlock(&PathBuf::from(path), typed).await {
+        match hosts.unlock(&PathBuf::from(path), passphrase).await {
             Ok(()) => return Ok(true),
-            Err(error) => super::notice(&error.report().line()),
+            Err(error) => super::print_notice(&error.to_failure().to_line()),
         }
     }
     Ok(false)
 }
 
 /// Prompts the user to accept an unknown host key. Returns whether the key was recorded.
-async fn trust(hosts: &Hosts, host: &UnknownHost, prompt: &mut LinePrompt) -> Result<bool, Report> {
-    super::notice(&format!(
+async fn prompt_for_host_key(
+    hosts: &Hosts,
+    host: &UnknownHost,
+    prompt: &mut LinePrompt,
+) -> Result<bool, Failure> {
+    super::print_notice(&format!(
         "the host {} shows a key that is not recorded: {} {}",
         host.name, host.algorithm, host.fingerprint
     ));
-    super::notice("Compare it on the host's own console. If it differs, another machine answers");
+    super::print_notice("Compare it on the host's own console. If it differs, another machine answers");
     let name = host.node.as_ref().map_or(host.name.as_str(), NodeName::as_str);
     let question = format!("type {name} to record it in {}, anything else to refuse:", host.file);
-    if prompt.ask(&question).await?.as_deref() != Some(name) {
+    if prompt.read_line(&question).await?.as_deref() != Some(name) {
         return Ok(false);
     }
     match hosts.trust(host) {
         Ok(()) => Ok(true),
         Err(error) => {
-            super::notice(&error.report().line());
+            super::print_notice(&error.to_failure().to_line());
             Ok(false)
         }
     }

@@ -1,15 +1,15 @@
 //! `pitstop info`: prints versions and paths, for bug reports and troubleshooting.
 
-use super::{Exit, Format, json, line};
-use crate::domain::etcd::place::Discovery;
-use crate::domain::report::Report;
-use crate::engine::known::recall;
-use crate::engine::{Backends, locate};
+use super::{Exit, Format, print_json, print_line};
+use crate::domain::etcd::discovery::Discovery;
+use crate::domain::failure::Failure;
+use crate::engine::node_cache::restore;
+use crate::engine::{Backends, locate_etcd};
 use serde::Serialize;
 
 /// Information that is available without a cluster connection.
 #[derive(Debug, Clone, Serialize)]
-pub struct Surroundings {
+pub struct LocalInfo {
     pub version: String,
     pub config: String,
     /// The configuration table that applies to the context, or `None` if the defaults apply.
@@ -24,7 +24,7 @@ pub struct Surroundings {
 #[derive(Debug, Serialize)]
 struct InfoJson<'a> {
     #[serde(flatten)]
-    facts: &'a Surroundings,
+    facts: &'a LocalInfo,
     context: Option<&'a str>,
     snapshots: Option<String>,
     server: Option<String>,
@@ -32,89 +32,90 @@ struct InfoJson<'a> {
     /// Lines that describe where etcd runs, how it is reached and why other access methods failed.
     etcd: Vec<String>,
     /// The reason why the cluster is unreachable.
-    trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    connection_error: Option<String>,
 }
 
 /// Prints local and cluster information. An unreachable cluster is included in the output and is not an error.
 pub async fn info(
-    facts: &Surroundings,
-    backends: Result<Backends, Report>,
+    local: &LocalInfo,
+    backends: Result<Backends, Failure>,
     format: Format,
-) -> Result<Exit, Report> {
-    let mut page = InfoJson {
-        facts,
+) -> Result<Exit, Failure> {
+    let mut output = InfoJson {
+        facts: local,
         context: None,
         snapshots: None,
         server: None,
         identity: None,
         etcd: Vec::new(),
-        trouble: None,
+        connection_error: None,
     };
     match &backends {
-        Err(report) => page.trouble = Some(report.line()),
+        Err(failure) => output.connection_error = Some(failure.to_line()),
         Ok(backends) => {
-            page.context = Some(&backends.settings.context);
-            page.snapshots = Some(backends.settings.snapshot_dir.display().to_string());
+            output.context = Some(&backends.settings.context);
+            output.snapshots = Some(backends.settings.snapshot_dir.display().to_string());
             match backends.cluster.version().await {
                 Ok(version) => {
-                    page.server = Some(version);
-                    page.identity = backends.cluster.who().await.ok();
-                    page.etcd = etcd(backends).await;
+                    output.server = Some(version);
+                    output.identity = backends.cluster.whoami().await.ok();
+                    output.etcd = describe_etcd(backends).await;
                 }
                 Err(error) => {
-                    page.trouble = Some(error.to_string());
-                    recall(backends);
-                    page.etcd = etcd(backends).await;
+                    output.connection_error = Some(error.to_string());
+                    restore(backends);
+                    output.etcd = describe_etcd(backends).await;
                 }
             }
         }
     }
     if format == Format::Json {
-        json(&page)?;
+        print_json(&output)?;
         return Ok(Exit::Done);
     }
     let rows = [
-        ("pitstop", Some(facts.version.as_str())),
-        ("configuration", Some(&facts.config)),
-        ("settings", Some(facts.table.as_deref().unwrap_or("the defaults: no table is for this context"))),
-        ("state", Some(&facts.state_dir)),
-        ("journals", Some(&facts.runs)),
-        ("holder", Some(&facts.holder)),
-        ("context", page.context),
-        ("snapshots", page.snapshots.as_deref()),
-        ("server", page.server.as_deref()),
-        ("identity", page.identity.as_deref()),
-        ("trouble", page.trouble.as_deref()),
+        ("pitstop", Some(local.version.as_str())),
+        ("configuration", Some(&local.config)),
+        ("settings", Some(local.table.as_deref().unwrap_or("the defaults: no table is for this context"))),
+        ("state", Some(&local.state_dir)),
+        ("journals", Some(&local.runs)),
+        ("holder", Some(&local.holder)),
+        ("context", output.context),
+        ("snapshots", output.snapshots.as_deref()),
+        ("server", output.server.as_deref()),
+        ("identity", output.identity.as_deref()),
+        ("trouble", output.connection_error.as_deref()),
     ];
-    let unused = facts.unused_tables.iter().map(|words| ("unused", Some(words.as_str())));
-    let etcd = page.etcd.iter().map(|words| ("etcd", Some(words.as_str())));
+    let unused = local.unused_tables.iter().map(|text| ("unused", Some(text.as_str())));
+    let etcd = output.etcd.iter().map(|text| ("etcd", Some(text.as_str())));
     for (name, value) in rows.into_iter().chain(unused).chain(etcd) {
         if let Some(value) = value {
-            line(&format!("{name:<14} {value}"))?;
+            print_line(&format!("{name:<14} {value}"))?;
         }
     }
     Ok(Exit::Done)
 }
 
-async fn etcd(backends: &Backends) -> Vec<String> {
+async fn describe_etcd(backends: &Backends) -> Vec<String> {
     let Some(etcd) = &backends.etcd else { return vec!["switched off by access = \"none\"".to_owned()] };
-    if let Ok(nodes) = backends.cluster.node_objects().await {
-        locate(backends, &nodes).await;
+    if let Ok(nodes) = backends.cluster.list_node_objects().await {
+        locate_etcd(backends, &nodes).await;
     }
     let mut lines = Vec::new();
-    if let Some(Discovery::Found(place)) = etcd.place() {
-        let nodes: Vec<&str> = place.nodes.iter().map(|node| node.as_str()).collect();
-        let on = [nodes.join(", "), place.external.join(", ")].join(" ");
-        lines.push(format!("{:?}: {}", place.distribution, on.trim()));
+    if let Some(Discovery::Found(location)) = etcd.discovery() {
+        let nodes: Vec<&str> = location.nodes.iter().map(|node| node.as_str()).collect();
+        let members = [nodes.join(", "), location.external.join(", ")].join(" ");
+        lines.push(format!("{:?}: {}", location.distribution, members.trim()));
     }
-    match etcd.look().await {
+    match etcd.fetch_status().await {
         Err(error) => lines.push(error.to_string()),
         Ok(view) => {
-            let words = view.words().unwrap_or_else(|| "no members found".to_owned());
-            lines.push(format!("{words}, via {}", view.access));
+            let text = view.describe_clusters().unwrap_or_else(|| "no members found".to_owned());
+            lines.push(format!("{text}, via {}", view.access));
             for cluster in view.clusters() {
                 lines.extend(cluster.unseen.clone());
-                lines.extend(cluster.tried.iter().map(|words| format!("tried: {words}")));
+                lines.extend(cluster.tried.iter().map(|text| format!("tried: {text}")));
             }
         }
     }

@@ -10,8 +10,10 @@ mod forecast;
 pub mod handover;
 mod hosts;
 pub mod info;
-mod notices;
+mod no_drain;
+mod notifications;
 pub mod plan;
+mod probe_output;
 mod prompt;
 pub mod resolve;
 pub mod restore;
@@ -19,14 +21,12 @@ mod roll;
 pub mod run;
 pub mod runs;
 mod signals;
-mod stopping;
-mod story;
 pub mod takeover;
 pub mod text;
+mod timeline;
 pub mod watch;
-mod watched;
 
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::text::is_unprintable;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -64,7 +64,7 @@ impl Exit {
 
     /// Returns the exit status for a failure. A denial by pitstop itself (a check, a missing confirmation or a lock)
     /// counts as a finding.
-    pub fn of(kind: FailureKind) -> Self {
+    pub fn from_failure(kind: FailureKind) -> Self {
         match kind {
             FailureKind::Denied => Self::Findings,
             FailureKind::Cancelled => Self::Stopped,
@@ -74,13 +74,13 @@ impl Exit {
 }
 
 /// Set once a write to stdout fails with a broken pipe.
-static IS_UNREAD: AtomicBool = AtomicBool::new(false);
+static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Writes a line to stdout.
 ///
 /// A broken pipe, as caused by `| head`, is not an error: the output is dropped and the command exits normally.
 /// Long-running commands should poll `is_stdout_closed`.
-pub fn line(text: &str) -> Result<(), Report> {
+pub fn print_line(text: &str) -> Result<(), Failure> {
     write_line(&printable(text))
 }
 
@@ -90,49 +90,49 @@ fn printable(text: &str) -> String {
     text.replace(|ch: char| is_unprintable(ch) && !matches!(ch, '\n' | '\t'), "")
 }
 
-fn write_line(text: &str) -> Result<(), Report> {
+fn write_line(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
-            IS_UNREAD.store(true, Ordering::Relaxed);
+            STDOUT_CLOSED.store(true, Ordering::Relaxed);
             Ok(())
         }
-        written => written.map_err(unwritten),
+        result => result.map_err(stdout_error),
     }
 }
 
-fn unwritten(error: std::io::Error) -> Report {
-    Report::new(FailureKind::Local, format!("standard output cannot be written: {error}"))
+fn stdout_error(error: std::io::Error) -> Failure {
+    Failure::new(FailureKind::Local, format!("standard output cannot be written: {error}"))
 }
 
 /// Returns `true` if the reader has closed stdout.
-pub(crate) fn is_unread() -> bool {
-    IS_UNREAD.load(Ordering::Relaxed)
+pub(crate) fn is_stdout_closed() -> bool {
+    STDOUT_CLOSED.load(Ordering::Relaxed)
 }
 
 /// Writes `value` to stdout as one line of JSON.
-pub fn json(value: &impl serde::Serialize) -> Result<(), Report> {
+pub fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(value).map_err(|error| {
-        Report::new(FailureKind::Unexpected, format!("JSON could not be written: {error}"))
+        Failure::new(FailureKind::Unexpected, format!("JSON could not be written: {error}"))
     })?;
     write_line(&text)
 }
 
 /// Writes a line to stderr.
-pub fn notice(text: &str) {
+pub fn print_notice(text: &str) {
     // A failure to write to stderr cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "{}", printable(text)));
 }
 
 /// Writes a failure to stderr as a JSON object.
-pub fn complain_in_json(report: &Report) {
-    let text = serde_json::json!({ "error": report }).to_string();
-    notice(&text);
+pub fn print_error_json(failure: &Failure) {
+    let text = serde_json::json!({ "error": failure }).to_string();
+    print_notice(&text);
 }
 
 /// Writes a failure to stderr with its message, causes and hint.
-pub fn complain(report: &Report) {
+pub fn print_error(failure: &Failure) {
     let mut out = std::io::stderr().lock();
     // A failure to write to stderr cannot be reported.
-    drop(write!(out, "{}", printable(&text::error(report))));
+    drop(write!(out, "{}", printable(&text::format_error(failure))));
 }

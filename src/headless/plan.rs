@@ -1,22 +1,22 @@
 //! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps. Changes nothing.
 
 use super::forecast::{self, ForecastJson as ForecastPage};
-use super::text::wrapped;
-use super::{Exit, Format, json, line, stopping, text};
+use super::text::wrap_labeled;
+use super::{Exit, Format, no_drain, print_json, print_line, text};
 use crate::domain::checklist::{ExpectedComponent, summary};
 use crate::domain::config::Policy;
+use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::guard::{ConfirmLevel, Request};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Plan};
-use crate::domain::report::Report;
-use crate::domain::text::count;
-use crate::domain::upgrade::Offers;
+use crate::domain::text::pluralize;
+use crate::domain::upgrade::AvailableUpgrades;
 use crate::engine::checklist;
 use crate::engine::forecast::DrainForecast;
 use crate::engine::prepare::Readiness;
-use crate::engine::rehearsals::recall;
 use crate::engine::roll::RollEstimate;
+use crate::engine::simulations::annotate_plan;
 use crate::engine::{Backends, Caller, Prepared, UpgradePlan, prepare};
 use serde::Serialize;
 
@@ -28,7 +28,7 @@ struct PlanJson<'a> {
     context: &'a str,
     result: Readiness,
     /// Why the run would be refused or stopped, in the order in which it would find out.
-    reasons: Vec<&'a Report>,
+    reasons: Vec<&'a Failure>,
     /// Every check that was evaluated.
     gates: &'a [Gate],
     /// The run kind, such as `cordon`, `drain` or `reboot`.
@@ -44,7 +44,7 @@ struct PlanJson<'a> {
     /// The current component counts, or null if the run does not check components.
     components: Option<&'a [ExpectedComponent]>,
     confirm: Option<&'a ConfirmLevel>,
-    denied: Option<&'a Report>,
+    denied: Option<&'a Failure>,
     plan: &'a Plan,
 }
 
@@ -54,19 +54,19 @@ pub async fn plan(
     policy: &Policy,
     request: &Request,
     format: Format,
-) -> Result<Exit, Report> {
+) -> Result<Exit, Failure> {
     if request.kind.rules().drains && !request.drain.skip {
-        backends.cluster.ask_for_pods_early();
+        backends.cluster.prefetch_pods();
     }
     let mut prepared = prepare(backends, policy, request, &Caller::Plan).await?;
-    recall(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
+    annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
     let result = prepared.readiness();
-    let components = match counted(backends, request, prepared.forecast.as_ref()).await {
+    let components = match count_components(backends, request, prepared.forecast.as_ref()).await {
         Err(_) if result == Readiness::Refused => None,
         components => components?,
     };
     match format {
-        Format::Json => json(&PlanJson {
+        Format::Json => print_json(&PlanJson {
             context: &policy.context,
             result,
             reasons: prepared.refusals.iter().chain(&prepared.stops).collect(),
@@ -83,9 +83,9 @@ pub async fn plan(
         })?,
         Format::Text => {
             let mut details = details(backends, &prepared);
-            details.extend(stopping::lines(backends, request).await?);
+            details.extend(no_drain::describe_impact(backends, request).await?);
             details.extend(components.map(|list| format!("checklist: {}", summary(&list))));
-            write(policy, &prepared, &details)?;
+            print_plan_text(policy, &prepared, &details)?;
         }
     }
     // The process is about to exit. Freeing 150,000 pods one by one would take a tenth of its run time.
@@ -98,10 +98,10 @@ pub async fn plan(
 }
 
 /// Prints the versions that the cluster can be upgraded to.
-pub fn offers(offers: &Offers, format: Format) -> Result<Exit, Report> {
+pub fn print_upgrade_targets(offers: &AvailableUpgrades, format: Format) -> Result<Exit, Failure> {
     match format {
-        Format::Json => json(offers)?,
-        Format::Text => offers.lines().iter().try_for_each(|text| line(text))?,
+        Format::Json => print_json(offers)?,
+        Format::Text => offers.lines().iter().try_for_each(|text| print_line(text))?,
     }
     Ok(Exit::Done)
 }
@@ -116,26 +116,30 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
     };
     let mut lines = vec![label.to_owned()];
     for reason in prepared.refusals.iter().chain(&prepared.stops) {
-        lines.extend(wrapped("  ", &reason.message, WIDTH));
-        lines.extend(reason.causes.iter().flat_map(|cause| wrapped("    because: ", cause, WIDTH)));
+        lines.extend(wrap_labeled("  ", &reason.message, WIDTH));
+        lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    because: ", cause, WIDTH)));
         lines.extend(reason.hint.iter().map(|hint| format!("    hint: {hint}")));
     }
     let total =
         |wanted: fn(&Verdict) -> bool| prepared.checks.iter().filter(|gate| wanted(&gate.verdict)).count();
     let (passed, failed) =
-        (total(|verdict| *verdict == Verdict::Passed), total(|verdict| !verdict.is_open()));
+        (total(|verdict| *verdict == Verdict::Passed), total(|verdict| !verdict.allows_progress()));
     if passed > 0 {
         let failed = if failed > 0 { format!(", {failed} did not") } else { String::new() };
-        lines.push(format!("preflight: {} passed{failed}", count(passed, "check")));
+        lines.push(format!("preflight: {} passed{failed}", pluralize(passed, "check")));
     }
-    lines.extend(prepared.warnings.iter().flat_map(|warning| wrapped("  warning: ", warning, WIDTH)));
+    lines.extend(prepared.warnings.iter().flat_map(|warning| wrap_labeled("  warning: ", warning, WIDTH)));
     for gate in &prepared.checks {
         match &gate.verdict {
             Verdict::Accepted(_) => {
-                lines.extend(wrapped("  accepted: ", &format!("{}: {}", gate.name, gate.evidence), WIDTH));
+                lines.extend(wrap_labeled(
+                    "  accepted: ",
+                    &format!("{}: {}", gate.name, gate.evidence),
+                    WIDTH,
+                ));
             }
             Verdict::Passed if gate.name == GateId::HostAccess => {
-                lines.extend(wrapped("  later nodes: ", &gate.evidence, WIDTH));
+                lines.extend(wrap_labeled("  later nodes: ", &gate.evidence, WIDTH));
             }
             _ => {}
         }
@@ -145,55 +149,59 @@ fn result_lines(prepared: &Prepared) -> Vec<String> {
 
 /// Formats the forecast, the order of a roll and the versions of an upgrade.
 fn details(backends: &Backends, prepared: &Prepared) -> Vec<String> {
-    let Prepared { plan, request, facts, .. } = prepared;
+    let Prepared { plan, request, facts: input, .. } = prepared;
     let mut lines = Vec::new();
     match (&prepared.forecast, &prepared.estimate) {
-        (Some(drains), Some(estimate)) => lines.extend(super::roll::lines(plan, drains, estimate)),
+        (Some(drains), Some(estimate)) => lines.extend(super::roll::format_roll(plan, drains, estimate)),
         (Some(drains), None) => {
-            lines.extend(drains.alone().filter(|_| request.kind == Kind::Reboot && request.blocked));
+            lines.extend(
+                drains.single_node_hint().filter(|_| request.kind == Kind::Reboot && request.blocked),
+            );
             // "verdict: will finish" must not be read as the result of the whole run
             let is_verdict = request.kind == Kind::Drain && (prepared.refusals.is_empty() || request.blocked);
             let label = if is_verdict { "verdict: " } else { "drain forecast: " };
-            lines.extend(forecast::lines(label, drains));
+            lines.extend(forecast::format_forecast(label, drains));
         }
         (None, _) => {}
     }
     lines.extend(
-        prepared.upgrade.iter().flat_map(|upgrade| super::roll::of_upgrade(upgrade, facts.distribution)),
+        prepared.upgrade.iter().flat_map(|upgrade| super::roll::format_upgrade(upgrade, input.distribution)),
     );
-    lines.extend(super::roll::before(backends, plan, prepared.guard_output.clone()));
+    lines.extend(super::roll::format_preconditions(backends, plan, prepared.guard_output.clone()));
     lines
 }
 
 /// Counts the checklist components, or returns `None` if the run does not check them.
-async fn counted(
+async fn count_components(
     backends: &Backends,
     request: &Request,
-    told: Option<&DrainForecast>,
-) -> Result<Option<Vec<ExpectedComponent>>, Report> {
-    if !request.kind.rules().goes_in_steps || request.nodes.is_empty() {
+    drain_forecast: Option<&DrainForecast>,
+) -> Result<Option<Vec<ExpectedComponent>>, Failure> {
+    if !request.kind.rules().confirms_each_step || request.nodes.is_empty() {
         return Ok(None);
     }
-    Ok(Some(match told {
-        Some(told) => checklist::count_in(backends, &told.cluster).await?,
+    Ok(Some(match drain_forecast {
+        Some(drain_forecast) => checklist::count_from_state(backends, &drain_forecast.cluster).await?,
         None => checklist::count(backends).await?,
     }))
 }
 
-fn write(policy: &Policy, prepared: &Prepared, details: &[String]) -> Result<(), Report> {
+fn print_plan_text(policy: &Policy, prepared: &Prepared, details: &[String]) -> Result<(), Failure> {
     let plan = &prepared.plan;
-    line(&format!("{} in context {}", crate::domain::run::text::title(plan), policy.context))?;
-    result_lines(prepared).iter().chain(details).try_for_each(|text| line(text))?;
-    line("")?;
+    print_line(&format!("{} in context {}", crate::domain::run::text::title(plan), policy.context))?;
+    result_lines(prepared).iter().chain(details).try_for_each(|text| print_line(text))?;
+    print_line("")?;
     for (index, step) in plan.steps.iter().enumerate() {
-        line(text::step(index + 1, step).trim_end())?;
+        print_line(text::format_step(index + 1, step).trim_end())?;
     }
     match (prepared.refusals.first(), &prepared.confirmation) {
-        (Some(_), _) | (None, None) => line("this run cannot start now; see the result at the top"),
-        (None, Some(ConfirmLevel::Key)) => line("to start it: confirm with y, or --yes"),
-        (None, Some(ConfirmLevel::TypeName(name))) => line(&format!("to start it: type {name}, or --yes")),
+        (Some(_), _) | (None, None) => print_line("this run cannot start now; see the result at the top"),
+        (None, Some(ConfirmLevel::Key)) => print_line("to start it: confirm with y, or --yes"),
+        (None, Some(ConfirmLevel::TypeName(name))) => {
+            print_line(&format!("to start it: type {name}, or --yes"))
+        }
         (None, Some(ConfirmLevel::TypeContext(name))) => {
-            line(&format!("to start it: type {name}, or --yes with --context {name}"))
+            print_line(&format!("to start it: type {name}, or --yes with --context {name}"))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Interactive prompts on the terminal. An empty line never counts as an answer.
 
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{IsTerminal, Write};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin};
@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 /// Returns `true` if both stdin and stderr are terminals.
-pub(super) fn is_possible() -> bool {
+pub(super) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
@@ -25,16 +25,16 @@ impl LinePrompt {
     /// Prompts until the user enters a non-empty line. Returns `None` at end of input.
     ///
     /// The prompt goes to stderr to keep stdout free for the command's output.
-    pub(super) async fn ask(&mut self, question: &str) -> Result<Option<String>, Report> {
-        let failed = |error: std::io::Error| {
-            Report::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
+    pub(super) async fn read_line(&mut self, question: &str) -> Result<Option<String>, Failure> {
+        let to_failure = |error: std::io::Error| {
+            Failure::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
         };
         loop {
             {
                 let mut out = std::io::stderr().lock();
-                write!(out, "{question} ").and_then(|()| out.flush()).map_err(failed)?;
+                write!(out, "{question} ").and_then(|()| out.flush()).map_err(to_failure)?;
             }
-            match self.lines.next_line().await.map_err(failed)? {
+            match self.lines.next_line().await.map_err(to_failure)? {
                 None => return Ok(None),
                 Some(line) if line.trim().is_empty() => {}
                 Some(line) => return Ok(Some(line.trim().to_owned())),
@@ -43,46 +43,46 @@ impl LinePrompt {
     }
 
     /// Prompts for a secret with echo disabled. Returns `None` on an empty line, an interrupt or end of input.
-    pub(super) async fn ask_masked(&mut self, question: &str) -> Result<Option<Zeroizing<String>>, Report> {
-        let failed = |error: std::io::Error| {
-            Report::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
+    pub(super) async fn read_secret(&mut self, question: &str) -> Result<Option<Zeroizing<String>>, Failure> {
+        let to_failure = |error: std::io::Error| {
+            Failure::new(FailureKind::Local, format!("the terminal cannot be read: {error}"))
         };
         // Catch SIGINT from here on so that an interrupt cannot leave echo disabled.
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(to_failure)?;
         // Disable echo before printing the prompt, because doing so discards pending input and the response may arrive
         // immediately.
-        let unseen = Unseen::begin()?;
+        let echo_guard = EchoGuard::new()?;
         {
             let mut out = std::io::stderr().lock();
-            write!(out, "{question} ").and_then(|()| out.flush()).map_err(failed)?;
+            write!(out, "{question} ").and_then(|()| out.flush()).map_err(to_failure)?;
         }
         let line = tokio::select! {
-            line = self.lines.next_line() => line.map_err(failed)?.map(Zeroizing::new),
+            line = self.lines.next_line() => line.map_err(to_failure)?.map(Zeroizing::new),
             _ = interrupt.recv() => None,
         };
-        drop(unseen);
+        drop(echo_guard);
         Ok(line.filter(|line| !line.is_empty()))
     }
 }
 
 /// Disables terminal echo until dropped.
-struct Unseen(Termios);
+struct EchoGuard(Termios);
 
-impl Unseen {
-    fn begin() -> Result<Self, Report> {
-        let failed = |error: rustix::io::Errno| {
-            Report::new(FailureKind::Local, format!("the terminal cannot hide what is typed: {error}"))
+impl EchoGuard {
+    fn new() -> Result<Self, Failure> {
+        let to_failure = |error: rustix::io::Errno| {
+            Failure::new(FailureKind::Local, format!("the terminal cannot hide what is typed: {error}"))
         };
-        let before = tcgetattr(std::io::stdin()).map_err(failed)?;
-        let mut hidden = before.clone();
+        let original = tcgetattr(std::io::stdin()).map_err(to_failure)?;
+        let mut hidden = original.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         hidden.local_modes.insert(LocalModes::ECHONL);
-        tcsetattr(std::io::stdin(), OptionalActions::Flush, &hidden).map_err(failed)?;
-        Ok(Self(before))
+        tcsetattr(std::io::stdin(), OptionalActions::Flush, &hidden).map_err(to_failure)?;
+        Ok(Self(original))
     }
 }
 
-impl Drop for Unseen {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         if let Err(error) = tcsetattr(std::io::stdin(), OptionalActions::Flush, &self.0) {
             tracing::warn!(%error, "the terminal was not reset");

@@ -4,13 +4,13 @@
 //! them.
 
 use super::run::RunOptions;
-use super::{Exit, Format, json, line};
+use super::{Exit, Format, print_json, print_line};
 use crate::domain::config::{DrainOptions, Policy};
-use crate::domain::guard::{ConfirmLevel, GuardInput, Request, demand};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
 use crate::domain::ids::BudgetKey;
 use crate::domain::remedy::{Analysis, Met, Offer, PodToMove, Remedy};
-use crate::domain::report::{FailureKind, Report};
-use crate::engine::resolve::{look, look_ahead, restrict_skips};
+use crate::engine::resolve::{diagnose_budget, preview_diagnosis, restrict_skips};
 use crate::engine::{Backends, PlanInput};
 use serde::Serialize;
 
@@ -27,13 +27,13 @@ pub struct ResolveArgs {
 }
 
 impl ResolveArgs {
-    fn budget(&self) -> Result<BudgetKey, Report> {
-        let [one] = self.budgets.as_slice() else {
-            return Err(wrong("resolve takes one budget, as NAMESPACE/NAME".to_owned()));
+    fn budget(&self) -> Result<BudgetKey, Failure> {
+        let [arg] = self.budgets.as_slice() else {
+            return Err(usage_error("resolve takes one budget, as NAMESPACE/NAME".to_owned()));
         };
-        let (namespace, name) = place(one).ok_or_else(|| {
-            wrong(format!(
-                "{one:?} is not a budget. Write NAMESPACE/NAME ({} lists them)",
+        let (namespace, name) = parse_namespaced_name(arg).ok_or_else(|| {
+            usage_error(format!(
+                "{arg:?} is not a budget. Write NAMESPACE/NAME ({} lists them)",
                 crate::cmd!("kubectl get pdb -A")
             ))
         })?;
@@ -41,29 +41,29 @@ impl ResolveArgs {
     }
 
     /// Returns the names of the `--pod` arguments, which must be in the namespace of `budget`.
-    fn named(&self, budget: &BudgetKey) -> Result<Vec<String>, Report> {
-        let name = |text: &String| match place(text) {
+    fn pod_names(&self, budget: &BudgetKey) -> Result<Vec<String>, Failure> {
+        let name = |text: &String| match parse_namespaced_name(text) {
             Some((namespace, name)) if namespace == budget.namespace => Ok(name),
-            Some(_) => Err(wrong(format!("{text} is in another namespace than budget {budget}"))),
-            None => Err(wrong(format!("{text:?} is not a pod. Write NAMESPACE/NAME"))),
+            Some(_) => Err(usage_error(format!("{text} is in another namespace than budget {budget}"))),
+            None => Err(usage_error(format!("{text:?} is not a pod. Write NAMESPACE/NAME"))),
         };
         self.pods.iter().map(name).collect()
     }
 }
 
-fn place(text: &str) -> Option<(String, String)> {
+fn parse_namespaced_name(text: &str) -> Option<(String, String)> {
     let (namespace, name) = text.split_once('/')?;
-    let is_fine = !namespace.is_empty() && !name.is_empty() && !name.contains('/');
-    is_fine.then(|| (namespace.to_owned(), name.to_owned()))
+    let is_valid = !namespace.is_empty() && !name.is_empty() && !name.contains('/');
+    is_valid.then(|| (namespace.to_owned(), name.to_owned()))
 }
 
-fn wrong(words: String) -> Report {
-    Report::new(FailureKind::Local, words)
+fn usage_error(message: String) -> Failure {
+    Failure::new(FailureKind::Local, message)
 }
 
 /// The JSON form of an offered remedy.
 #[derive(Debug, Serialize)]
-struct OfferPage<'a> {
+struct OfferJson<'a> {
     /// The safety rank, where 1 is the safest. Remedies may share a rank.
     rank: u8,
     #[serde(flatten)]
@@ -84,14 +84,14 @@ struct ResolveJson<'a> {
     at: crate::domain::time::Stamp,
     blocked: bool,
     summary: &'a str,
-    findings: Vec<FindingPage<'a>>,
+    findings: Vec<FindingJson<'a>>,
     targets: &'a [PodToMove],
-    remedies: Vec<OfferPage<'a>>,
+    remedies: Vec<OfferJson<'a>>,
     notes: &'a [String],
 }
 
 #[derive(Debug, Serialize)]
-struct FindingPage<'a> {
+struct FindingJson<'a> {
     /// The finding's code, such as `D2`.
     code: &'static str,
     name: &'static str,
@@ -105,22 +105,22 @@ pub async fn plan(
     policy: &Policy,
     args: &ResolveArgs,
     format: Format,
-) -> Result<Exit, Report> {
+) -> Result<Exit, Failure> {
     let budget = args.budget()?;
-    let mut analysis = look_ahead(&backends.cluster, &budget, &args.named(&budget)?).await?;
-    let facts = PlanInput::read(backends).await?;
-    restrict_skips(&mut analysis, &facts.cluster, &backends.settings);
+    let mut analysis = preview_diagnosis(&backends.cluster, &budget, &args.pod_names(&budget)?).await?;
+    let input = PlanInput::fetch(backends).await?;
+    restrict_skips(&mut analysis, &input.cluster, &backends.settings);
     let lock = crate::engine::prepare::lock_holder(
         backends,
-        &Request::resolving(analysis.choose(Remedy::Wait)),
+        &Request::from_resolution(analysis.choose(Remedy::Wait)),
         None,
     )
     .await;
-    let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
-    let offers: Vec<OfferPage<'_>> =
-        analysis.offers.iter().map(|offer| page(policy, world, &analysis, offer)).collect();
+    let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
+    let offers: Vec<OfferJson<'_>> =
+        analysis.offers.iter().map(|offer| evaluate_offer(policy, guard_input, &analysis, offer)).collect();
     match format {
-        Format::Json => json(&ResolveJson {
+        Format::Json => print_json(&ResolveJson {
             context: &policy.context,
             budget: &analysis.budget,
             at: analysis.at,
@@ -129,9 +129,9 @@ pub async fn plan(
             findings: analysis
                 .findings
                 .iter()
-                .map(|finding| FindingPage {
+                .map(|finding| FindingJson {
                     code: finding.class.code(),
-                    name: finding.class.name(),
+                    name: finding.class.description(),
                     finding,
                 })
                 .collect(),
@@ -139,78 +139,84 @@ pub async fn plan(
             remedies: offers,
             notes: &analysis.notes,
         })?,
-        Format::Text => write(policy, &analysis, &offers)?,
+        Format::Text => print_analysis(policy, &analysis, &offers)?,
     }
     Ok(if analysis.is_blocked { Exit::Findings } else { Exit::Done })
 }
 
-fn page<'a>(policy: &Policy, world: GuardInput<'_>, analysis: &Analysis, offer: &'a Offer) -> OfferPage<'a> {
-    let answer =
-        offer.may_run().then(|| demand(policy, &Request::resolving(analysis.choose(offer.remedy)), world));
-    let (confirm, denied) = match answer {
+fn evaluate_offer<'a>(
+    policy: &Policy,
+    guard_input: GuardInput<'_>,
+    analysis: &Analysis,
+    offer: &'a Offer,
+) -> OfferJson<'a> {
+    let confirm_level = offer.is_runnable().then(|| {
+        required_level(policy, &Request::from_resolution(analysis.choose(offer.remedy)), guard_input)
+    });
+    let (confirm, denied) = match confirm_level {
         Some(Ok(level)) => (Some(level), None),
-        Some(Err(report)) => (None, Some(report.line())),
-        None => (None, offer.missing().map(|one| one.lack().to_owned())),
+        Some(Err(failure)) => (None, Some(failure.to_line())),
+        None => (None, offer.first_unmet().map(|condition| condition.unmet_reason().to_owned())),
     };
-    OfferPage { rank: offer.remedy.rank(), offer, may_run: confirm.is_some(), confirm, denied }
+    OfferJson { rank: offer.remedy.rank(), offer, may_run: confirm.is_some(), confirm, denied }
 }
 
-fn write(policy: &Policy, analysis: &Analysis, offers: &[OfferPage<'_>]) -> Result<(), Report> {
-    line(&format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary))?;
+fn print_analysis(policy: &Policy, analysis: &Analysis, offers: &[OfferJson<'_>]) -> Result<(), Failure> {
+    print_line(&format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary))?;
     for finding in &analysis.findings {
-        line(&format!("{} ({})", finding.class.name(), finding.class.code()))?;
-        for words in &finding.evidence {
-            line(&format!("    {words}"))?;
+        print_line(&format!("{} ({})", finding.class.description(), finding.class.code()))?;
+        for evidence in &finding.evidence {
+            print_line(&format!("    {evidence}"))?;
         }
     }
     for target in &analysis.targets {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
-        line(&format!("to move: {} on {}, {ready}", target.pod, target.node))?;
+        print_line(&format!("to move: {} on {}, {ready}", target.pod, target.node))?;
     }
     if !offers.is_empty() {
-        line("ways out, the safest first:")?;
+        print_line("ways out, the safest first:")?;
     }
-    for page in offers {
-        write_offer(page)?;
+    for evaluated in offers {
+        print_offer(evaluated)?;
     }
     for note in &analysis.notes {
-        line(&format!("note: {note}"))?;
+        print_line(&format!("note: {note}"))?;
     }
     Ok(())
 }
 
-fn write_offer(page: &OfferPage<'_>) -> Result<(), Report> {
-    let offer = page.offer;
-    let state = match (&page.confirm, &page.denied) {
+fn print_offer(evaluated: &OfferJson<'_>) -> Result<(), Failure> {
+    let offer = evaluated.offer;
+    let state = match (&evaluated.confirm, &evaluated.denied) {
         (Some(ConfirmLevel::Key), _) => "may run, y confirms".to_owned(),
         (Some(ConfirmLevel::TypeName(name)), _) => format!("may run, confirmed by typing {name}"),
         (Some(ConfirmLevel::TypeContext(name)), _) => {
             format!("may run, confirmed by typing the context {name}")
         }
-        (None, Some(why)) => format!("not now: {why}"),
+        (None, Some(reason)) => format!("not now: {reason}"),
         (None, None) => "by hand".to_owned(),
     };
     let size = offer.surge.map(|delta| format!(" (+{delta})")).unwrap_or_default();
     let relaxed = offer.relaxed.map(|demand| format!(" (to {demand})")).unwrap_or_default();
-    line(&format!("  {}: {}{size}{relaxed}", offer.remedy, offer.title))?;
-    line(&format!("      {state}"))?;
-    line(&format!("      effect    {}", offer.effect))?;
+    print_line(&format!("  {}: {}{size}{relaxed}", offer.remedy, offer.title))?;
+    print_line(&format!("      {state}"))?;
+    print_line(&format!("      effect    {}", offer.effect))?;
     for condition in &offer.conditions {
         let mark = match condition.met {
             Met::Yes => "+",
             Met::No => "-",
             Met::Unknown => "?",
         };
-        let why = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
-        line(&format!("      needs   {mark} {} ({}){why}", condition.what, condition.met))?;
+        let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
+        print_line(&format!("      needs   {mark} {} ({}){reason}", condition.what, condition.met))?;
     }
     for command in &offer.commands {
-        line(&format!("      by hand   {command}"))?;
+        print_line(&format!("      by hand   {command}"))?;
     }
-    for trap in &offer.traps {
-        line(&format!("      beware    {trap}"))?;
+    for warning in &offer.traps {
+        print_line(&format!("      beware    {warning}"))?;
     }
-    line(&format!("      after     {}", offer.restores))
+    print_line(&format!("      after     {}", offer.restores))
 }
 
 /// Applies the remedy selected with `--remedy`, or prints the plan on a dry run.
@@ -219,53 +225,57 @@ pub async fn run(
     policy: &Policy,
     args: &ResolveArgs,
     options: &RunOptions,
-) -> Result<Exit, Report> {
+) -> Result<Exit, Failure> {
     let budget = args.budget()?;
-    if options.is_dry {
+    if options.is_dry_run {
         return plan(&backends, policy, args, options.format).await;
     }
     let Some(remedy) = args.remedy else {
         let names: Vec<&str> =
-            Remedy::ALL.into_iter().filter(|one| one.is_carried_out()).map(Remedy::name).collect();
-        return Err(wrong(format!("run resolve needs --remedy, one of {}", names.join(", "))).hint(format!(
-            "{} shows which of them apply",
-            crate::cmd!("pitstop plan resolve NAMESPACE/NAME")
-        )));
+            Remedy::ALL.into_iter().filter(|one| one.is_automated()).map(Remedy::name).collect();
+        return Err(usage_error(format!("run resolve needs --remedy, one of {}", names.join(", ")))
+            .with_hint(format!(
+                "{} shows which of them apply",
+                crate::cmd!("pitstop plan resolve NAMESPACE/NAME")
+            )));
     };
-    let mut analysis = look(&backends.cluster, &budget, &args.named(&budget)?).await?;
+    let mut analysis = diagnose_budget(&backends.cluster, &budget, &args.pod_names(&budget)?).await?;
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
-        restrict_skips(&mut analysis, &PlanInput::read(&backends).await?.cluster, &backends.settings);
+        restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
-    check(&analysis, remedy)?;
+    ensure_applicable(&analysis, remedy)?;
     if let Some(offer) = analysis.offer(remedy).filter(|offer| offer.downtime) {
-        super::notice(&format!("{remedy}: {}", offer.effect));
+        super::print_notice(&format!("{remedy}: {}", offer.effect));
     }
-    let request = Request::resolving(analysis.choose(remedy));
+    let request = Request::from_resolution(analysis.choose(remedy));
     let request = if remedy == Remedy::DisableEviction { request.with_drain(&args.drain) } else { request };
     super::run::run(backends, policy, request, options).await
 }
 
 /// Fails unless `remedy` applies to the PDB and can be run from the command line now.
-fn check(analysis: &Analysis, remedy: Remedy) -> Result<(), Report> {
-    let denied =
-        |words: String| Err(Report::new(FailureKind::Denied, words).because(analysis.summary.clone()));
+fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure> {
+    let denied = |message: String| {
+        Err(Failure::new(FailureKind::Denied, message).with_cause(analysis.summary.clone()))
+    };
     match analysis.offer(remedy) {
         None if !analysis.is_blocked => {
             denied(format!("{} does not block anything now: {remedy} is not needed", analysis.budget))
         }
         None => denied(format!("{remedy} does not apply to {}", analysis.budget)),
-        Some(offer) => match offer.missing() {
-            Some(one) => denied(format!("{remedy} is not possible now: {}", one.lack())).map_err(|report| {
-                report.hint(match remedy {
-                    Remedy::SkipPod => {
-                        "press B in the console that drains the node, or drain with --pod-selector".to_owned()
-                    }
-                    _ => format!(
-                        "{} lists the available remedies",
-                        crate::cmd!("pitstop plan resolve {}", analysis.budget)
-                    ),
-                })
-            }),
+        Some(offer) => match offer.first_unmet() {
+            Some(condition) => denied(format!("{remedy} is not possible now: {}", condition.unmet_reason()))
+                .map_err(|failure| {
+                    failure.with_hint(match remedy {
+                        Remedy::SkipPod => {
+                            "press B in the console that drains the node, or drain with --pod-selector"
+                                .to_owned()
+                        }
+                        _ => format!(
+                            "{} lists the available remedies",
+                            crate::cmd!("pitstop plan resolve {}", analysis.budget)
+                        ),
+                    })
+                }),
             None => Ok(()),
         },
     }
@@ -276,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_budget_and_its_pods_are_named_by_namespace() {
+    fn parses_namespaced_budget_and_pod_names() {
         let args = |budgets: &[&str], pods: &[&str]| ResolveArgs {
             budgets: budgets.iter().map(|text| (*text).to_owned()).collect(),
             pods: pods.iter().map(|text| (*text).to_owned()).collect(),
@@ -288,8 +298,8 @@ mod tests {
         for bad in [&["web"][..], &["a/b/c"], &["/web"], &["shop/"], &[], &["a/b", "c/d"]] {
             assert!(args(bad, &[]).budget().is_err(), "{bad:?}");
         }
-        assert_eq!(args(&["shop/web"], &["shop/web-1"]).named(&budget).unwrap(), ["web-1"]);
-        assert!(args(&["shop/web"], &["other/web-1"]).named(&budget).is_err());
-        assert!(args(&["shop/web"], &["web-1"]).named(&budget).is_err());
+        assert_eq!(args(&["shop/web"], &["shop/web-1"]).pod_names(&budget).unwrap(), ["web-1"]);
+        assert!(args(&["shop/web"], &["other/web-1"]).pod_names(&budget).is_err());
+        assert!(args(&["shop/web"], &["web-1"]).pod_names(&budget).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Handles the signals that stop a run gracefully: SIGINT, SIGTERM and SIGHUP.
 
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between polls.
@@ -12,16 +12,16 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn new() -> Result<Self, Report> {
-        let caught = |kind| {
+    pub(super) fn new() -> Result<Self, Failure> {
+        let listen = |kind| {
             signal(kind).map_err(|error| {
-                Report::new(FailureKind::Local, format!("signals cannot be caught: {error}"))
+                Failure::new(FailureKind::Local, format!("signals cannot be caught: {error}"))
             })
         };
         Ok(Self {
-            interrupt: caught(SignalKind::interrupt())?,
-            terminate: caught(SignalKind::terminate())?,
-            hangup: if is_nohup() { None } else { Some(caught(SignalKind::hangup())?) },
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            hangup: if is_nohup() { None } else { Some(listen(SignalKind::hangup())?) },
         })
     }
 

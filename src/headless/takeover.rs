@@ -3,29 +3,29 @@
 
 use super::prompt::{self, LinePrompt};
 use super::run::{ConfirmationInput, RunOptions, confirm, follow};
-use super::{Exit, Format, line, notice};
+use super::{Exit, Format, print_line, print_notice};
 use crate::domain::command::CommandTarget;
 use crate::domain::config::Policy;
-use crate::domain::guard::{GuardInput, PermitFor};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::guard::{GuardInput, PermitPurpose};
 use crate::domain::ids::OpId;
 use crate::domain::plan::Kind;
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunState, RunView};
-use crate::domain::undo::{Undo, undo};
+use crate::domain::undo::{UndoPlan, plan_undo};
 use crate::engine::journal::{self, Record};
 use crate::engine::prepare::lock_holder;
-use crate::engine::{Backends, PlanInput, may_take_over, put_back, resume as go_on, spec, verified_plan};
+use crate::engine::{Backends, PlanInput, check_takeover, resume as go_on, spec, undo_run, verified_plan};
 
-fn alive(record: &Record) -> Result<(), Report> {
+fn ensure_inactive(record: &Record) -> Result<(), Failure> {
     if !record.is_alive {
         return Ok(());
     }
     let header = record.last_header();
-    let words = format!(
+    let message = format!(
         "run {} is active in another process ({}, process {})",
         header.run, header.holder, header.pid
     );
-    Err(Report::new(FailureKind::Denied, words).hint("go to that one. If it is stuck, end it first"))
+    Err(Failure::new(FailureKind::Denied, message).with_hint("go to that one. If it is stuck, end it first"))
 }
 
 /// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
@@ -36,27 +36,30 @@ async fn approve(
     aborts: bool,
     options: &RunOptions,
     prompt: &mut LinePrompt,
-) -> Result<(), Report> {
+) -> Result<(), Failure> {
     let review = spec::review(backends, record, aborts)?;
-    review.details.iter().for_each(|detail| notice(detail));
+    review.details.iter().for_each(|detail| print_notice(detail));
     if review.unapproved.is_empty() {
         return Ok(());
     }
     let is_approved = record.approval.as_ref() == Some(&review.digest);
-    if !is_approved && !prompt::is_possible() {
+    if !is_approved && !prompt::is_interactive() {
         let verb = if aborts { "abort" } else { "resume" };
         // a protected context requires an explicit --context, even if it is the current one
         let _target = options.context.is_some().then(|| CommandTarget::current().pinned().enter());
         let command =
             crate::cmd!("pitstop runs {} {} --approve {} --yes", verb, record.header.run, review.digest);
         let hint = format!("review them, then approve them (with the same other flags): {command}");
-        return Err(spec::approval_required(record, &review).hint(hint));
+        return Err(spec::approval_required(record, &review).with_hint(hint));
     }
-    notice("from the in-cluster copy, and not in the local configuration:");
-    review.unapproved.iter().for_each(|item| notice(&format!("  {item}")));
+    print_notice("from the in-cluster copy, and not in the local configuration:");
+    review.unapproved.iter().for_each(|item| print_notice(&format!("  {item}")));
     let question = "Anyone who can edit the pitstop ConfigMap can change these. Type approve to use them:";
-    if !is_approved && prompt.ask(question).await?.as_deref() != Some("approve") {
-        return Err(Report::new(FailureKind::Cancelled, "the values were not approved; nothing was changed"));
+    if !is_approved && prompt.read_line(question).await?.as_deref() != Some("approve") {
+        return Err(Failure::new(
+            FailureKind::Cancelled,
+            "the values were not approved; nothing was changed",
+        ));
     }
     record.approval = Some(review.digest);
     Ok(())
@@ -69,26 +72,26 @@ pub async fn resume(
     record: &mut Record,
     options: &RunOptions,
     accept: Vec<(String, String)>,
-) -> Result<Exit, Report> {
-    alive(record)?;
-    may_take_over(record, &backends.settings, false)?;
+) -> Result<Exit, Failure> {
+    ensure_inactive(record)?;
+    check_takeover(record, &backends.settings, false)?;
     let mut request = record.request();
     request.accept.extend(accept);
-    let facts = match PlanInput::read(&backends).await {
-        Err(report) if report.kind.is_passing() => {
-            notice(&format!("{}. Retrying, a node of this run may be rebooting", report.line()));
-            PlanInput::read_patiently(backends.clone()).await?
+    let input = match PlanInput::fetch(&backends).await {
+        Err(failure) if failure.kind.is_transient() => {
+            print_notice(&format!("{}. Retrying, a node of this run may be rebooting", failure.to_line()));
+            PlanInput::fetch_with_retry(backends.clone()).await?
         }
-        facts => facts?,
+        input => input?,
     };
-    spec::check_against_cluster(record, &backends, &facts.cluster)?;
+    spec::check_against_cluster(record, &backends, &input.cluster)?;
     let mut prompt = LinePrompt::new();
     approve(&backends, record, false, options, &mut prompt).await?;
     let lock = lock_holder(&backends, &request, Some(&record.header.run)).await;
-    let world = GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() };
-    let permit_for = PermitFor::GoOn { has_asked: record.has_asked() };
-    let ask = ConfirmationInput { permit_for, policy, request: &request, world };
-    let permit = confirm(ask, options, &mut prompt).await?;
+    let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
+    let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
+    let confirmation = ConfirmationInput { permit_for, policy, request: &request, guard_input };
+    let permit = confirm(confirmation, options, &mut prompt).await?;
     // With `--yes`, a resumed roll advances from node to node automatically and is subject to the usual holds.
     let is_automatic = request.kind == Kind::Roll && options.is_confirmed;
     let run = go_on(backends, record, permit, OpId(1), is_automatic)?;
@@ -101,31 +104,32 @@ pub async fn abort(
     policy: &Policy,
     record: &mut Record,
     options: &RunOptions,
-) -> Result<Exit, Report> {
-    alive(record)?;
-    may_take_over(record, &backends.settings, true)?;
+) -> Result<Exit, Failure> {
+    ensure_inactive(record)?;
+    check_takeover(record, &backends.settings, true)?;
     let mut prompt = LinePrompt::new();
     approve(&backends, record, true, options, &mut prompt).await?;
     let request = record.request();
     if options.format == Format::Text {
         let view = verified_plan(&backends, record)?.map(|(_, view)| view);
-        for text in words(&view.as_ref().map(undo).unwrap_or_default(), view.as_ref()) {
-            line(&text)?;
+        for text in format_undo_plan(&view.as_ref().map(plan_undo).unwrap_or_default(), view.as_ref()) {
+            print_line(&text)?;
         }
     }
-    let world = GuardInput::default();
-    let ask = ConfirmationInput { permit_for: PermitFor::PutBack, policy, request: &request, world };
-    let permit = confirm(ask, options, &mut prompt).await?;
+    let guard_input = GuardInput::default();
+    let confirmation =
+        ConfirmationInput { permit_for: PermitPurpose::Undo, policy, request: &request, guard_input };
+    let permit = confirm(confirmation, options, &mut prompt).await?;
     let state_dir = backends.settings.state_dir.clone();
-    let run = put_back(backends, record, permit, OpId(1), options.is_confirmed)?;
+    let run = undo_run(backends, record, permit, OpId(1), options.is_confirmed)?;
     let exit = follow(run, options, policy.context.clone(), prompt).await?;
     // A completed abort is the intended result of this command, but an interrupted one is not.
     let record = journal::find(&state_dir, Some(record.header.run.as_str()));
-    let is_over = record.is_ok_and(|record| record.state() == RunState::Aborted);
-    Ok(if exit == Exit::Stopped && is_over { Exit::Done } else { exit })
+    let is_aborted = record.is_ok_and(|record| record.state() == RunState::Aborted);
+    Ok(if exit == Exit::Stopped && is_aborted { Exit::Done } else { exit })
 }
 
-fn words(plan: &Undo, view: Option<&RunView>) -> Vec<String> {
+fn format_undo_plan(plan: &UndoPlan, view: Option<&RunView>) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(view) = view {
         lines.push(format!("aborting run {}:", view.id));
@@ -137,36 +141,36 @@ fn words(plan: &Undo, view: Option<&RunView>) -> Vec<String> {
     if plan.steps.is_empty() {
         lines.push("nothing to undo".to_owned());
     }
-    lines.extend(plan.stays.iter().map(|stays| format!("stays: {stays}")));
+    lines.extend(plan.remaining.iter().map(|stays| format!("stays: {stays}")));
     lines
 }
 
 /// Returns a failure that names the holder if the lock or a cordon refers to run `id`, whose journal is unavailable.
-pub async fn elsewhere(backends: &Backends, id: &str) -> Option<Report> {
-    let lease = backends.cluster.lease_read(&backends.settings.lease_namespace).await.ok().flatten();
-    let of_lease =
+pub async fn explain_missing_journal(backends: &Backends, id: &str) -> Option<Failure> {
+    let lease = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await.ok().flatten();
+    let lease_holder =
         lease.filter(|row| row.run.as_ref().is_some_and(|run| run.as_str() == id)).map(|row| row.holder);
-    let nodes = backends.cluster.nodes().await.unwrap_or_default();
-    let of_node = nodes
+    let nodes = backends.cluster.list_nodes().await.unwrap_or_default();
+    let cordon_holder = nodes
         .into_iter()
         .filter_map(|row| row.cordon)
         .find(|note| note.run.as_ref().is_some_and(|run| run.as_str() == id))
         .map(|note| note.holder);
-    let holder = of_lease.or(of_node)?;
+    let holder = lease_holder.or(cordon_holder)?;
     Some(
-        Report::new(
+        Failure::new(
             FailureKind::Denied,
             format!("run {id} was started by {holder}, and the cluster has no copy of its journal"),
         )
-        .hint("resume or abort it on that machine"),
+        .with_hint("resume or abort it on that machine"),
     )
 }
 
 /// Prints how to resume or abort the run if it failed or was interrupted with leftover changes.
-pub(super) fn advise(view: &RunView) {
+pub(super) fn print_recovery_hint(view: &RunView) {
     if matches!(view.state, RunState::Failed | RunState::Interrupted) && !view.left.is_empty() {
         let id = &view.id;
-        notice(&format!(
+        print_notice(&format!(
             "resume with {}, or undo with {}",
             crate::cmd!("pitstop runs resume {}", id),
             crate::cmd!("pitstop runs abort {}", id)

@@ -1,38 +1,38 @@
 //! Human-readable formatting of errors, times, checks and plan steps.
 
+use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::plan::Step;
-use crate::domain::report::Report;
-use crate::domain::time::{Stamp, brief};
+use crate::domain::time::{Stamp, format_duration};
 use std::fmt::Write;
 
 /// Formats a failure with its message, causes and hint on separate lines.
-pub fn error(report: &Report) -> String {
-    let mut text = format!("error: {}\n", report.message);
-    for cause in &report.causes {
+pub fn format_error(failure: &Failure) -> String {
+    let mut text = format!("error: {}\n", failure.message);
+    for cause in &failure.causes {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "  because: {cause}");
     }
-    if let Some(hint) = &report.hint {
+    if let Some(hint) = &failure.hint {
         let _ = writeln!(text, "hint: {hint}");
     }
     text
 }
 
 /// Formats the time of day in UTC, such as `14:03:22Z`.
-pub fn time(at: Stamp) -> String {
+pub fn format_time(at: Stamp) -> String {
     jiff::Timestamp::from_millisecond(at.0)
         .map_or_else(|_| "--:--:--Z".to_owned(), |at| at.strftime("%H:%M:%SZ").to_string())
 }
 
 /// Formats the date and time in UTC, such as `2026-11-20 14:03Z`.
-pub fn date(at: Stamp) -> String {
+pub fn format_date(at: Stamp) -> String {
     jiff::Timestamp::from_millisecond(at.0)
         .map_or_else(|_| "-".to_owned(), |at| at.strftime("%Y-%m-%d %H:%MZ").to_string())
 }
 
 /// Formats a check as a marker (`ok`, `NO`, `?` or `-`), its name and its evidence.
-pub fn gate(gate: &Gate) -> String {
+pub fn format_gate(gate: &Gate) -> String {
     let (mark, note) = match &gate.verdict {
         Verdict::Passed => ("ok", String::new()),
         Verdict::Failed => ("NO", String::new()),
@@ -49,41 +49,41 @@ const WIDTH: usize = 80;
 /// Word-wraps `text` after `label` to `width` columns.
 ///
 /// Continuation lines align with the text, or are indented four columns if the label is long. Words are never split.
-pub fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
+pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
     let indent = match label.chars().count() {
         short @ 0..=24 => short,
         _ => 4,
     };
     let mut lines = Vec::new();
     let mut line = label.to_owned();
-    let mut has_words = false;
+    let mut has_text = false;
     for word in text.split(' ') {
-        if has_words && line.chars().count() + 1 + word.chars().count() > width {
+        if has_text && line.chars().count() + 1 + word.chars().count() > width {
             lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
-            has_words = false;
+            has_text = false;
         }
-        if has_words {
+        if has_text {
             line.push(' ');
         }
         line.push_str(word);
-        has_words = true;
+        has_text = true;
     }
     lines.push(line);
     lines
 }
 
 /// Formats a numbered plan step with its command, checks, timeout and undo action.
-pub fn step(number: usize, step: &Step) -> String {
-    let head = wrapped(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
+pub fn format_step(number: usize, step: &Step) -> String {
+    let head = wrap_labeled(&format!("{number:>2}. {:<17} ", step.kind.label()), &step.what, WIDTH);
     let mut text = format!("{}\n", head.join("\n"));
-    let mut add = |label: &str, words: &str| {
+    let mut add = |label: &str, value: &str| {
         // Never wrap a command.
         let width = if label == "command" { usize::MAX } else { WIDTH };
-        let lines = wrapped(&format!("      {label:<9} "), words, width);
+        let lines = wrap_labeled(&format!("      {label:<9} "), value, width);
         let _ = writeln!(text, "{}", lines.join("\n"));
     };
-    if let Some(why) = &step.not_applicable {
-        add("n/a", why);
+    if let Some(reason) = &step.not_applicable {
+        add("n/a", reason);
         return text;
     }
     add("command", &step.command);
@@ -91,7 +91,7 @@ pub fn step(number: usize, step: &Step) -> String {
         add("gates", &GateId::join(&step.gates));
     }
     if !step.timeout.is_zero() {
-        add("deadline", &brief(step.timeout));
+        add("deadline", &format_duration(step.timeout));
     }
     if let Some(undo) = &step.undo {
         add("undo", undo);
@@ -99,8 +99,8 @@ pub fn step(number: usize, step: &Step) -> String {
     for note in &step.unchecked {
         add("unchecked", note);
     }
-    if let Some(said) = &step.rehearsed {
-        add("rehearsed", &said.words());
+    if let Some(rehearsed) = &step.rehearsed {
+        add("rehearsed", &rehearsed.describe());
     }
     text
 }
@@ -110,9 +110,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_wrapped_between_words() {
-        assert_eq!(wrapped("a: ", "one two three", 10), ["a: one two", "   three"]);
-        assert_eq!(wrapped("", "abcdefghijkl b", 5), ["abcdefghijkl", "b"]);
-        assert_eq!(wrapped(&"x".repeat(30), "a b", 32), [format!("{}a", "x".repeat(30)), "    b".to_owned()]);
+    fn wraps_at_word_boundaries() {
+        assert_eq!(wrap_labeled("a: ", "one two three", 10), ["a: one two", "   three"]);
+        assert_eq!(wrap_labeled("", "abcdefghijkl b", 5), ["abcdefghijkl", "b"]);
+        assert_eq!(
+            wrap_labeled(&"x".repeat(30), "a b", 32),
+            [format!("{}a", "x".repeat(30)), "    b".to_owned()]
+        );
     }
 }

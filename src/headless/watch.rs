@@ -15,24 +15,24 @@
 mod probes;
 
 use super::signals::Signals;
-use super::text::time;
-use super::{Exit, Format, is_unread, json, line, notice};
+use super::text::format_time;
+use super::{Exit, Format, is_stdout_closed, print_json, print_line, print_notice};
 use crate::backend::clock::now;
 use crate::backend::kube::{Cluster, observe};
 use crate::domain::actor::Actor;
 use crate::domain::checklist::{self, ComponentSpec, ExpectedComponent};
 use crate::domain::cluster::ClusterState;
-use crate::domain::feed::{KeptTable, Liveness, Observation};
+use crate::domain::failure::Failure;
+use crate::domain::feed::{Liveness, Observation, TableKind};
 use crate::domain::ids::Generation;
 use crate::domain::pod::PodRow;
-use crate::domain::probe::longer;
-use crate::domain::report::Report;
+use crate::domain::probe::suggest_longer_interval;
 use crate::domain::rolling_update::{
-    Event, RollPace, RollStage, RollingReport, RollingStatus, RollingUpdate, TimelineEntry, TurnPhase,
-    WatchArgs, hour,
+    NodePhase, RollPace, RollStage, RollingReport, RollingStatus, RollingUpdate, TimelineEntry,
+    TimelineEvent, WatchArgs, format_hour_minute,
 };
 use crate::domain::rollout::Rollouts;
-use crate::domain::time::{Stamp, brief};
+use crate::domain::time::{Stamp, format_duration};
 use crate::engine::{Backends, rolling_updates};
 use probes::Probes;
 use serde::Serialize;
@@ -43,13 +43,13 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_secs(1);
-const ACTORS: Duration = Duration::from_secs(10);
+const ACTOR_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Shorter gaps in observation are not reported, because watches drop while control-plane nodes are replaced.
-const BLINK: Duration = Duration::from_secs(5);
+const MIN_REPORTED_GAP: Duration = Duration::from_secs(5);
 /// How long the last node's pods may take to start before they count as missing.
-const LAST_PODS: Duration = Duration::from_mins(1);
+const POD_START_GRACE: Duration = Duration::from_mins(1);
 /// The minimum interval between saves of the watch state for a later process.
-const KEEP: Duration = Duration::from_secs(2);
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints the progress of a rolling update until it ends, a signal arrives or stdout is closed.
 pub async fn watch(
@@ -57,58 +57,58 @@ pub async fn watch(
     args: WatchArgs,
     baseline: Option<PathBuf>,
     format: Format,
-) -> Result<Exit, Report> {
+) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let cancel = CancellationToken::new();
-    let _ends = cancel.clone().drop_guard();
-    let mut seen = observe(&backends.cluster, Generation(1), cancel.child_token());
-    let mut actors = look_for_actors(backends.cluster.clone(), &cancel);
+    let _cancel_guard = cancel.clone().drop_guard();
+    let mut observations = observe(&backends.cluster, Generation(1), cancel.child_token());
+    let mut actors = spawn_actor_poller(backends.cluster.clone(), &cancel);
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let probes = Probes::begin(&backends.probes, baseline)?;
+    let probes = Probes::start(&backends.probes, baseline)?;
     let mut watcher = Watcher::new(backends, args, probes, format);
     loop {
-        let is_news = tokio::select! {
+        let changed = tokio::select! {
             () = signals.next() => {
-                watcher.keep(true);
+                watcher.save(true);
                 return Ok(Exit::Interrupted);
             }
-            Some(observation) = seen.recv() => watcher.see(observation)?,
-            Some(found) = actors.recv() => {
-                watcher.cluster.actors = found;
+            Some(observation) = observations.recv() => watcher.apply(observation)?,
+            Some(detected) = actors.recv() => {
+                watcher.cluster.actors = detected;
                 true
             }
             _ = tick.tick() => true,
         };
-        if is_news && let Some(exit) = watcher.look()? {
-            watcher.keep(true);
+        if changed && let Some(exit) = watcher.refresh()? {
+            watcher.save(true);
             return Ok(exit);
         }
-        if is_unread() {
-            watcher.keep(true);
+        if is_stdout_closed() {
+            watcher.save(true);
             return Ok(Exit::Done);
         }
     }
 }
 
 /// Spawns a task that polls for tools that are rolling the cluster.
-fn look_for_actors(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Receiver<Vec<Actor>> {
-    let (to, from) = mpsc::channel(1);
-    let until = cancel.child_token();
+fn spawn_actor_poller(cluster: Cluster, cancel: &CancellationToken) -> mpsc::Receiver<Vec<Actor>> {
+    let (tx, rx) = mpsc::channel(1);
+    let token = cancel.child_token();
     tokio::spawn(async move {
-        let looking = async {
+        let poll = async {
             loop {
                 // Read errors reveal nothing about a roll, so ignore them.
-                let (found, _) = cluster.rollers().await;
-                if to.send(found).await.is_err() {
+                let (detected, _) = cluster.detect_rolling_updates().await;
+                if tx.send(detected).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(ACTORS).await;
+                tokio::time::sleep(ACTOR_POLL_INTERVAL).await;
             }
         };
-        until.run_until_cancelled(looking).await;
+        token.run_until_cancelled(poll).await;
     });
-    from
+    rx
 }
 
 /// The observed cluster state and a record of what has been printed.
@@ -118,21 +118,21 @@ struct Watcher {
     rollouts: Rollouts,
     format: Format,
     /// Saves the timeline. This is `None` if the watch has non-default arguments.
-    pen: Option<rolling_updates::UpdateWriter>,
+    writer: Option<rolling_updates::UpdateWriter>,
     /// The state saved by an earlier process, until it is adopted or discarded.
-    earlier: Option<RollingUpdate>,
+    saved_update: Option<RollingUpdate>,
     /// The start time of the roll being printed and the index of its next timeline entry.
-    told: (Option<Stamp>, u64),
-    status: String,
+    cursor: (Option<Stamp>, u64),
+    last_status: String,
     /// The last message printed while no roll was in progress.
-    waited: String,
-    is_away: bool,
+    last_idle_message: String,
+    is_unreachable: bool,
     probes: Option<Probes>,
     has_suggested: bool,
     components: Vec<ComponentSpec>,
     /// The timeline length and the time of the last save.
-    kept: (u64, Stamp),
-    cannot_keep: bool,
+    last_save: (u64, Stamp),
+    save_failed: bool,
 }
 
 #[derive(Serialize)]
@@ -144,107 +144,109 @@ struct WatchLine<'a, T> {
 }
 
 #[derive(Serialize)]
-struct WatchWords<'a> {
+struct TextJson<'a> {
     text: &'a str,
 }
 
 impl Watcher {
     fn new(backends: &Backends, args: WatchArgs, probes: Option<Probes>, format: Format) -> Self {
         let (state_dir, context) = (backends.settings.state_dir.clone(), backends.settings.context.clone());
-        let is_usual = args == WatchArgs::default();
-        let earlier = if is_usual { rolling_updates::load(&state_dir, &context, now()) } else { None };
+        let has_default_args = args == WatchArgs::default();
+        let saved = if has_default_args { rolling_updates::load(&state_dir, &context, now()) } else { None };
         Self {
             cluster: ClusterState::default(),
             rolling_update: RollingUpdate::new(args),
             rollouts: Rollouts::default(),
             format,
-            pen: is_usual.then(|| rolling_updates::UpdateWriter::new(state_dir, context)),
-            earlier: earlier.filter(RollingUpdate::is_rolling),
-            told: (None, 0),
-            status: String::new(),
-            waited: String::new(),
-            is_away: false,
+            writer: has_default_args.then(|| rolling_updates::UpdateWriter::new(state_dir, context)),
+            saved_update: saved.filter(RollingUpdate::is_rolling),
+            cursor: (None, 0),
+            last_status: String::new(),
+            last_idle_message: String::new(),
+            is_unreachable: false,
             probes,
             has_suggested: false,
             components: backends.settings.components.clone(),
-            kept: (0, Stamp(0)),
-            cannot_keep: false,
+            last_save: (0, Stamp(0)),
+            save_failed: false,
         }
     }
 
     /// Applies an observation. Returns `true` if the roll should be re-evaluated immediately.
-    fn see(&mut self, seen: Observation) -> Result<bool, Report> {
-        match &seen {
-            Observation::Liveness(Liveness::Failing { report, .. }) if !self.is_away => {
-                self.is_away = true;
-                let words = format!("the API does not answer ({}); waiting", report.line());
-                self.say("unreachable", &words)?;
+    fn apply(&mut self, observation: Observation) -> Result<bool, Failure> {
+        match &observation {
+            Observation::Liveness(Liveness::Failing { report: failure, .. }) if !self.is_unreachable => {
+                self.is_unreachable = true;
+                let message = format!("the API does not answer ({}); waiting", failure.to_line());
+                self.emit("unreachable", &message)?;
             }
-            Observation::Liveness(Liveness::Live(_)) if std::mem::take(&mut self.is_away) => {
-                self.say("reachable", "the API answers again")?;
+            Observation::Liveness(Liveness::Live(_)) if std::mem::take(&mut self.is_unreachable) => {
+                self.emit("reachable", "the API answers again")?;
             }
             // Connections drop while control-plane nodes are replaced. An unreachable API server is reported above.
-            Observation::Trouble(_, Some(report)) if !report.kind.is_passing() => notice(&report.line()),
+            Observation::TableFailure(_, Some(failure)) if !failure.kind.is_transient() => {
+                print_notice(&failure.to_line())
+            }
             _ => {}
         }
-        let are_pods = matches!(seen, Observation::Pods(_) | Observation::Budgets(_));
-        self.rollouts.see(&seen);
-        let is_news = self.cluster.see(seen);
-        Ok(is_news && (!are_pods || !self.rolling_update.at_work().is_empty()))
+        let is_workload_change = matches!(observation, Observation::Pods(_) | Observation::Budgets(_));
+        self.rollouts.observe(&observation);
+        let changed = self.cluster.observe(observation);
+        Ok(changed && (!is_workload_change || !self.rolling_update.active_nodes().is_empty()))
     }
 
     /// Re-evaluates the roll and prints what changed. Returns the exit status once the roll has ended.
-    fn look(&mut self) -> Result<Option<Exit>, Report> {
-        if !self.cluster.has(KeptTable::Nodes) {
+    fn refresh(&mut self) -> Result<Option<Exit>, Failure> {
+        if !self.cluster.was_listed(TableKind::Nodes) {
             return Ok(None);
         }
-        if let Some(earlier) = self.earlier.take()
-            && earlier.is_of(&self.cluster.nodes)
+        if let Some(saved) = self.saved_update.take()
+            && saved.is_same_cluster(&self.cluster.nodes)
         {
-            self.rolling_update.adopt(earlier);
+            self.rolling_update.restore(saved);
         }
         let at = now();
         if let Some(probes) = &mut self.probes {
-            probes.look(at, self.format)?;
+            probes.poll(at, self.format)?;
         }
-        for words in self.rollouts.look(at, self.cluster.pods()) {
-            self.say_at(at, "workload", &words)?;
+        for message in self.rollouts.poll(at, self.cluster.pods()) {
+            self.emit_at(at, "workload", &message)?;
         }
         self.rolling_update.observe(at, &self.cluster);
-        if self.rolling_update.seen().is_none() {
+        if self.rolling_update.last_observed().is_none() {
             return Ok(None);
         }
         let began = self.rolling_update.began();
-        if began != self.told.0 {
-            self.told = (began, 0);
+        if began != self.cursor.0 {
+            self.cursor = (began, 0);
         }
-        if let Some(exit) = self.nothing_yet(at)? {
+        if let Some(exit) = self.report_idle(at)? {
             return Ok(Some(exit));
         }
         if self.rolling_update.is_roll() {
             let lines: Vec<TimelineEntry> =
-                self.rolling_update.timeline.since(self.told.1).cloned().collect();
-            self.told.1 = self.rolling_update.timeline.end();
-            for happening in &lines {
-                self.tell(happening)?;
+                self.rolling_update.timeline.since(self.cursor.1).cloned().collect();
+            self.cursor.1 = self.rolling_update.timeline.next_index();
+            for entry in &lines {
+                self.emit_entry(entry)?;
             }
-            self.tell_status(at)?;
-            self.suggest(at)?;
+            self.emit_status(at)?;
+            self.suggest_longer_pause(at)?;
         }
-        self.keep(false);
+        self.save(false);
         match self.rolling_update.stage {
             RollStage::Ended { at: ended, .. } if self.rolling_update.is_roll() => {
-                let short = self.short_of();
-                if !short.is_empty() && at.since(ended) < LAST_PODS {
+                let incomplete = self.incomplete_components();
+                if !incomplete.is_empty() && at.since(ended) < POD_START_GRACE {
                     return Ok(None);
                 }
                 if let Some(probes) = &self.probes {
-                    probes.end(at, self.format)?;
+                    probes.print_summary(at, self.format)?;
                 }
-                if let Some(account) = self.rolling_update.account() {
-                    self.tell_account(at, &account, &short)?;
+                if let Some(report) = self.rolling_update.final_report() {
+                    self.emit_report(at, &report, &incomplete)?;
                 }
-                let is_complete = self.rolling_update.has_succeeded() && short.is_empty();
+                let is_complete = self.rolling_update.has_succeeded() && incomplete.is_empty();
                 Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
             }
             _ => Ok(None),
@@ -253,160 +255,175 @@ impl Watcher {
 
     /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the requested
     /// target.
-    fn nothing_yet(&mut self, at: Stamp) -> Result<Option<Exit>, Report> {
+    fn report_idle(&mut self, at: Stamp) -> Result<Option<Exit>, Failure> {
         if self.rolling_update.is_roll() {
             return Ok(None);
         }
         let (done, total) = self.rolling_update.progress();
         if self.rolling_update.args != WatchArgs::default() && done == total && total > 0 {
-            let words = format!("nothing to follow: {}", self.rolling_update.idle_words());
-            self.say_at(at, "waiting", &words)?;
+            let message = format!("nothing to follow: {}", self.rolling_update.describe_idle());
+            self.emit_at(at, "waiting", &message)?;
             return Ok(Some(Exit::Done));
         }
-        let words = format!("{}; waiting for a roll to start", self.rolling_update.idle_words());
-        if words != self.waited {
-            self.say_at(at, "waiting", &words)?;
-            self.waited = words;
+        let message = format!("{}; waiting for a roll to start", self.rolling_update.describe_idle());
+        if message != self.last_idle_message {
+            self.emit_at(at, "waiting", &message)?;
+            self.last_idle_message = message;
         }
         Ok(None)
     }
 
-    fn say(&self, event: &str, words: &str) -> Result<(), Report> {
-        self.say_at(now(), event, words)
+    fn emit(&self, event: &str, message: &str) -> Result<(), Failure> {
+        self.emit_at(now(), event, message)
     }
 
-    fn say_at(&self, at: Stamp, event: &str, words: &str) -> Result<(), Report> {
+    fn emit_at(&self, at: Stamp, event: &str, message: &str) -> Result<(), Failure> {
         match self.format {
-            Format::Text => line(&format!("{} {words}", time(at))),
-            Format::Json => json(&WatchLine { event, at, rest: &WatchWords { text: words } }),
+            Format::Text => print_line(&format!("{} {message}", format_time(at))),
+            Format::Json => print_json(&WatchLine { event, at, rest: &TextJson { text: message } }),
         }
     }
 
-    fn tell(&self, happening: &TimelineEntry) -> Result<(), Report> {
+    fn emit_entry(&self, entry: &TimelineEntry) -> Result<(), Failure> {
         match self.format {
-            Format::Json => json(happening),
+            Format::Json => print_json(entry),
             // The final report covers this.
-            Format::Text if happening.event == Event::Ended => Ok(()),
-            Format::Text => line(&format!("{} {}", time(happening.at), happening.text)),
+            Format::Text if entry.event == TimelineEvent::Ended => Ok(()),
+            Format::Text => print_line(&format!("{} {}", format_time(entry.at), entry.text)),
         }
     }
 
-    fn tell_status(&mut self, at: Stamp) -> Result<(), Report> {
+    fn emit_status(&mut self, at: Stamp) -> Result<(), Failure> {
         if !self.rolling_update.is_rolling() {
             return Ok(());
         }
         let status = self.rolling_update.status(at);
-        if matches!(status.pace, RollPace::Blind(since) if at.since(since) < BLINK) {
+        if matches!(status.pace, RollPace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
             return Ok(());
         }
-        let gist = gist(&status, self.format);
-        if gist == self.status {
+        let key = status_key(&status, self.format);
+        if key == self.last_status {
             return Ok(());
         }
-        self.status = gist;
+        self.last_status = key;
         match self.format {
-            Format::Json => json(&WatchLine { event: "status", at, rest: &status }),
-            Format::Text => line(&format!("{}   {}", time(at), self.compact(at))),
+            Format::Json => print_json(&WatchLine { event: "status", at, rest: &status }),
+            Format::Text => print_line(&format!("{}   {}", format_time(at), self.format_status(at))),
         }
     }
 
     /// Formats a one-line status, such as `4/12 (control plane 3/3, workers 1/9); ends about 14:32`.
-    fn compact(&self, at: Stamp) -> String {
+    fn format_status(&self, at: Stamp) -> String {
         let (done, total) = self.rolling_update.progress();
         let pace = match self.rolling_update.pace(at) {
             // Omit the estimated end, which would only move with the clock.
             RollPace::Stuck(stall) => {
-                return format!("{done}/{total} ({}); {}", self.rolling_update.counted(), stall.words(at));
+                return format!(
+                    "{done}/{total} ({}); {}",
+                    self.rolling_update.describe_counts(),
+                    stall.describe(at)
+                );
             }
-            RollPace::Blind(since) => format!("unknown since {}; ", brief(at.since(since))),
-            RollPace::Quiet(words) if !self.rolling_update.unwell.is_empty() => format!("{words}; "),
+            RollPace::Blind(since) => format!("unknown since {}; ", format_duration(at.since(since))),
+            RollPace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
             _ => String::new(),
         };
         let end = match self.rolling_update.estimate(at) {
-            Ok(_) if self.rolling_update.is_guess() => "no other node is known to follow".to_owned(),
+            Ok(_) if self.rolling_update.is_tentative() => "no other node is known to follow".to_owned(),
             Ok(estimate) => {
-                let (ends, late) = (hour(estimate.ends), hour(estimate.late));
+                let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
                 let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };
                 format!("ends about {ends}Z{slow}")
             }
-            Err(why) => why,
+            Err(reason) => reason,
         };
-        format!("{done}/{total} ({}); {pace}{end}", self.rolling_update.counted())
+        format!("{done}/{total} ({}); {pace}{end}", self.rolling_update.describe_counts())
     }
 
     /// Suggests a longer pause between nodes, once, if the probes are worse than before the roll.
-    fn suggest(&mut self, at: Stamp) -> Result<(), Report> {
-        let is_worse = self.probes.as_ref().is_some_and(Probes::are_worse);
+    fn suggest_longer_pause(&mut self, at: Stamp) -> Result<(), Failure> {
+        let is_worse = self.probes.as_ref().is_some_and(Probes::is_degraded);
         if !is_worse || self.has_suggested || !self.rolling_update.is_rolling() {
             return Ok(());
         }
         let (done, total) = self.rolling_update.progress();
         let interval = self.rolling_update.interval(None).map(|(median, _)| median);
-        let Some(longer) = interval.and_then(|interval| longer(interval, total.saturating_sub(done))) else {
+        let Some(longer) =
+            interval.and_then(|interval| suggest_longer_interval(interval, total.saturating_sub(done)))
+        else {
             return Ok(());
         };
         self.has_suggested = true;
-        self.say_at(at, "suggestion", &longer.words())
+        self.emit_at(at, "suggestion", &longer.describe())
     }
 
     /// Describes each system component that lacks pods.
-    fn short_of(&self) -> Vec<String> {
-        let stands_on = |pod: &&PodRow| {
+    fn incomplete_components(&self) -> Vec<String> {
+        let is_system_pod = |pod: &&PodRow| {
             pod.priority_class.starts_with("system-") || pod.key.namespace.as_str() == "kube-system"
         };
-        let pods: Vec<&PodRow> = self.cluster.pods().rows().values().filter(stands_on).collect();
-        let all = checklist::count(&self.components, &self.cluster.nodes, &pods, &[]);
-        all.iter().filter(|one| !one.is_complete()).map(ExpectedComponent::words).collect()
+        let pods: Vec<&PodRow> = self.cluster.pods().rows().values().filter(is_system_pod).collect();
+        let components = checklist::count_components(&self.components, &self.cluster.nodes, &pods, &[]);
+        components
+            .iter()
+            .filter(|component| !component.is_complete())
+            .map(ExpectedComponent::describe)
+            .collect()
     }
 
-    fn tell_account(&self, at: Stamp, account: &RollingReport, short: &[String]) -> Result<(), Report> {
-        if !short.is_empty() {
-            self.say_at(at, "components", &format!("not complete: {}", short.join(", ")))?;
+    fn emit_report(&self, at: Stamp, report: &RollingReport, incomplete: &[String]) -> Result<(), Failure> {
+        if !incomplete.is_empty() {
+            self.emit_at(at, "components", &format!("not complete: {}", incomplete.join(", ")))?;
         }
         if self.format == Format::Json {
-            return json(&WatchLine { event: "account", at, rest: account });
+            return print_json(&WatchLine { event: "account", at, rest: report });
         }
-        line(&format!("{} the roll is over: {}", time(at), account.text))?;
-        for node in &account.nodes {
-            let took = node.took.map_or_else(|| "-".to_owned(), |span| brief(span.0));
-            let phases = node.phases.iter().map(|(phase, span)| format!("{phase} {}", brief(span.0)));
+        print_line(&format!("{} the roll is over: {}", format_time(at), report.text))?;
+        for node in &report.nodes {
+            let took = node.took.map_or_else(|| "-".to_owned(), |span| format_duration(span.0));
+            let phases =
+                node.phases.iter().map(|(phase, span)| format!("{phase} {}", format_duration(span.0)));
             let phases = phases.collect::<Vec<_>>().join(", ");
-            let state = if node.phase == TurnPhase::Done { "" } else { node.phase.word() };
-            line(format!("  {:<24} {took:>7} {state:<8} {phases}", node.node.as_str()).trim_end())?;
+            let state = if node.phase == NodePhase::Done { "" } else { node.phase.label() };
+            print_line(format!("  {:<24} {took:>7} {state:<8} {phases}", node.node.as_str()).trim_end())?;
         }
-        if let Some((median, slow)) = account.turn {
-            line(&format!("  a turn took {}, one in ten {} or longer", brief(median.0), brief(slow.0)))?;
+        if let Some((median, slow)) = report.turn {
+            print_line(&format!(
+                "  a turn took {}, one in ten {} or longer",
+                format_duration(median.0),
+                format_duration(slow.0)
+            ))?;
         }
-        if let Some((median, _)) = account.interval {
-            line(&format!("  {} between two turns", brief(median.0)))?;
+        if let Some((median, _)) = report.interval {
+            print_line(&format!("  {} between two turns", format_duration(median.0)))?;
         }
-        match (&account.pods_before, &account.pods) {
-            (Some(before), Some(pods)) => line(&format!("  pods: {}", before.words(pods))),
+        match (&report.pods_before, &report.pods) {
+            (Some(before), Some(pods)) => print_line(&format!("  pods: {}", before.describe_changes(pods))),
             _ => Ok(()),
         }
     }
 
     /// Saves the state if the timeline has grown, at most once per `SAVE_INTERVAL` unless `force` is set.
-    fn keep(&mut self, at_once: bool) {
-        let (end, at) = (self.rolling_update.timeline.end(), now());
-        let is_due = end != self.kept.0 && (at_once || at.since(self.kept.1) >= KEEP);
+    fn save(&mut self, force: bool) {
+        let (end, at) = (self.rolling_update.timeline.next_index(), now());
+        let is_due = end != self.last_save.0 && (force || at.since(self.last_save.1) >= SAVE_INTERVAL);
         if !is_due || self.rolling_update.began().is_none() {
             return;
         }
-        let Some(pen) = &mut self.pen else { return };
-        self.kept = (end, at);
+        let Some(writer) = &mut self.writer else { return };
+        self.last_save = (end, at);
         // If another process owns the saved state, this one only reads it.
-        let written = pen.save(&self.rolling_update);
-        if let Err(report) = written
-            && !std::mem::replace(&mut self.cannot_keep, true)
+        let result = writer.save(&self.rolling_update);
+        if let Err(failure) = result
+            && !std::mem::replace(&mut self.save_failed, true)
         {
-            notice(&format!("what is seen is not kept for a later look: {}", report.line()));
+            print_notice(&format!("what is seen is not kept for a later look: {}", failure.to_line()));
         }
     }
 }
 
 /// Returns a key that changes only when the status changes meaningfully, not as time passes.
-fn gist(status: &RollingStatus, format: Format) -> String {
+fn status_key(status: &RollingStatus, format: Format) -> String {
     let stuck = match &status.pace {
         RollPace::Stuck(stall) => stall.why.clone(),
         RollPace::Blind(_) => "blind".to_owned(),
@@ -414,14 +431,14 @@ fn gist(status: &RollingStatus, format: Format) -> String {
         _ => String::new(),
     };
     let ends = status.estimate.as_ref().map(|estimate| estimate.ends.0 / 60_000);
-    let mut gist = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
+    let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
     if format == Format::Json {
         for node in status.now.iter().chain(&status.failed) {
             let block = node.block.as_ref().map(|block| &block.budget);
-            gist.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
+            key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
         }
-        gist.push_str(&format!(" {:?} {:?}", status.aim, status.driver));
-        gist.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
+        key.push_str(&format!(" {:?} {:?}", status.aim, status.driver));
+        key.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
     }
-    gist
+    key
 }

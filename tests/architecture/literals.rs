@@ -1,7 +1,7 @@
 //! Finds the string literals of production code.
 
-use super::code::{code_of, skip};
-use super::sources;
+use super::collect_sources;
+use super::lexer::{skip_comment_or_literal, strip_comments_and_literals};
 use std::path::{Path, PathBuf};
 
 /// A string literal outside test code.
@@ -23,7 +23,7 @@ pub fn production_files() -> Vec<(PathBuf, String)> {
 fn production_files_in(root: &Path) -> Vec<(PathBuf, String)> {
     let mut paths = Vec::new();
     for dir in ["src", "crates/domain/src", "crates/rows/src"] {
-        sources(&root.join(dir), &mut paths);
+        collect_sources(&root.join(dir), &mut paths);
     }
     paths.sort();
     let relative = paths.iter().map(|path| path.strip_prefix(root).unwrap());
@@ -39,13 +39,13 @@ fn is_test_file(file: &Path) -> bool {
 /// Returns the string literals of a file, except those in `#[cfg(test)]` items.
 pub fn literals(source: &str) -> Vec<Literal> {
     let chars: Vec<char> = source.chars().collect();
-    let code: Vec<char> = code_of(source).chars().collect();
+    let code: Vec<char> = strip_comments_and_literals(source).chars().collect();
     let attribute: Vec<char> = "#[cfg(test)]".chars().collect();
     let mut found = Vec::new();
     let (mut at, mut line) = (0, 1);
     while at < chars.len() {
         let is_test = code[at..].starts_with(&attribute);
-        let end = if is_test { item_end(&code, at) } else { skip(&chars, at).max(at + 1) };
+        let end = if is_test { item_end(&code, at) } else { skip_comment_or_literal(&chars, at).max(at + 1) };
         if end > at + 1 && matches!(chars[at], '"' | 'r') {
             let text: String = chars[at..end].iter().collect();
             let before: String = code[..at].iter().rev().filter(|ch| !ch.is_whitespace()).take(5).collect();

@@ -7,42 +7,50 @@
 
 #![expect(clippy::unwrap_used, reason = "a test stops where something is missing")]
 
-mod code;
 mod commands;
+mod lexer;
 mod literals;
-mod sentences;
+mod wording;
 
-use code::{code_of, is_name, tokens};
+use lexer::{is_ident_char, strip_comments_and_literals, tokenize};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-const MAX_LINES: usize = 500;
-const MAX_FUNCTION: usize = 60;
+const MAX_FILE_LINES: usize = 500;
+const MAX_FUNCTION_LINES: usize = 60;
 
 /// An architectural layer, with the layers it may import and the identifiers it must not use.
-struct Room {
+struct Layer {
     name: &'static str,
     imports: &'static [&'static str],
-    words: &'static [&'static str],
+    forbidden: &'static [&'static str],
 }
 
-const fn room(name: &'static str, imports: &'static [&'static str], words: &'static [&'static str]) -> Room {
-    Room { name, imports, words }
+const fn layer(
+    name: &'static str,
+    imports: &'static [&'static str],
+    forbidden: &'static [&'static str],
+) -> Layer {
+    Layer { name, imports, forbidden }
 }
 
 /// The layering rules. A forbidden pattern that ends in `::` names a crate and also matches `use name;`.
-const ROOMS: [Room; 7] = [
-    room("backend", &["domain", "proto"], &["ratatui::", "crossterm::"]),
-    room("engine", &["domain", "backend"], &["ratatui::", "crossterm::"]),
-    room("core", &["domain"], &["tokio::", "kube::", "russh::", "Instant::now", "SystemTime", "crossterm::"]),
-    room("view", &["core", "domain"], &["tokio::", "kube::", "russh::", "Instant::now", "SystemTime"]),
-    room("shell", &["core", "view", "engine", "backend", "domain"], &[]),
-    room("headless", &["engine", "backend", "domain"], &["ratatui::", "crossterm::"]),
-    room("root", &["domain", "proto", "backend", "engine", "core", "view", "shell", "headless", "sim"], &[]),
+const LAYERS: [Layer; 7] = [
+    layer("backend", &["domain", "proto"], &["ratatui::", "crossterm::"]),
+    layer("engine", &["domain", "backend"], &["ratatui::", "crossterm::"]),
+    layer(
+        "core",
+        &["domain"],
+        &["tokio::", "kube::", "russh::", "Instant::now", "SystemTime", "crossterm::"],
+    ),
+    layer("view", &["core", "domain"], &["tokio::", "kube::", "russh::", "Instant::now", "SystemTime"]),
+    layer("shell", &["core", "view", "engine", "backend", "domain"], &[]),
+    layer("headless", &["engine", "backend", "domain"], &["ratatui::", "crossterm::"]),
+    layer("root", &["domain", "proto", "backend", "engine", "core", "view", "shell", "headless", "sim"], &[]),
 ];
 
 /// Returns the layer of a module path. For example, `console::view::nodes` is in `view`.
-fn room_of(path: &[String]) -> &'static str {
+fn layer_of(path: &[String]) -> &'static str {
     let first = path.first().map_or("", String::as_str);
     let second = path.get(1).map_or("", String::as_str);
     match (first, second) {
@@ -60,7 +68,7 @@ fn room_of(path: &[String]) -> &'static str {
 }
 
 /// Returns the module path of a file under `src`.
-fn module_of(file: &Path) -> Vec<String> {
+fn module_path(file: &Path) -> Vec<String> {
     let mut path: Vec<String> =
         file.with_extension("").iter().skip(1).map(|part| part.to_string_lossy().into_owned()).collect();
     if matches!(path.last().map(String::as_str), Some("mod" | "lib" | "main")) {
@@ -70,39 +78,44 @@ fn module_of(file: &Path) -> Vec<String> {
 }
 
 /// Parses the `use` tree or plain path at `pos` and appends each path, resolved against `base`, to `found`.
-fn paths(tokens: &[(usize, String)], at: &mut usize, base: &[String], found: &mut Vec<Vec<String>>) {
+fn parse_use_tree(
+    tokens: &[(usize, String)],
+    pos: &mut usize,
+    base: &[String],
+    found: &mut Vec<Vec<String>>,
+) {
     let mut path = base.to_vec();
-    while let Some((_, token)) = tokens.get(*at) {
+    while let Some((_, token)) = tokens.get(*pos) {
         match token.as_str() {
             "super" => {
                 path.pop();
             }
             "self" => {}
             "{" => {
-                *at += 1;
-                while let Some((_, token)) = tokens.get(*at) {
+                *pos += 1;
+                while let Some((_, token)) = tokens.get(*pos) {
                     match token.as_str() {
                         "}" => break,
-                        "," => *at += 1,
-                        _ => paths(tokens, at, &path, found),
+                        "," => *pos += 1,
+                        _ => parse_use_tree(tokens, pos, &path, found),
                     }
                 }
-                *at += 1;
+                *pos += 1;
                 return;
             }
-            name if name.starts_with(is_name) => path.push(name.to_owned()),
-            _ => *at += 1,
+            name if name.starts_with(is_ident_char) => path.push(name.to_owned()),
+            _ => *pos += 1,
         }
-        if tokens.get(*at).is_some_and(|(_, token)| token.starts_with(is_name)) {
-            *at += 1;
+        if tokens.get(*pos).is_some_and(|(_, token)| token.starts_with(is_ident_char)) {
+            *pos += 1;
         }
-        if tokens.get(*at).is_some_and(|(_, token)| token == "::") {
-            *at += 1;
+        if tokens.get(*pos).is_some_and(|(_, token)| token == "::") {
+            *pos += 1;
             continue;
         }
         // A rename with `as` also ends the path.
-        while tokens.get(*at).is_some_and(|(_, token)| token == "as" || token == "_") {
-            *at += 1;
+        while tokens.get(*pos).is_some_and(|(_, token)| token == "as" || token == "_") {
+            *pos += 1;
         }
         break;
     }
@@ -110,19 +123,19 @@ fn paths(tokens: &[(usize, String)], at: &mut usize, base: &[String], found: &mu
 }
 
 /// Returns every path that starts with `crate` or `super`, with its line number.
-fn imports(file: &Path, code: &str) -> Vec<(usize, Vec<String>)> {
-    let tokens = tokens(code);
-    let mut module = module_of(file);
+fn find_imports(file: &Path, code: &str) -> Vec<(usize, Vec<String>)> {
+    let tokens = tokenize(code);
+    let mut module = module_path(file);
     let (mut depth, mut inner) = (0_usize, Vec::new());
     let mut found = Vec::new();
-    let mut at = 0;
-    while let Some((line, token)) = tokens.get(at) {
-        let follows = |text: &str| tokens.get(at + 1).is_some_and(|(_, token)| token == text);
+    let mut pos = 0;
+    while let Some((line, token)) = tokens.get(pos) {
+        let follows = |text: &str| tokens.get(pos + 1).is_some_and(|(_, token)| token == text);
         match token.as_str() {
-            "mod" if tokens.get(at + 2).is_some_and(|(_, token)| token == "{") => {
-                module.push(tokens[at + 1].1.clone());
+            "mod" if tokens.get(pos + 2).is_some_and(|(_, token)| token == "{") => {
+                module.push(tokens[pos + 1].1.clone());
                 inner.push(depth);
-                at += 2;
+                pos += 2;
                 continue;
             }
             "{" => depth += 1,
@@ -135,41 +148,41 @@ fn imports(file: &Path, code: &str) -> Vec<(usize, Vec<String>)> {
             }
             "crate" | "super" if follows("::") => {
                 let base = if token == "crate" { Vec::new() } else { module.clone() };
-                at += usize::from(token == "crate") * 2;
-                let mut all = Vec::new();
-                paths(&tokens, &mut at, &base, &mut all);
-                found.extend(all.into_iter().map(|path| (*line, path)));
+                pos += usize::from(token == "crate") * 2;
+                let mut use_paths = Vec::new();
+                parse_use_tree(&tokens, &mut pos, &base, &mut use_paths);
+                found.extend(use_paths.into_iter().map(|path| (*line, path)));
                 continue;
             }
             _ => {}
         }
-        at += 1;
+        pos += 1;
     }
     found
 }
 
 /// Returns the line number, name and length of each function that exceeds the length limit.
-fn long_functions(code: &str) -> Vec<(usize, String, usize)> {
-    let tokens = tokens(code);
+fn find_long_functions(code: &str) -> Vec<(usize, String, usize)> {
+    let tokens = tokenize(code);
     let mut long = Vec::new();
-    for (at, pair) in tokens.windows(2).enumerate() {
-        let [(line, word), (_, name)] = pair else { continue };
-        if word != "fn" || !name.starts_with(is_name) {
+    for (pos, pair) in tokens.windows(2).enumerate() {
+        let [(line, keyword), (_, name)] = pair else { continue };
+        if keyword != "fn" || !name.starts_with(is_ident_char) {
             continue;
         }
-        let (mut round, mut depth) = (0_i32, 0_i32);
-        for (end, token) in &tokens[at..] {
+        let (mut parens, mut depth) = (0_i32, 0_i32);
+        for (end, token) in &tokens[pos..] {
             match token.as_str() {
-                "(" | "[" => round += 1,
-                ")" | "]" => round -= 1,
-                ";" if round == 0 && depth == 0 => break,
+                "(" | "[" => parens += 1,
+                ")" | "]" => parens -= 1,
+                ";" if parens == 0 && depth == 0 => break,
                 "{" => depth += 1,
                 "}" => depth -= 1,
                 _ => continue,
             }
-            if token == "}" && depth == 0 && round == 0 {
+            if token == "}" && depth == 0 && parens == 0 {
                 let length = end - line + 1;
-                if length > MAX_FUNCTION {
+                if length > MAX_FUNCTION_LINES {
                     long.push((*line, name.clone(), length));
                 }
                 break;
@@ -180,41 +193,41 @@ fn long_functions(code: &str) -> Vec<(usize, String, usize)> {
 }
 
 /// Returns the number of the first line of stripped code that contains `pattern` at the start of an identifier.
-fn line_with(code: &str, word: &str) -> Option<usize> {
-    let krate = word.strip_suffix("::");
+fn find_forbidden(code: &str, pattern: &str) -> Option<usize> {
+    let krate = pattern.strip_suffix("::");
     code.lines()
         .position(|line| {
             let plain = krate.is_some_and(|name| line.trim() == format!("use {name};"));
             plain
-                || line.match_indices(word).any(|(at, _)| {
-                    let before = &line[..at];
-                    !(before.ends_with(is_name) || krate.is_some() && before.ends_with("::"))
+                || line.match_indices(pattern).any(|(pos, _)| {
+                    let before = &line[..pos];
+                    !(before.ends_with(is_ident_char) || krate.is_some() && before.ends_with("::"))
                 })
         })
-        .map(|at| at + 1)
+        .map(|pos| pos + 1)
 }
 
 /// Returns the lines that branch on a run's `Kind` with a `match`, a `matches!` or an explicit set of kinds.
-fn kind_patterns(code: &str) -> Vec<usize> {
-    let tokens = tokens(code);
-    let is = |at: usize, text: &str| tokens.get(at).is_some_and(|(_, token)| token == text);
+fn find_kind_patterns(code: &str) -> Vec<usize> {
+    let tokens = tokenize(code);
+    let is = |pos: usize, text: &str| tokens.get(pos).is_some_and(|(_, token)| token == text);
     let mut found = Vec::new();
-    for at in (1..tokens.len()).filter(|at| is(*at, "Kind") && is(at + 1, "::")) {
-        let is_or = |at: usize| is(at, "|") && !is(at + 1, "|") && !is(at - 1, "|");
-        let mut after = at + 3;
+    for pos in (1..tokens.len()).filter(|pos| is(*pos, "Kind") && is(pos + 1, "::")) {
+        let is_or = |pos: usize| is(pos, "|") && !is(pos + 1, "|") && !is(pos - 1, "|");
+        let mut after = pos + 3;
         while is(after, ")") || is(after, "_") || is(after, ",") {
             after += 1;
         }
         let is_arm = is(after, "=") && is(after + 1, ">");
         // `== Kind::A =>` is a match guard, not a pattern.
-        let is_compared = is(at - 1, "=");
-        let is_listed = is(at + 3, "]") && is(at + 5, "contains");
-        let is_kind = |at: usize| is(at, "Kind") && is(at - 1, "=");
-        let other = (at + 5..tokens.len())
-            .find(|at| !(is(*at, ".") || is(*at, "=") || tokens[*at].1.starts_with(char::is_lowercase)));
-        let is_either = is_compared && is(at + 3, "|") && other.is_some_and(is_kind);
-        if is_or(at - 1) || is_or(at + 3) || is_arm && !is_compared || is_listed || is_either {
-            found.push(tokens[at].0);
+        let is_compared = is(pos - 1, "=");
+        let is_listed = is(pos + 3, "]") && is(pos + 5, "contains");
+        let is_kind = |pos: usize| is(pos, "Kind") && is(pos - 1, "=");
+        let other = (pos + 5..tokens.len())
+            .find(|pos| !(is(*pos, ".") || is(*pos, "=") || tokens[*pos].1.starts_with(char::is_lowercase)));
+        let is_either = is_compared && is(pos + 3, "|") && other.is_some_and(is_kind);
+        if is_or(pos - 1) || is_or(pos + 3) || is_arm && !is_compared || is_listed || is_either {
+            found.push(tokens[pos].0);
         }
     }
     found.dedup();
@@ -222,69 +235,73 @@ fn kind_patterns(code: &str) -> Vec<usize> {
 }
 
 /// Returns one message for each rule that the file violates.
-fn complaints(file: &Path, source: &str) -> Vec<String> {
+fn check_file(file: &Path, source: &str) -> Vec<String> {
     let name = file.display();
-    let mut all = Vec::new();
+    let mut violations = Vec::new();
     if !source.trim_start().starts_with("//!") {
-        all.push(format!("{name}: does not begin with a //! that says what it is for"));
+        violations.push(format!("{name}: does not begin with a //! that says what it is for"));
     }
     let lines = source.lines().count();
-    if lines > MAX_LINES {
-        all.push(format!("{name}: {lines} lines, more than {MAX_LINES}"));
+    if lines > MAX_FILE_LINES {
+        violations.push(format!("{name}: {lines} lines, more than {MAX_FILE_LINES}"));
     }
-    let code = code_of(source);
+    let code = strip_comments_and_literals(source);
     let generated = file == Path::new("crates/etcd-api/src/lib.rs");
-    for word in ["#[allow(", "#![allow(", "#[ignore"] {
-        if let Some(line) = code.lines().position(|line| line.contains(word)).filter(|_| !generated) {
-            all.push(format!("{name}:{}: {word}: fix the cause, or expect it with a reason", line + 1));
+    for pattern in ["#[allow(", "#![allow(", "#[ignore"] {
+        if let Some(line) = code.lines().position(|line| line.contains(pattern)).filter(|_| !generated) {
+            violations
+                .push(format!("{name}:{}: {pattern}: fix the cause, or expect it with a reason", line + 1));
         }
     }
-    for (line, function, length) in long_functions(&code) {
-        all.push(format!("{name}:{line}: fn {function} has {length} lines, more than {MAX_FUNCTION}"));
+    for (line, function, length) in find_long_functions(&code) {
+        violations
+            .push(format!("{name}:{line}: fn {function} has {length} lines, more than {MAX_FUNCTION_LINES}"));
     }
     if file.starts_with("src") {
-        all.extend(room_complaints(file, &code));
+        violations.extend(check_layering(file, &code));
     }
-    let is_of_a_kind = file.starts_with("crates/domain/src/kinds") || file.starts_with("src/engine/kinds");
-    if !is_of_a_kind && (file.starts_with("src") || file.starts_with("crates/domain")) {
-        let words = "chooses by the kind of a run: ask its rules (crates/domain/src/kinds)";
-        all.extend(kind_patterns(&code).into_iter().map(|line| format!("{name}:{line}: {words}")));
+    let is_kinds_module = file.starts_with("crates/domain/src/kinds") || file.starts_with("src/engine/kinds");
+    if !is_kinds_module && (file.starts_with("src") || file.starts_with("crates/domain")) {
+        let message = "chooses by the kind of a run: ask its rules (crates/domain/src/kinds)";
+        violations
+            .extend(find_kind_patterns(&code).into_iter().map(|line| format!("{name}:{line}: {message}")));
     }
-    all
+    violations
 }
 
-fn room_complaints(file: &Path, code: &str) -> Vec<String> {
+fn check_layering(file: &Path, code: &str) -> Vec<String> {
     let name = file.display();
-    let own = room_of(&module_of(file));
-    let Some(room) = ROOMS.iter().find(|room| room.name == own) else {
+    let layer_name = layer_of(&module_path(file));
+    let Some(layer) = LAYERS.iter().find(|layer| layer.name == layer_name) else {
         return vec![format!("{name}: belongs to no room")];
     };
-    let mut all = Vec::new();
-    for (line, path) in imports(file, code) {
-        let other = room_of(&path);
-        if other != own && !room.imports.contains(&other) {
-            all.push(format!("{name}:{line}: {own} must not import {other} ({})", path.join("::")));
+    let mut violations = Vec::new();
+    for (line, path) in find_imports(file, code) {
+        let other = layer_of(&path);
+        if other != layer_name && !layer.imports.contains(&other) {
+            violations
+                .push(format!("{name}:{line}: {layer_name} must not import {other} ({})", path.join("::")));
         }
     }
-    for word in room.words {
+    for pattern in layer.forbidden {
         // Key events reach the core as crossterm types, but only through the keymap.
-        if *word == "crossterm::" && own == "core" && file.starts_with("src/console/keymap")
-            || *word == "crossterm::" && file == Path::new("src/console/keymap.rs")
+        if *pattern == "crossterm::" && layer_name == "core" && file.starts_with("src/console/keymap")
+            || *pattern == "crossterm::" && file == Path::new("src/console/keymap.rs")
         {
             continue;
         }
-        if let Some(line) = line_with(code, word) {
-            all.push(format!("{name}:{line}: {own} must not contain {word}"));
+        if let Some(line) = find_forbidden(code, pattern) {
+            violations.push(format!("{name}:{line}: {layer_name} must not contain {pattern}"));
         }
     }
-    all
+    violations
 }
 
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
+fn collect_sources(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_sources(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs")
             && !path.to_string_lossy().ends_with(".generated.rs")
         {
@@ -294,33 +311,33 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn every_file_keeps_the_rules() {
+fn source_files_follow_architecture_rules() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     for dir in
         ["src", "tests", "benches", "crates"].map(|dir| root.join(dir)).iter().filter(|dir| dir.is_dir())
     {
-        sources(dir, &mut files);
+        collect_sources(dir, &mut files);
     }
     files.sort();
     assert!(files.len() > 30, "only {} files found under {}", files.len(), root.display());
     let mut report = String::new();
     for path in &files {
         let source = std::fs::read_to_string(path).unwrap();
-        for complaint in complaints(path.strip_prefix(root).unwrap(), &source) {
-            writeln!(report, "{complaint}").unwrap();
+        for violation in check_file(path.strip_prefix(root).unwrap(), &source) {
+            writeln!(report, "{violation}").unwrap();
         }
     }
     assert!(report.is_empty(), "\n{report}");
 }
 
-fn found(file: &str, source: &str) -> String {
-    complaints(Path::new(file), source).join("\n")
+fn violations_in(file: &str, source: &str) -> String {
+    check_file(Path::new(file), source).join("\n")
 }
 
 #[test]
-fn a_forbidden_import_is_found_however_it_is_written() {
-    let planted = [
+fn detects_forbidden_import_in_any_form() {
+    let cases = [
         ("src/backend/pod.rs", "use crate::console::model::Model;"),
         ("src/backend/pod.rs", "fn f() { crate::engine::start(); }"),
         ("src/backend/pod.rs", "use super::super::engine::Run;"),
@@ -333,15 +350,18 @@ fn a_forbidden_import_is_found_however_it_is_written() {
         ("src/engine/mod.rs", "pub use crate::sim::Cluster;"),
         ("src/engine/mod.rs", "use crate::config::Config;"),
     ];
-    for (file, line) in planted {
-        let all = found(file, &format!("//! Room.\n\n{line}\n"));
-        assert!(all.contains(":3:") && all.contains("must not import"), "{file}: {line}: {all:?}");
+    for (file, line) in cases {
+        let violations = violations_in(file, &format!("//! Room.\n\n{line}\n"));
+        assert!(
+            violations.contains(":3:") && violations.contains("must not import"),
+            "{file}: {line}: {violations:?}"
+        );
     }
 }
 
 #[test]
-fn an_allowed_import_is_not_reported() {
-    let fine = [
+fn accepts_allowed_imports() {
+    let allowed = [
         ("src/console/view/nodes.rs", "use super::look::Look;\nuse crate::console::model::Model;"),
         ("src/console/view/dialog/mod.rs", "use super::super::text;\nmod tests { use super::super::theme; }"),
         ("src/backend/pod.rs", "mod tests { use super::super::ids::PodKey; }"),
@@ -349,13 +369,13 @@ fn an_allowed_import_is_not_reported() {
         ("src/engine/mod.rs", "// crate::console is not for us\nconst A: &str = \"crate::sim\";"),
         ("src/main.rs", "use crate::sim::World;"),
     ];
-    for (file, lines) in fine {
-        assert_eq!(found(file, &format!("//! Room.\n\n{lines}\n")), "", "{file}");
+    for (file, lines) in allowed {
+        assert_eq!(violations_in(file, &format!("//! Room.\n\n{lines}\n")), "", "{file}");
     }
 }
 
 #[test]
-fn forbidden_words_are_found_in_code_only() {
+fn detects_forbidden_identifiers_only_in_code() {
     for (file, line) in [
         ("src/console/pod.rs", "use tokio::time::sleep;"),
         ("src/backend/pod.rs", "fn f(c: ratatui::style::Color) {}"),
@@ -363,16 +383,22 @@ fn forbidden_words_are_found_in_code_only() {
         ("src/console/model.rs", "use crossterm::event::KeyEvent;"),
         ("src/console/view/mod.rs", "use kube::Client;"),
     ] {
-        let all = found(file, &format!("//! Room.\n{line}\n"));
-        assert!(all.contains(":2:") && all.contains("must not contain"), "{line}: {all:?}");
+        let violations = violations_in(file, &format!("//! Room.\n{line}\n"));
+        assert!(
+            violations.contains(":2:") && violations.contains("must not contain"),
+            "{line}: {violations:?}"
+        );
     }
     let harmless = "//! Room.\n// kube::Client\nconst A: &str = r#\"tokio::spawn \" x\"#; const B: char = '\"';\nfn g<'a>(_: &'a str) {} // tokio::\n";
-    assert_eq!(found("src/backend/pod.rs", harmless), "");
-    assert_eq!(found("src/console/keymap/mod.rs", "//! Keys.\nuse crossterm::event::KeyEvent;\n"), "");
+    assert_eq!(violations_in("src/backend/pod.rs", harmless), "");
+    assert_eq!(
+        violations_in("src/console/keymap/mod.rs", "//! Keys.\nuse crossterm::event::KeyEvent;\n"),
+        ""
+    );
 }
 
 #[test]
-fn only_the_kinds_choose_by_kind() {
+fn detects_branching_on_kind_outside_kinds_modules() {
     for line in [
         "fn f() { match kind { Kind::Drain => 1, _ => 2 }; }",
         "fn f() { match (kind, 1) { (Kind::Drain, _) => 1, _ => 2 }; }",
@@ -381,22 +407,28 @@ fn only_the_kinds_choose_by_kind() {
         "fn f() -> bool { kind == Kind::Drain || plan.kind == Kind::Reboot }",
     ] {
         let source = format!("//! X.\n{line}\n");
-        assert!(found("src/engine/x.rs", &source).contains("src/engine/x.rs:2: chooses by"), "{line}");
-        assert_eq!(found("crates/domain/src/kinds/x.rs", &source), "");
+        assert!(
+            violations_in("src/engine/x.rs", &source).contains("src/engine/x.rs:2: chooses by"),
+            "{line}"
+        );
+        assert_eq!(violations_in("crates/domain/src/kinds/x.rs", &source), "");
     }
-    let fine = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind.rules().reboots }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
-    assert_eq!(found("src/engine/x.rs", fine), "");
+    let allowed = "//! X.\nfn f() -> bool { kind == Kind::Drain || kind.rules().reboots }\nfn g() { match a { b if b == Kind::Drain => 1, Step::Kind => 2 }; }\n";
+    assert_eq!(violations_in("src/engine/x.rs", allowed), "");
 }
 
 #[test]
-fn file_discipline_is_checked() {
-    assert!(found("src/backend/pod.rs", "use std::fmt;\n").contains("does not begin"));
+fn detects_missing_docs_suppressions_and_size_violations() {
+    assert!(violations_in("src/backend/pod.rs", "use std::fmt;\n").contains("does not begin"));
     assert!(
-        found("tests/x.rs", "//! X.\n#[ignore = \"later\"]\nfn f() {}\n").contains("tests/x.rs:2: #[ignore")
+        violations_in("tests/x.rs", "//! X.\n#[ignore = \"later\"]\nfn f() {}\n")
+            .contains("tests/x.rs:2: #[ignore")
     );
-    assert!(found("src/engine/x.rs", "//! X.\n#[allow(dead_code)]\nfn f() {}\n").contains("#[allow("));
-    assert!(found("src/engine/x.rs", &format!("//! X.\n{}", "\n".repeat(500))).contains("501 lines"));
+    assert!(
+        violations_in("src/engine/x.rs", "//! X.\n#[allow(dead_code)]\nfn f() {}\n").contains("#[allow(")
+    );
+    assert!(violations_in("src/engine/x.rs", &format!("//! X.\n{}", "\n".repeat(500))).contains("501 lines"));
     let long = format!("//! X.\nfn f(a: [u8; 3]) -> u8 {{\n{}}}\n", "    a();\n".repeat(59));
-    assert!(found("src/engine/x.rs", &long).contains("src/engine/x.rs:2: fn f has 61 lines"));
-    assert_eq!(found("src/engine/x.rs", &long.replacen("    a();\n", "", 1)), "");
+    assert!(violations_in("src/engine/x.rs", &long).contains("src/engine/x.rs:2: fn f has 61 lines"));
+    assert_eq!(violations_in("src/engine/x.rs", &long.replacen("    a();\n", "", 1)), "");
 }

@@ -1,7 +1,7 @@
 //! JSON output of the binary: every pinned key path must still be printed, with the same type.
 
 use crate::samples::{RELEASES, assert_compatible, json, pinned, samples};
-use crate::served::{Served, pitstop};
+use crate::served::{ServedCluster, pitstop};
 use crate::shape::describe;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ fn describe_output(output: &Output, shape: &mut BTreeSet<String>) {
 
 /// Runs the commands of `pinned/NAME.txt` in order on one simulated cluster. Exit codes are not checked.
 fn assert_output(name: &str, scenario: &str) {
-    let served = Served::start(scenario);
+    let served = ServedCluster::start(scenario);
     let mut problems = Vec::new();
     for section in pinned(name) {
         let output = served.command().args(section.heading.split(' ')).output().expect("pitstop runs");

@@ -3,7 +3,7 @@
 //! Parsing alone would not catch a renamed field that has a serde default. The field would silently lose its value.
 
 use crate::samples::{Sample, assert_compatible, files, gunzip, json, pinned, samples};
-use crate::served::Served;
+use crate::served::ServedCluster;
 use crate::shape::lost;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use pitstop::backend::store::{ArchiveMeta, SnapshotMeta};
 use pitstop::console::record::Recording;
 use pitstop::console::update::update;
-use pitstop::domain::etcd::place::EtcdLocation;
+use pitstop::domain::etcd::discovery::EtcdLocation;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::rehearsal::Rehearsal;
 use pitstop::domain::time::Stamp;
@@ -72,8 +72,8 @@ fn in_cluster_journal_copies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn runs_list_finds_in_cluster_journal_copies() {
     for sample in samples("configmaps") {
-        let served = Served::start("minimal");
-        let kubeconfig = Kubeconfig::read_from(served.sim().join("kubeconfig")).expect("a kubeconfig");
+        let served = ServedCluster::start("minimal");
+        let kubeconfig = Kubeconfig::read_from(served.sim_dir().join("kubeconfig")).expect("a kubeconfig");
         let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
         let client = kube::Client::try_from(config.expect("a configuration")).expect("a client");
         let mut object = json(&sample.text);
@@ -95,13 +95,13 @@ async fn runs_list_finds_in_cluster_journal_copies() {
 #[test]
 fn recordings() {
     assert_preserved("recordings", |sample| {
-        let (header, recording) = Recording::read(&sample.text).expect("a recording");
+        let (header, recording) = Recording::parse(&sample.text).expect("a recording");
         let mut model = recording.start.clone();
-        for recorded in &recording.heard {
-            let message = recorded.message(&model);
+        for recorded in &recording.events {
+            let message = recorded.to_message(&model);
             update(&mut model, message);
         }
-        let rewritten = recording.write(header.at).expect("serializable");
+        let rewritten = recording.to_json_lines(header.at).expect("serializable");
         assert_eq!(rewritten.lines().count(), sample.text.lines().count(), "{}", sample.name);
         let lines = sample.text.lines().zip(rewritten.lines());
         // The header names the version that writes the file.
@@ -139,7 +139,7 @@ fn archive_sidecars() {
 #[test]
 fn known_nodes() {
     // The enclosing type is private, so its keys are compared with a file that the binary writes.
-    let served = Served::start("default");
+    let served = ServedCluster::start("default");
     served.command().arg("snapshot").output().expect("pitstop runs");
     let path = files(&served.home().join("state/pitstop/known")).pop().expect("a file of known nodes");
     let written = json(&std::fs::read_to_string(path).expect("a readable file"));

@@ -1,21 +1,21 @@
 //! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if they do not.
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::cluster::ClusterState;
 use pitstop::domain::config::{DrainOptions, Policy};
-use pitstop::domain::finding::Weight;
+use pitstop::domain::finding::Severity;
 use pitstop::domain::gate::GateId;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState, StepView};
-use pitstop::engine::gate::{GateInput, ReadingPurpose, findings_now, judge};
+use pitstop::engine::gate::{CheckPurpose, GateInput, current_findings, evaluate_checks};
 use pitstop::engine::{PlanInput, plan, start};
 use std::time::Duration;
 
 /// Simulates a registry outage, in which running pods are unaffected but new ones take hours to start.
-const REGISTRY_AWAY: &str = r#"
+const REGISTRY_OUTAGE: &str = r#"
 [size]
 control_planes = 1
 workers = 4
@@ -50,7 +50,7 @@ spread = true
 budget = { max_unavailable = 1 }
 "#;
 
-fn asked(kind: Kind, nodes: &[&str]) -> Request {
+fn build_request(kind: Kind, nodes: &[&str]) -> Request {
     let nodes = nodes.iter().map(|name| (*name).into()).collect();
     let options = RollOptions { canary: false, ..RollOptions::default() };
     let roll = (kind == Kind::Roll).then(|| Box::new(options));
@@ -58,19 +58,20 @@ fn asked(kind: Kind, nodes: &[&str]) -> Request {
 }
 
 /// Runs `request` as `--yes` would, with no user to respond if the run pauses on a warning or fails.
-async fn play(stage: &Stage, request: &Request) -> RunView {
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
-    let given = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), request, GuardInput::of(&facts.cluster), given).expect("a permit");
+async fn run_unattended(env: &TestEnv, request: &Request) -> RunView {
+    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
+    let confirmation = Confirmation::Flag { context: None };
+    let permit = grant(&Policy::default(), request, GuardInput::from_cluster(&facts.cluster), confirmation)
+        .expect("a permit");
     let is_roll = request.kind == Kind::Roll;
-    let mut run = start(stage.backends.clone(), plan(request, &facts), permit, OpId(1), is_roll);
+    let mut run = start(env.backends.clone(), plan(request, &facts), permit, OpId(1), is_roll);
     let mut view: Option<RunView> = None;
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(12), run.events.recv()).await.expect("it hangs")
     {
         match &mut view {
             Some(view) => view.apply(&event),
-            None => view = RunView::begin(&event),
+            None => view = RunView::from_first_event(&event),
         }
         let RunChange::State { state: state @ (RunState::Waiting | RunState::Failed), .. } = event.change
         else {
@@ -78,8 +79,8 @@ async fn play(stage: &Stage, request: &Request) -> RunView {
         };
         let view = view.as_ref().expect("a plan");
         let is_warned = |step: &StepView| matches!(step.state, StepState::Ended(Outcome::Warned(_), _));
-        let is_let = state == RunState::Waiting && !is_roll && !view.steps.iter().any(is_warned);
-        match view.current().filter(|_| is_let) {
+        let should_confirm = state == RunState::Waiting && !is_roll && !view.steps.iter().any(is_warned);
+        match view.current().filter(|_| should_confirm) {
             Some(step) => run.commands.send(RunCommand::Confirm(step)).await.expect("it listens"),
             None => run.commands = tokio::sync::mpsc::channel(1).0,
         }
@@ -88,82 +89,91 @@ async fn play(stage: &Stage, request: &Request) -> RunView {
 }
 
 fn outcomes(view: &RunView, kind: StepKind) -> Vec<Outcome> {
-    let of = view.steps.iter().filter(|step| step.step.kind == kind);
-    of.filter_map(|step| match &step.state {
-        StepState::Ended(outcome, _) => Some(outcome.clone()),
-        _ => None,
-    })
-    .collect()
+    let steps = view.steps.iter().filter(|step| step.step.kind == kind);
+    steps
+        .filter_map(|step| match &step.state {
+            StepState::Ended(outcome, _) => Some(outcome.clone()),
+            _ => None,
+        })
+        .collect()
 }
 
 /// Counts the Ready pods whose `app` label is `name`.
-fn ready(stage: &Stage, name: &str) -> usize {
-    let pods = stage.sim.store().list(&pitstop::sim::store::resources::PODS, None);
+fn count_ready_pods(env: &TestEnv, name: &str) -> usize {
+    let pods = env.sim.store().list(&pitstop::sim::store::resources::PODS, None);
     let is_ready = |pod: &&std::sync::Arc<serde_json::Value>| {
         let conditions = pod["status"]["conditions"].as_array();
         let mut conditions = conditions.into_iter().flatten();
         pod["metadata"]["labels"]["app"] == name
-            && conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
+            && conditions.any(|item| item["type"] == "Ready" && item["status"] == "True")
     };
     pods.iter().filter(is_ready).count()
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_other_node_goes_while_an_application_is_short_of_pods() {
-    let stage = Stage::new(REGISTRY_AWAY);
-    let view = play(&stage, &asked(Kind::Roll, &["worker-1", "worker-2", "worker-3", "worker-4"])).await;
+async fn roll_stops_while_workload_is_under_replicated() {
+    let env = TestEnv::new(REGISTRY_OUTAGE);
+    let view =
+        run_unattended(&env, &build_request(Kind::Roll, &["worker-1", "worker-2", "worker-3", "worker-4"]))
+            .await;
     assert_ne!(view.state, RunState::Done);
-    assert_eq!(ready(&stage, "orders"), 2, "the others go on");
-    let why = view.held.expect("it says why it stops");
-    assert!(why.contains("Deployment web/orders has 2 of 3 pods Ready"), "{why}");
-    assert!(why.contains("describe pod orders-"), "and what to look at: {why}");
-    let scene = GateInput::read(&stage.backends, None, ReadingPurpose::Check).await;
-    let gates = judge(&scene);
+    assert_eq!(count_ready_pods(&env, "orders"), 2, "the others go on");
+    let reason = view.held.expect("it says why it stops");
+    assert!(reason.contains("Deployment web/orders has 2 of 3 pods Ready"), "{reason}");
+    assert!(reason.contains("describe pod orders-"), "and what to look at: {reason}");
+    let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
+    let gates = evaluate_checks(&input);
     let told = gates.iter().find(|gate| gate.name == "applications").expect("a gate");
     assert!(told.evidence.contains("web/orders has 2 of 3 pods Ready"), "{}", told.evidence);
-    let cluster = &stage.backends.cluster;
-    let (nodes, pods) = (cluster.nodes().await.expect("nodes"), cluster.pods().await.expect("pods"));
-    let watched = ClusterState::of(nodes, pods.all().cloned(), Vec::new());
-    let found = findings_now(&watched, &stage.backends.settings, scene.clock);
-    assert!(found.iter().any(|one| one.offender.name == "orders"), "the console knows it too: {found:?}");
+    let cluster = &env.backends.cluster;
+    let (nodes, pods) =
+        (cluster.list_nodes().await.expect("nodes"), cluster.list_pods().await.expect("pods"));
+    let watched = ClusterState::from_rows(nodes, pods.all().cloned(), Vec::new());
+    let findings = current_findings(&watched, &env.backends.settings, input.clock);
+    assert!(
+        findings.iter().any(|item| item.offender.name == "orders"),
+        "the console knows it too: {findings:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_between_the_nodes_of_a_drain_unless_it_is_accepted() {
+async fn drain_stops_on_under_replicated_workload_unless_accepted() {
     let nodes = ["worker-1", "worker-2", "worker-3"];
-    let stage = Stage::new(REGISTRY_AWAY);
-    let view = play(&stage, &asked(Kind::Drain, &nodes)).await;
+    let env = TestEnv::new(REGISTRY_OUTAGE);
+    let view = run_unattended(&env, &build_request(Kind::Drain, &nodes)).await;
     assert_eq!(view.state, RunState::Interrupted);
-    assert_eq!(ready(&stage, "orders"), 2);
-    assert!(matches!(&outcomes(&view, StepKind::Aftermath)[..], [.., Outcome::Warned(_)]));
-    let stage = Stage::new(REGISTRY_AWAY);
+    assert_eq!(count_ready_pods(&env, "orders"), 2);
+    assert!(matches!(&outcomes(&view, StepKind::WorkloadRecovery)[..], [.., Outcome::Warned(_)]));
+    let env = TestEnv::new(REGISTRY_OUTAGE);
     let accept = [("applications".to_owned(), "a test cluster".to_owned())].into();
-    let view = play(&stage, &Request { accept, ..asked(Kind::Drain, &nodes) }).await;
+    let view = run_unattended(&env, &Request { accept, ..build_request(Kind::Drain, &nodes) }).await;
     assert_eq!(view.state, RunState::Done);
-    assert!(ready(&stage, "orders") < 2);
+    assert!(count_ready_pods(&env, "orders") < 2);
     let accepted = view.steps.iter().flat_map(|step| &step.gates).any(|gate| {
-        matches!(&gate.verdict, pitstop::domain::gate::Verdict::Accepted(why) if why == "a test cluster")
+        matches!(&gate.verdict, pitstop::domain::gate::Verdict::Accepted(reason) if reason == "a test cluster")
     });
     assert!(accepted, "the reason is told");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_budget_allows_and_the_nodes_return_puts_right_stops_nothing() {
-    let stage = Stage::new(ON_EACH_WORKER);
-    for request in [asked(Kind::Reboot, &["worker-3"]), asked(Kind::Roll, &["worker-1", "worker-2"])] {
-        let view = play(&stage, &request).await;
+async fn run_continues_when_pdb_allows_disruption_and_pods_recover() {
+    let env = TestEnv::new(ON_EACH_WORKER);
+    for request in
+        [build_request(Kind::Reboot, &["worker-3"]), build_request(Kind::Roll, &["worker-1", "worker-2"])]
+    {
+        let view = run_unattended(&env, &request).await;
         assert_eq!(
             (view.state, &view.held),
             (RunState::Done, &None),
             "{:?}",
             outcomes(&view, StepKind::Predict)
         );
-        assert_eq!((ready(&stage, "alpha"), ready(&stage, "beta")), (3, 3));
+        assert_eq!((count_ready_pods(&env, "alpha"), count_ready_pods(&env, "beta")), (3, 3));
     }
 }
 
 /// A single-replica Deployment whose PDB never allows an eviction.
-const NEVER: &str = r#"
+const BLOCKING_PDB: &str = r#"
 [size]
 control_planes = 1
 workers = 2
@@ -176,40 +186,41 @@ budget = { max_unavailable = 0 }
 "#;
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_that_will_not_finish_stops_every_kind_of_run_alike() {
-    assert_eq!(GateId::DrainBlocked.weight(), Weight::StopsYes);
+async fn blocked_drain_stops_every_run_kind_before_cordon() {
+    assert_eq!(GateId::DrainBlocked.weight(), Severity::StopsYes);
     for kind in [Kind::Drain, Kind::Reboot, Kind::Roll] {
-        let stage = Stage::new(NEVER);
-        let view = play(&stage, &asked(kind, &["worker-1"])).await;
+        let env = TestEnv::new(BLOCKING_PDB);
+        let view = run_unattended(&env, &build_request(kind, &["worker-1"])).await;
         assert_ne!(view.state, RunState::Done, "{kind}");
-        let node = stage.nodes().into_iter().find(|node| node["metadata"]["name"] == "worker-1").expect("it");
+        let node = env.nodes().into_iter().find(|node| node["metadata"]["name"] == "worker-1").expect("it");
         assert_eq!(node["spec"]["unschedulable"], serde_json::Value::Null, "{kind}: nothing is touched");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_node_and_nodes_drained_together_are_done_when_their_applications_are_back() {
-    let single = REGISTRY_AWAY.replace("replicas = 3\nspread = true", "replicas = 1");
+async fn waits_for_workloads_after_last_node_and_parallel_drains() {
+    let single = REGISTRY_OUTAGE.replace("replicas = 3\nspread = true", "replicas = 1");
     for parallel in [1, 2] {
-        let stage = Stage::new(&single);
-        let pods = stage.sim.store().list(&pitstop::sim::store::resources::PODS, None);
+        let env = TestEnv::new(&single);
+        let pods = env.sim.store().list(&pitstop::sim::store::resources::PODS, None);
         let pod = pods.iter().find(|pod| pod["metadata"]["labels"]["app"] == "orders").expect("its pod");
         let last = pod["spec"]["nodeName"].as_str().expect("its node");
         let first = if last == "worker-1" { "worker-2" } else { "worker-1" };
         let drain = DrainOptions { parallel, ..DrainOptions::default() };
-        let view = play(&stage, &Request { drain, ..asked(Kind::Drain, &[first, last]) }).await;
-        let outcomes = outcomes(&view, StepKind::Aftermath);
-        let Some(Outcome::Warned(why)) = outcomes.last() else { panic!("{parallel}: {outcomes:?}") };
-        assert!(why.contains("Deployment web/orders has 0 of 1 pods Ready"), "{why}");
+        let view =
+            run_unattended(&env, &Request { drain, ..build_request(Kind::Drain, &[first, last]) }).await;
+        let outcomes = outcomes(&view, StepKind::WorkloadRecovery);
+        let Some(Outcome::Warned(reason)) = outcomes.last() else { panic!("{parallel}: {outcomes:?}") };
+        assert!(reason.contains("Deployment web/orders has 0 of 1 pods Ready"), "{reason}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_only_a_drained_node_takes_is_named_and_does_not_hold_up_the_end() {
-    let stage = Stage::new(&NEVER.replace("budget = { max_unavailable = 0 }", ""));
-    let view = play(&stage, &asked(Kind::Drain, &["worker-2", "worker-1"])).await;
-    let outcomes = outcomes(&view, StepKind::Aftermath);
+async fn workload_pinned_to_drained_node_is_reported_without_blocking() {
+    let env = TestEnv::new(&BLOCKING_PDB.replace("budget = { max_unavailable = 0 }", ""));
+    let view = run_unattended(&env, &build_request(Kind::Drain, &["worker-2", "worker-1"])).await;
+    let outcomes = outcomes(&view, StepKind::WorkloadRecovery);
     assert_eq!(view.state, RunState::Done, "{outcomes:?}");
-    let Some(Outcome::Done(words)) = outcomes.last() else { panic!("{outcomes:?}") };
-    assert!(words.contains("Deployment data/ledger (0 of 1 pods Ready)"), "{words}");
+    let Some(Outcome::Done(message)) = outcomes.last() else { panic!("{outcomes:?}") };
+    assert!(message.contains("Deployment data/ledger (0 of 1 pods Ready)"), "{message}");
 }

@@ -1,41 +1,42 @@
 //! Tests that a capture reproduces the state of its source cluster and contains no secrets.
 
-use crate::stage::Stage;
-use pitstop::capture::read;
-use pitstop::sim::api::faults::{Effect, Matching, Rule};
-use pitstop::sim::store::Deletion;
+use crate::test_env::TestEnv;
+use pitstop::capture::read_cluster;
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Returns the contents of the file that `pitstop capture` would write.
-pub async fn file_of(stage: &Stage, anonymous: bool) -> String {
-    let copy = read(&stage.backends.cluster.read_only(), anonymous, Some(&stage.backends.settings.state_dir))
-        .await
-        .expect("a copy");
-    copy.lines().map(|line| line + "\n").collect()
+pub async fn capture_to_string(env: &TestEnv, anonymous: bool) -> String {
+    let capture =
+        read_cluster(&env.backends.cluster.read_only(), anonymous, Some(&env.backends.settings.state_dir))
+            .await
+            .expect("a copy");
+    capture.lines().map(|line| line + "\n").collect()
 }
 
 /// Summarizes each object of `resource` with `row`, keyed by namespace and name. The rows resemble `kubectl get` output
 /// without ages and addresses.
-fn table(stage: &Stage, resource: &'static Resource, row: fn(&Value) -> Value) -> BTreeMap<String, Value> {
-    let all = stage.sim.store().list(resource, None);
+fn table(env: &TestEnv, resource: &'static Resource, row: fn(&Value) -> Value) -> BTreeMap<String, Value> {
+    let items = env.sim.store().list(resource, None);
     let name = |object: &Value| format!("{}/{}", object["metadata"]["namespace"], object["metadata"]["name"]);
-    all.iter().map(|object| (name(object), row(object))).collect()
+    items.iter().map(|object| (name(object), row(object))).collect()
 }
 
-fn ready(object: &Value) -> Value {
-    let all = object["status"]["conditions"].as_array().expect("conditions");
-    all.iter().find(|one| one["type"] == "Ready").map_or(Value::Null, |one| one["status"].clone())
+fn ready_status(object: &Value) -> Value {
+    let items = object["status"]["conditions"].as_array().expect("conditions");
+    items.iter().find(|item| item["type"] == "Ready").map_or(Value::Null, |item| item["status"].clone())
 }
 
-fn node(node: &Value) -> Value {
+fn node_summary(node: &Value) -> Value {
     let info = &node["status"]["nodeInfo"];
     let taints = node["spec"]["taints"].as_array().into_iter().flatten();
     let taints: Vec<String> = taints.map(|taint| format!("{}:{}", taint["key"], taint["effect"])).collect();
     json!([
-        ready(node),
+        ready_status(node),
         node["spec"]["unschedulable"],
         taints,
         node["metadata"]["labels"],
@@ -47,22 +48,22 @@ fn node(node: &Value) -> Value {
     ])
 }
 
-fn pod(pod: &Value) -> Value {
+fn pod_summary(pod: &Value) -> Value {
     let containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
     let containers: Vec<Value> = containers
-        .map(|one| {
+        .map(|item| {
             json!([
-                one["ready"],
-                one["restartCount"],
-                one["state"]["waiting"]["reason"],
-                one["state"]["running"].is_null()
+                item["ready"],
+                item["restartCount"],
+                item["state"]["waiting"]["reason"],
+                item["state"]["running"].is_null()
             ])
         })
         .collect();
     json!([pod["spec"]["nodeName"], pod["status"]["phase"], containers])
 }
 
-fn budget(budget: &Value) -> Value {
+fn budget_summary(budget: &Value) -> Value {
     let status = &budget["status"];
     json!([
         budget["spec"]["minAvailable"],
@@ -85,21 +86,23 @@ fn differences(a: &BTreeMap<String, Value>, b: &BTreeMap<String, Value>) -> Vec<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_tells_the_same() {
+async fn capture_reproduces_nodes_pods_and_pdbs() {
     for scenario in ["default", "tight-budgets", "ailing", "lost-master", "fleet"] {
-        let stage = Stage::new(scenario);
-        let copy = Stage::new(&file_of(&stage, false).await);
-        for (resource, row) in
-            [(&NODES, node as fn(&Value) -> Value), (&PODS, pod), (&POD_DISRUPTION_BUDGETS, budget)]
-        {
-            let (a, b) = (table(&stage, resource, row), table(&copy, resource, row));
-            let found = differences(&a, &b);
+        let env = TestEnv::new(scenario);
+        let capture = TestEnv::new(&capture_to_string(&env, false).await);
+        for (resource, row) in [
+            (&NODES, node_summary as fn(&Value) -> Value),
+            (&PODS, pod_summary),
+            (&POD_DISRUPTION_BUDGETS, budget_summary),
+        ] {
+            let (a, b) = (table(&env, resource, row), table(&capture, resource, row));
+            let diffs = differences(&a, &b);
             assert!(
-                found.is_empty(),
+                diffs.is_empty(),
                 "{scenario}: {} {}:\n{}",
-                found.len(),
+                diffs.len(),
                 resource.plural,
-                found.join("\n")
+                diffs.join("\n")
             );
             assert!(!a.is_empty());
         }
@@ -107,85 +110,85 @@ async fn a_copy_tells_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_holds_no_secrets() {
-    const PLANTED: &str = "hunter2-planted";
-    let stage = Stage::new("default");
-    let store = stage.sim.store();
-    let plant = |object: &mut Value| {
-        object["metadata"]["annotations"]["vault.example.net/token"] = PLANTED.into();
-        object["metadata"]["managedFields"] = json!([{ "manager": PLANTED }]);
+async fn capture_omits_secrets() {
+    const SECRET: &str = "hunter2-planted";
+    let env = TestEnv::new("default");
+    let store = env.sim.store();
+    let add_secret = |object: &mut Value| {
+        object["metadata"]["annotations"]["vault.example.net/token"] = SECRET.into();
+        object["metadata"]["managedFields"] = json!([{ "manager": SECRET }]);
     };
     for resource in [&PODS, &DEPLOYMENTS, &NODES, &POD_DISRUPTION_BUDGETS] {
         for object in store.list(resource, None) {
             let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
             let changed = store.modify(resource, &text("namespace"), &text("name"), |object| {
-                plant(object);
+                add_secret(object);
                 let spec = if *resource == DEPLOYMENTS {
-                    plant(&mut object["spec"]["template"]);
+                    add_secret(&mut object["spec"]["template"]);
                     &mut object["spec"]["template"]["spec"]
                 } else {
                     &mut object["spec"]
                 };
                 for container in spec["containers"].as_array_mut().into_iter().flatten() {
-                    container["env"] = json!([{ "name": "PASSWORD", "value": PLANTED }]);
-                    container["args"] = json!(["--token", PLANTED]);
-                    container["command"] = json!(["sh", "-c", PLANTED]);
-                    container["livenessProbe"] = json!({ "exec": { "command": [PLANTED] } });
+                    container["env"] = json!([{ "name": "PASSWORD", "value": SECRET }]);
+                    container["args"] = json!(["--token", SECRET]);
+                    container["command"] = json!(["sh", "-c", SECRET]);
+                    container["livenessProbe"] = json!({ "exec": { "command": [SECRET] } });
                 }
                 if *resource == PODS {
-                    object["status"]["message"] = PLANTED.into();
+                    object["status"]["message"] = SECRET.into();
                 }
             });
             changed.expect("planted");
         }
     }
-    let text = file_of(&stage, false).await;
+    let text = capture_to_string(&env, false).await;
     assert!(text.contains("\"coredns\""), "there is something in it");
-    assert!(!text.contains(PLANTED));
+    assert!(!text.contains(SECRET));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_viewer_may_read_all_of_it_and_what_others_may_not_is_named() {
-    let viewer = Stage::acting("default", Some("viewer"));
-    let copy = read(&viewer.backends.cluster, false, None).await.expect("a copy");
-    assert_eq!(copy.header.unknown, []);
-    let stage = Stage::new("default");
-    let matching = Matching { resource: Some("storageclasses".to_owned()), ..Matching::default() };
-    stage.sim.faults().add(Rule::always(matching, Effect::Forbid));
-    let copy = read(&stage.backends.cluster, false, None).await.expect("a copy");
-    let unknown: Vec<&str> = copy.header.unknown.iter().map(|one| one.what.as_str()).collect();
+async fn viewer_role_can_capture_and_forbidden_resources_are_listed() {
+    let viewer = TestEnv::with_user("default", Some("viewer"));
+    let capture = read_cluster(&viewer.backends.cluster, false, None).await.expect("a copy");
+    assert_eq!(capture.header.unknown, []);
+    let env = TestEnv::new("default");
+    let matching = RequestFilter { resource: Some("storageclasses".to_owned()), ..RequestFilter::default() };
+    env.sim.faults().add(Rule::always(matching, Effect::Forbid));
+    let capture = read_cluster(&env.backends.cluster, false, None).await.expect("a copy");
+    let unknown: Vec<&str> = capture.header.unknown.iter().map(|item| item.what.as_str()).collect();
     assert_eq!(unknown, ["storage classes"]);
 }
 
 /// The capture contains only the operator's pods, so the simulator has to recreate them itself.
 #[tokio::test(start_paused = true)]
-async fn pods_of_operators_come_back_under_their_names() {
-    let copy = Stage::new(&file_of(&Stage::new("tight-budgets"), false).await);
-    let store = copy.sim.store();
+async fn operator_pods_are_recreated_under_same_name() {
+    let capture = TestEnv::new(&capture_to_string(&TestEnv::new("tight-budgets"), false).await);
+    let store = capture.sim.store();
     let before = store.get(&PODS, "data", "orders-1").expect("a pod of an operator");
-    store.delete(&PODS, "data", "orders-1", &Deletion::default()).expect("it goes");
+    store.delete(&PODS, "data", "orders-1", &DeleteOptions::default()).expect("it goes");
     tokio::time::sleep(Duration::from_secs(30)).await;
     let after = store.get(&PODS, "data", "orders-1").expect("it is back");
     assert_ne!(before["metadata"]["uid"], after["metadata"]["uid"]);
-    assert_eq!(ready(&after), "True");
+    assert_eq!(ready_status(&after), "True");
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_are_replaced_and_everything_still_fits() {
-    let stage = Stage::new("tight-budgets");
-    let text = file_of(&stage, true).await;
+async fn anonymized_capture_hides_names_and_preserves_state() {
+    let env = TestEnv::new("tight-budgets");
+    let text = capture_to_string(&env, true).await;
     for namespace in ["billing", "ingress"] {
         assert!(!text.contains(namespace), "{namespace}");
     }
-    let copy = Stage::new(&text);
-    let sorted = |stage: &Stage, resource, row| {
-        let mut rows: Vec<String> = table(stage, resource, row).values().map(Value::to_string).collect();
+    let capture = TestEnv::new(&text);
+    let sorted = |env: &TestEnv, resource, row| {
+        let mut rows: Vec<String> = table(env, resource, row).values().map(Value::to_string).collect();
         rows.sort();
         rows
     };
     assert_eq!(
-        sorted(&stage, &POD_DISRUPTION_BUDGETS, budget),
-        sorted(&copy, &POD_DISRUPTION_BUDGETS, budget)
+        sorted(&env, &POD_DISRUPTION_BUDGETS, budget_summary),
+        sorted(&capture, &POD_DISRUPTION_BUDGETS, budget_summary)
     );
-    assert_eq!(table(&stage, &PODS, pod).len(), table(&copy, &PODS, pod).len());
+    assert_eq!(table(&env, &PODS, pod_summary).len(), table(&capture, &PODS, pod_summary).len());
 }

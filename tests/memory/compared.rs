@@ -1,11 +1,11 @@
 //! Tests that comparing two clusters reports exactly the differences between them.
 
-use crate::captured::file_of;
-use crate::stage::Stage;
+use crate::captured::capture_to_string;
+use crate::test_env::TestEnv;
 use pitstop::compare::Side;
 use pitstop::domain::comparison::compare;
 
-const ONE: &str = r#"
+const BASE_SCENARIO: &str = r#"
 [cluster]
 version = "v1.34.2"
 [size]
@@ -29,36 +29,36 @@ name = "web"
 "#;
 
 #[tokio::test(start_paused = true)]
-async fn the_planted_differences_are_named_and_no_others() {
-    let other = ONE
+async fn reports_only_the_introduced_differences() {
+    let other = BASE_SCENARIO
         .replace("v1.34.2", "v1.35.0")
         .replace("web:1.0", "web:1.1")
         .replace("max_unavailable = 1", "max_unavailable = 2")
         .replace("cert-manager.io/v1 Certificate", "cert-manager.io/v2 Certificate")
         .replace("name = \"pg\"\nreplicas = 2", "name = \"pg\"\nreplicas = 3");
     let mut sides = Vec::new();
-    for (name, scenario) in [("a.json", ONE), ("b.json", &other)] {
-        let stage = Stage::new(scenario);
-        let path = stage.dir.path().join(name);
-        std::fs::write(&path, file_of(&stage, false).await).expect("a file");
-        sides.push(Side::file(&path).expect("a copy"));
+    for (name, scenario) in [("a.json", BASE_SCENARIO), ("b.json", &other)] {
+        let env = TestEnv::new(scenario);
+        let path = env.dir.path().join(name);
+        std::fs::write(&path, capture_to_string(&env, false).await).expect("a file");
+        sides.push(Side::from_file(&path).expect("a copy"));
     }
-    let found = compare(sides[0].inventory(), sides[1].inventory());
-    let found: Vec<String> = found
+    let differences = compare(sides[0].inventory(), sides[1].inventory());
+    let differences: Vec<String> = differences
         .iter()
-        .map(|one| {
+        .map(|difference| {
             let fields =
-                one.fields.iter().map(|field| format!("{}: {:?} {:?}", field.field, field.a, field.b));
+                difference.fields.iter().map(|field| format!("{}: {:?} {:?}", field.field, field.a, field.b));
             format!(
                 "{} {} {}",
-                one.area.word(),
-                one.name,
+                difference.area.label(),
+                difference.name,
                 fields.collect::<Vec<_>>().join(", ").replace("Some", "")
             )
         })
         .collect();
     assert_eq!(
-        found,
+        differences,
         [
             r#"control plane Kubernetes version: ("v1.34.2") ("v1.35.0")"#,
             r#"custom resource certificates.cert-manager.io versions: ("v1") ("v2")"#,

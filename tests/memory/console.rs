@@ -3,15 +3,15 @@
 
 mod ssh;
 
-use crate::desk::{self, Desk, sit};
-use crate::stage::Stage;
-use crate::steps::STEPS;
+use crate::driver::{self, ConsoleDriver, with_console};
+use crate::steps::REBOOT_STEPS;
+use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt;
 use pitstop::console::shell::ConnectBackends;
 use pitstop::domain::command::CommandTarget;
+use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::ids::OpId;
-use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::run::RunState;
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::store::resources::NODES;
@@ -19,118 +19,118 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-fn is_cordoned(stage: &Stage, node: &str) -> bool {
-    let nodes = stage.sim.store().list(&NODES, None);
+fn is_cordoned(env: &TestEnv, node: &str) -> bool {
+    let nodes = env.sim.store().list(&NODES, None);
     let node = nodes.iter().find(|row| row["metadata"]["name"] == node).expect("the node");
     node["spec"]["unschedulable"].as_bool().unwrap_or(false)
 }
 
-async fn begin_reboot(desk: &mut Desk, node: &str) {
-    desk.see("can lose 1").await;
-    desk.see(node).await;
-    desk.line(&format!(":reboot {node}")).await;
-    desk.see(&format!("Reboot {node}?")).await;
-    desk.see_armed("Enter start").await;
-    desk.line(node).await;
-    desk.see("next step is preflight ").await;
+async fn start_reboot(driver: &mut ConsoleDriver, node: &str) {
+    driver.wait_for("can lose 1").await;
+    driver.wait_for(node).await;
+    driver.type_line(&format!(":reboot {node}")).await;
+    driver.wait_for(&format!("Reboot {node}?")).await;
+    driver.wait_for_dialog("Enter start").await;
+    driver.type_line(node).await;
+    driver.wait_for("next step is preflight ").await;
 }
 
 /// Confirms each step before the one named `until`, or every step if it is `None`.
-async fn confirm_steps(desk: &mut Desk, until: Option<&str>) {
-    for (name, changes) in STEPS {
-        desk.see(&format!("next step is {name}   ")).await;
+async fn confirm_steps(driver: &mut ConsoleDriver, until: Option<&str>) {
+    for (name, is_mutating) in REBOOT_STEPS {
+        driver.wait_for(&format!("next step is {name}   ")).await;
         if until == Some(name) {
             return;
         }
-        desk.keys("N").await;
-        if changes {
-            desk.see_armed("y run").await;
-            desk.keys("y").await;
+        driver.type_text("N").await;
+        if is_mutating {
+            driver.wait_for_dialog("y run").await;
+            driver.type_text("y").await;
         }
-        desk.gone(&format!("next step is {name}   ")).await;
+        driver.wait_until_gone(&format!("next step is {name}   ")).await;
     }
 }
 
 #[test]
-fn a_reboot_is_walked_step_by_step() {
-    sit("default", async |desk, stage| {
-        begin_reboot(desk, "cp-1").await;
-        let before = stage.sim.machine("cp-1").unwrap().boot_id();
-        confirm_steps(desk, None).await;
-        desk.see("reboot done in").await;
-        assert_ne!(stage.sim.machine("cp-1").unwrap().boot_id(), before);
-        assert!(!is_cordoned(stage, "cp-1"));
-        let snapshots = std::fs::read_dir(stage.dir.path().join("snapshots")).expect("snapshots");
+fn reboot_runs_step_by_step() {
+    with_console("default", async |driver, env| {
+        start_reboot(driver, "cp-1").await;
+        let before = env.sim.machine("cp-1").unwrap().boot_id();
+        confirm_steps(driver, None).await;
+        driver.wait_for("reboot done in").await;
+        assert_ne!(env.sim.machine("cp-1").unwrap().boot_id(), before);
+        assert!(!is_cordoned(env, "cp-1"));
+        let snapshots = std::fs::read_dir(env.dir.path().join("snapshots")).expect("snapshots");
         assert!(snapshots.flatten().any(|file| file.path().extension().is_some_and(|kind| kind == "db")));
-        desk.keys("q").await;
+        driver.type_text("q").await;
     });
 }
 
 #[test]
-fn an_abort_leaves_the_node_as_it_was_found() {
-    let model = sit("default", async |desk, stage| {
-        begin_reboot(desk, "cp-1").await;
-        confirm_steps(desk, Some("move etcd leader")).await;
-        assert!(is_cordoned(stage, "cp-1"));
-        desk.keys("X").await;
-        desk.see("uncordon cp-1").await;
-        desk.see_armed("y abort").await;
-        desk.keys("y").await;
-        desk.see("next step is uncordon ").await;
-        assert!(is_cordoned(stage, "cp-1"), "each step of the undo is confirmed");
-        desk.keys("N").await;
-        desk.see_armed("y run").await;
-        desk.keys("y").await;
-        desk.see("next step is unlock ").await;
-        assert!(!is_cordoned(stage, "cp-1"));
-        desk.keys("A").await;
-        desk.see_armed("y run").await;
-        desk.keys("y").await;
-        desk.see("reboot aborted in").await;
-        desk.keys("q").await;
+fn abort_restores_node_state() {
+    let model = with_console("default", async |driver, env| {
+        start_reboot(driver, "cp-1").await;
+        confirm_steps(driver, Some("move etcd leader")).await;
+        assert!(is_cordoned(env, "cp-1"));
+        driver.type_text("X").await;
+        driver.wait_for("uncordon cp-1").await;
+        driver.wait_for_dialog("y abort").await;
+        driver.type_text("y").await;
+        driver.wait_for("next step is uncordon ").await;
+        assert!(is_cordoned(env, "cp-1"), "each step of the undo is confirmed");
+        driver.type_text("N").await;
+        driver.wait_for_dialog("y run").await;
+        driver.type_text("y").await;
+        driver.wait_for("next step is unlock ").await;
+        assert!(!is_cordoned(env, "cp-1"));
+        driver.type_text("A").await;
+        driver.wait_for_dialog("y run").await;
+        driver.type_text("y").await;
+        driver.wait_for("reboot aborted in").await;
+        driver.type_text("q").await;
     });
     assert_eq!(model.runs[0].left, Vec::<String>::new());
 }
 
 #[test]
-fn a_run_goes_on_by_itself_and_survives_a_lost_api() {
-    sit("default", async |desk, stage| {
-        begin_reboot(desk, "cp-1").await;
-        desk.keys("A").await;
-        desk.see_armed("y run").await;
-        desk.keys("y").await;
-        desk.see("cordon: cp-1 is").await;
-        stage.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(40));
-        desk.see("api ✗").await;
-        desk.see("reboot done in").await;
-        desk.see("api ●").await;
-        assert!(!is_cordoned(stage, "cp-1"));
-        desk.keys("q").await;
+fn automatic_run_survives_api_outage() {
+    with_console("default", async |driver, env| {
+        start_reboot(driver, "cp-1").await;
+        driver.type_text("A").await;
+        driver.wait_for_dialog("y run").await;
+        driver.type_text("y").await;
+        driver.wait_for("cordon: cp-1 is").await;
+        env.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(40));
+        driver.wait_for("api ✗").await;
+        driver.wait_for("reboot done in").await;
+        driver.wait_for("api ●").await;
+        assert!(!is_cordoned(env, "cp-1"));
+        driver.type_text("q").await;
     });
 }
 
 #[test]
-fn a_second_control_plane_is_denied_with_the_arithmetic() {
-    sit("one-member-down", async |desk, _| {
-        desk.see("2/3, can lose 0").await;
-        desk.see("cp-1").await;
-        desk.line(":reboot cp-1").await;
-        desk.see("2 of 3 etcd voters are healthy; without cp-1 1 would").await;
-        desk.key(KeyCode::Esc, KeyModifiers::NONE).await;
-        desk.gone("Denied").await;
-        desk.keys("q").await;
+fn denies_control_plane_reboot_that_would_lose_quorum() {
+    with_console("one-member-down", async |driver, _| {
+        driver.wait_for("2/3, can lose 0").await;
+        driver.wait_for("cp-1").await;
+        driver.type_line(":reboot cp-1").await;
+        driver.wait_for("2 of 3 etcd voters are healthy; without cp-1 1 would").await;
+        driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
+        driver.wait_until_gone("Denied").await;
+        driver.type_text("q").await;
     });
 }
 
 #[test]
-fn quitting_in_the_middle_asks_and_says_what_was_left() {
-    let model = sit("default", async |desk, stage| {
-        begin_reboot(desk, "cp-1").await;
-        confirm_steps(desk, Some("move etcd leader")).await;
-        desk.keys("q").await;
-        desk.see_armed("y quit").await;
-        assert!(is_cordoned(stage, "cp-1"));
-        desk.keys("y").await;
+fn quit_during_run_prompts_and_reports_leftovers() {
+    let model = with_console("default", async |driver, env| {
+        start_reboot(driver, "cp-1").await;
+        confirm_steps(driver, Some("move etcd leader")).await;
+        driver.type_text("q").await;
+        driver.wait_for_dialog("y quit").await;
+        assert!(is_cordoned(env, "cp-1"));
+        driver.type_text("y").await;
     });
     assert_eq!((model.runs[0].op, model.runs[0].state), (OpId(1), RunState::Interrupted));
     assert!(
@@ -141,152 +141,153 @@ fn quitting_in_the_middle_asks_and_says_what_was_left() {
 }
 
 #[test]
-fn a_lost_terminal_ends_the_console_and_its_run() {
-    let model = sit("default", async |desk, _| {
-        begin_reboot(desk, "cp-1").await;
-        desk.hang_up();
+fn terminal_hangup_interrupts_run() {
+    let model = with_console("default", async |driver, _| {
+        start_reboot(driver, "cp-1").await;
+        driver.hang_up();
     });
     assert_eq!(model.runs[0].state, RunState::Interrupted);
 }
 
 #[test]
-fn a_missing_kubeconfig_is_shown_and_tried_again() {
-    desk::run(async {
-        let stage = Stage::new("default");
-        let (backends, tries) = (stage.backends.clone(), Arc::new(AtomicUsize::new(0)));
+fn shows_kubeconfig_error_and_retries() {
+    driver::block_on_paused(async {
+        let env = TestEnv::new("default");
+        let (backends, attempts) = (env.backends.clone(), Arc::new(AtomicUsize::new(0)));
         let connect: ConnectBackends = Arc::new(move |_| {
-            let (backends, try_number) = (backends.clone(), tries.fetch_add(1, Ordering::SeqCst));
+            let (backends, attempt) = (backends.clone(), attempts.fetch_add(1, Ordering::SeqCst));
             let missing =
-                Report::new(FailureKind::Local, "could not read the kubeconfig /nonexistent: no such file");
-            async move { if try_number < 2 { Err(missing) } else { Ok(backends) } }.boxed()
+                Failure::new(FailureKind::Local, "could not read the kubeconfig /nonexistent: no such file");
+            async move { if attempt < 2 { Err(missing) } else { Ok(backends) } }.boxed()
         });
-        desk::open(connect, stage.dir.path(), async |desk: &mut Desk| {
-            desk.see("could not read the kubeconfig /nonexistent: no such file").await;
-            desk.see("no cluster yet").await;
-            desk.see("worker-3").await;
-            desk.keys("y").await;
-            desk.see("copied cp-1").await;
-            assert_eq!(*desk.copied.lock().unwrap(), ["cp-1"]);
-            desk.keys("q").await;
+        driver::run_console(connect, env.dir.path(), async |driver: &mut ConsoleDriver| {
+            driver.wait_for("could not read the kubeconfig /nonexistent: no such file").await;
+            driver.wait_for("no cluster yet").await;
+            driver.wait_for("worker-3").await;
+            driver.type_text("y").await;
+            driver.wait_for("copied cp-1").await;
+            assert_eq!(*driver.copied.lock().unwrap(), ["cp-1"]);
+            driver.type_text("q").await;
         })
         .await;
     });
 }
 
 #[test]
-fn the_terminal_is_told_how_a_run_stands() {
-    let mut said = String::new();
-    sit("default", async |desk, _| {
-        begin_reboot(desk, "cp-1").await;
-        desk.keys("A").await;
-        desk.see_armed("y run").await;
-        desk.keys("y").await;
-        desk.see("reboot done in").await;
-        desk.keys("q").await;
-        said = desk.said.lock().unwrap().clone();
+fn reports_run_progress_in_terminal_title_and_notifications() {
+    let mut escapes = String::new();
+    with_console("default", async |driver, _| {
+        start_reboot(driver, "cp-1").await;
+        driver.type_text("A").await;
+        driver.wait_for_dialog("y run").await;
+        driver.type_text("y").await;
+        driver.wait_for("reboot done in").await;
+        driver.type_text("q").await;
+        escapes = driver.escapes.lock().unwrap().clone();
     });
     for title in [
         "\x1b]2;? reboot cp-1 1/17 preflight waits for you - pitstop ",
         "\x1b]2;reboot cp-1 10/17 reboot - pitstop ",
         "\x1b]2;reboot cp-1 done - pitstop ",
     ] {
-        assert!(said.contains(title), "{title:?} in {said:?}");
+        assert!(escapes.contains(title), "{title:?} in {escapes:?}");
     }
-    let bells = said.matches('\x07').count();
-    assert_eq!(bells, 1, "only the end rings, as somebody was there before: {said:?}");
-    assert!(said.contains("\x1b]9;pitstop: ") && said.contains("reboot cp-1 done"), "{said:?}");
+    let bells = escapes.matches('\x07').count();
+    assert_eq!(bells, 1, "only the end rings, as somebody was there before: {escapes:?}");
+    assert!(escapes.contains("\x1b]9;pitstop: ") && escapes.contains("reboot cp-1 done"), "{escapes:?}");
 }
 
 #[test]
-fn a_step_that_waits_for_long_calls_and_a_failure_calls_at_once() {
-    sit("one-member-down", async |desk, stage| {
-        desk.see("worker-1").await;
-        desk.line(":reboot worker-1").await;
-        desk.see_armed("Enter start").await;
-        desk.line("worker-1").await;
-        desk.see("next step is preflight ").await;
-        let bells = |desk: &Desk| desk.said.lock().unwrap().matches('\x07').count();
-        assert_eq!(bells(desk), 0);
+fn rings_bell_after_long_wait_and_immediately_on_failure() {
+    with_console("one-member-down", async |driver, env| {
+        driver.wait_for("worker-1").await;
+        driver.type_line(":reboot worker-1").await;
+        driver.wait_for_dialog("Enter start").await;
+        driver.type_line("worker-1").await;
+        driver.wait_for("next step is preflight ").await;
+        let bells = |driver: &ConsoleDriver| driver.escapes.lock().unwrap().matches('\x07').count();
+        assert_eq!(bells(driver), 0);
         // The 40s outage lets the configured 30s notification delay pass.
-        stage.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(40));
-        desk.see("api ✗").await;
-        desk.see("api ●").await;
-        assert_eq!(bells(desk), 1);
-        desk.keys("N").await;
-        desk.see("T retry").await;
-        assert_eq!(bells(desk), 2);
-        desk.keys("X").await;
-        desk.see_armed("y abort").await;
-        desk.keys("y").await;
-        desk.see("reboot aborted in").await;
-        desk.keys("q").await;
+        env.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(40));
+        driver.wait_for("api ✗").await;
+        driver.wait_for("api ●").await;
+        assert_eq!(bells(driver), 1);
+        driver.type_text("N").await;
+        driver.wait_for("T retry").await;
+        assert_eq!(bells(driver), 2);
+        driver.type_text("X").await;
+        driver.wait_for_dialog("y abort").await;
+        driver.type_text("y").await;
+        driver.wait_for("reboot aborted in").await;
+        driver.type_text("q").await;
     });
 }
 
 /// Starts a reboot of `node` as another user would from a separate process.
-async fn run_of_bob(stage: &Stage, node: &str) -> pitstop::engine::Run {
+async fn start_other_users_run(env: &TestEnv, node: &str) -> pitstop::engine::Run {
     use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
     use pitstop::engine::{PlanInput, plan, start};
-    let mut backends = stage.backends.clone();
+    let mut backends = env.backends.clone();
     backends.settings.holder = "bob@there".to_owned();
-    backends.settings.state_dir = stage.dir.path().join("bob");
-    let facts = PlanInput::read(&backends).await.expect("facts");
+    backends.settings.state_dir = env.dir.path().join("bob");
+    let facts = PlanInput::fetch(&backends).await.expect("facts");
     let request = Request {
         drain: pitstop::domain::config::DrainOptions::default(),
         lock: pitstop::domain::lock::LockChoice::Take,
         ..Request::new(pitstop::domain::plan::Kind::Reboot, vec![node.into()])
     };
-    let world = GuardInput::of(&facts.cluster);
+    let guard_input = GuardInput::from_cluster(&facts.cluster);
     let policy = pitstop::domain::config::Policy::default();
-    let permit = grant(&policy, &request, world, Confirmation::Typed(node.to_owned())).expect("a permit");
+    let permit =
+        grant(&policy, &request, guard_input, Confirmation::Typed(node.to_owned())).expect("a permit");
     start(backends, plan(&request, &facts), permit, OpId(1), true)
 }
 
 #[test]
-fn a_second_console_sees_the_first_ones_run_and_cannot_begin_another() {
-    sit("default", async |desk, stage| {
-        desk.see("can lose 1").await;
-        let mut bob = run_of_bob(stage, "cp-2").await;
+fn shows_other_users_run_and_denies_a_second_one() {
+    with_console("default", async |driver, env| {
+        driver.wait_for("can lose 1").await;
+        let mut bob = start_other_users_run(env, "cp-2").await;
         let follow = tokio::spawn(async move { while bob.events.recv().await.is_some() {} });
-        desk.see("Locked by bob@there: reboot of cp-2").await;
-        desk.line(":reboot cp-1").await;
-        let denied = desk.see("the maintenance lock is held").await;
+        driver.wait_for("Locked by bob@there: reboot of cp-2").await;
+        driver.type_line(":reboot cp-1").await;
+        let denied = driver.wait_for("the maintenance lock is held").await;
         assert!(denied.contains("bob@there"), "{denied}");
-        desk.key(KeyCode::Esc, KeyModifiers::NONE).await;
-        desk.keys("l").await;
-        let page = desk.see("In use").await;
+        driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
+        driver.type_text("l").await;
+        let page = driver.wait_for("In use").await;
         for fact in ["bob@there", "cp-2", "drain", "In use"] {
             assert!(page.contains(fact), "{fact} in\n{page}");
         }
-        desk.see("cp-2 cordoned by bob@there").await;
-        desk.see("free").await;
-        desk.key(KeyCode::Esc, KeyModifiers::NONE).await;
+        driver.wait_for("cp-2 cordoned by bob@there").await;
+        driver.wait_for("free").await;
+        driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
         follow.await.expect("it ends");
-        desk.keys("q").await;
+        driver.type_text("q").await;
     });
 }
 
 #[test]
 fn dialog_plan_and_run_use_the_context_of_their_cluster() {
-    let model = desk::run(async {
-        let stage = {
+    let model = driver::block_on_paused(async {
+        let env = {
             let current_context = Some("blue".to_owned());
             let green =
                 CommandTarget { context: "green".to_owned(), current_context, ..CommandTarget::default() };
             let _target = Arc::new(green).enter();
-            Stage::new("default")
+            TestEnv::new("default")
         };
-        let backends = stage.backends.clone();
+        let backends = env.backends.clone();
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
-        desk::open(connect, stage.dir.path(), async |desk| {
-            desk.see("can lose 1").await;
-            desk.see("cp-1").await;
-            desk.line(":reboot cp-1").await;
-            desk.see("pitstop --context green run reboot cp-1").await;
-            desk.see_armed("Enter start").await;
-            desk.line("cp-1").await;
-            confirm_steps(desk, Some("drain")).await;
-            desk.hang_up();
+        driver::run_console(connect, env.dir.path(), async |driver| {
+            driver.wait_for("can lose 1").await;
+            driver.wait_for("cp-1").await;
+            driver.type_line(":reboot cp-1").await;
+            driver.wait_for("pitstop --context green run reboot cp-1").await;
+            driver.wait_for_dialog("Enter start").await;
+            driver.type_line("cp-1").await;
+            confirm_steps(driver, Some("drain")).await;
+            driver.hang_up();
         })
         .await
     });

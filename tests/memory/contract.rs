@@ -9,9 +9,9 @@
 
 #![expect(clippy::print_stdout, reason = "says which part of a rule was not checked")]
 
-mod bench;
 mod budgets;
 mod evictions;
+mod fixture;
 mod nodes;
 mod reads;
 mod watches;

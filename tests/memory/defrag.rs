@@ -3,27 +3,27 @@
 mod findings;
 mod runs;
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{GuardInput, Request, demand};
+use pitstop::domain::failure::Failure;
+use pitstop::domain::guard::{GuardInput, Request, required_level};
 use pitstop::domain::plan::{Kind, Plan, StepKind};
-use pitstop::domain::report::Report;
 use pitstop::engine::{PlanInput, plan};
 
-async fn planned(stage: &Stage) -> (Plan, Result<(), Report>) {
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+async fn plan_defrag(env: &TestEnv) -> (Plan, Result<(), Failure>) {
+    let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = Request::new(Kind::Defrag, Vec::new());
-    let allowed = demand(&Policy::default(), &request, GuardInput::of(&facts.cluster));
+    let allowed = required_level(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster));
     (plan(&request, &facts), allowed.map(drop))
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_member_has_its_own_step() {
-    let (plan, allowed) = planned(&Stage::new("default")).await;
+    let (plan, allowed) = plan_defrag(&TestEnv::new("default")).await;
     assert_eq!(allowed, Ok(()));
-    let turns: Vec<_> = plan.steps.iter().filter(|step| step.kind == StepKind::Defragment).collect();
-    assert_eq!(turns.len(), 3);
-    for step in &turns {
+    let defrag_steps: Vec<_> = plan.steps.iter().filter(|step| step.kind == StepKind::Defragment).collect();
+    assert_eq!(defrag_steps.len(), 3);
+    for step in &defrag_steps {
         let node = step.node.as_ref().expect("a node");
         assert!(step.command.contains(&format!("etcd-{node} ")), "{}", step.command);
     }
@@ -31,16 +31,16 @@ async fn each_member_has_its_own_step() {
 
 #[tokio::test(start_paused = true)]
 async fn steps_do_not_depend_on_sizes_alarms_or_leadership() {
-    let mut stage = Stage::new("default");
-    let (healthy, _) = planned(&stage).await;
-    let full = Stage::new("[etcd]\nleader = \"cp-2\"\nquota_kib = 16384\n");
-    stage.backends.etcd.clone_from(&full.backends.etcd);
-    assert_eq!(planned(&stage).await.0.steps, healthy.steps);
+    let mut env = TestEnv::new("default");
+    let (healthy, _) = plan_defrag(&env).await;
+    let full = TestEnv::new("[etcd]\nleader = \"cp-2\"\nquota_kib = 16384\n");
+    env.backends.etcd.clone_from(&full.backends.etcd);
+    assert_eq!(plan_defrag(&env).await.0.steps, healthy.steps);
 }
 
 #[tokio::test(start_paused = true)]
-async fn none_is_busy_while_another_is_down() {
-    let (_, allowed) = planned(&Stage::new("one-member-down")).await;
-    let denied = allowed.expect_err("a quorum without one to spare").line();
+async fn denies_defrag_while_a_member_is_down() {
+    let (_, allowed) = plan_defrag(&TestEnv::new("one-member-down")).await;
+    let denied = allowed.expect_err("a quorum without one to spare").to_line();
     assert!(denied.contains("2 of 3 voters serve") && denied.contains("bring cp-3 back first"), "{denied}");
 }

@@ -1,6 +1,6 @@
 //! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an earlier boot.
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
@@ -17,14 +17,14 @@ const CLUSTER: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n";
 const SLOW_TO_STOP: &str = "[[workload]]\nkind = \"Deployment\"\nnamespace = \"a\"\nname = \"x\"\nreplicas = 4\ngrace = 5\nstop = \"4s\"\n";
 
 /// Runs `kind` on worker-1 until it ends or needs a decision, and passes each event to `on_event`.
-async fn run(stage: &Stage, kind: Kind, mut on_event: impl FnMut(&RunChange, &RunView)) -> RunView {
+async fn run(stage: &TestEnv, kind: Kind, mut on_event: impl FnMut(&RunChange, &RunView)) -> RunView {
     let request = Request::new(kind, vec!["worker-1".into()]);
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let given = Confirmation::Flag { context: None };
-    let permit =
-        grant(&Policy::default(), &request, GuardInput::of(&facts.cluster), given).expect("a permit");
+    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), given)
+        .expect("a permit");
     let mut events = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true).events;
-    let mut view = RunView::begin(&events.recv().await.expect("a plan")).expect("a plan");
+    let mut view = RunView::from_first_event(&events.recv().await.expect("a plan")).expect("a plan");
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(1), events.recv()).await.expect("no hang")
     {
@@ -51,7 +51,7 @@ fn messages(change: &RunChange) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
     for outage in [Connection::Hanging, Connection::Down] {
-        let stage = Stage::new(&format!("{CLUSTER}{SLOW_TO_STOP}"));
+        let stage = TestEnv::new(&format!("{CLUSTER}{SLOW_TO_STOP}"));
         let (mut log, mut is_cut) = (Vec::new(), false);
         let view = run(&stage, Kind::Drain, |change, _| {
             log.extend(messages(change));
@@ -69,7 +69,7 @@ async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn pod_that_the_server_still_lists_is_reported_as_stuck() {
-    let stage = Stage::new(&format!("{CLUSTER}{SLOW_TO_STOP}finalizer = \"example.net/flush\"\n"));
+    let stage = TestEnv::new(&format!("{CLUSTER}{SLOW_TO_STOP}finalizer = \"example.net/flush\"\n"));
     let mut log = Vec::new();
     run(&stage, Kind::Drain, |change, _| log.extend(messages(change))).await;
     assert!(log.iter().any(|line| line.contains("is stuck: finalizer example.net/flush")));
@@ -78,7 +78,7 @@ async fn pod_that_the_server_still_lists_is_reported_as_stuck() {
 
 #[tokio::test(start_paused = true)]
 async fn node_stays_cordoned_for_30s_after_it_reports_the_new_boot() {
-    let stage = Stage::new(&format!("{CLUSTER}[timings]\nnode_grace = \"10m\"\n"));
+    let stage = TestEnv::new(&format!("{CLUSTER}[timings]\nnode_grace = \"10m\"\n"));
     let transition = || {
         stage.sim.store().get(&NODES, "", "worker-1").map(|node| {
             let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
@@ -101,7 +101,7 @@ async fn node_stays_cordoned_for_30s_after_it_reports_the_new_boot() {
 
 #[tokio::test(start_paused = true)]
 async fn pod_status_from_before_the_reboot_does_not_count_as_ready() {
-    let stage = Stage::new(CLUSTER);
+    let stage = TestEnv::new(CLUSTER);
     let store = stage.sim.store();
     let pods = store.list(&PODS, Some("kube-system"));
     let is_proxy =
@@ -118,6 +118,6 @@ async fn pod_status_from_before_the_reboot_does_not_count_as_ready() {
     assert_eq!(view.state, RunState::Failed);
     let gates = view.steps.iter().flat_map(|step| &step.gates);
     let failed: Vec<&str> =
-        gates.filter(|gate| !gate.verdict.is_open()).map(|gate| gate.evidence.as_str()).collect();
+        gates.filter(|gate| !gate.verdict.allows_progress()).map(|gate| gate.evidence.as_str()).collect();
     assert_eq!(failed, [format!("kube-system/{name} has not been reported as started since the reboot")]);
 }

@@ -3,17 +3,17 @@
 //! The run must wait or fail with a reason, never treat a missing response as success, and finish once the server
 //! recovers. The tests run in memory with a paused clock.
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
 use pitstop::domain::config::{DrainOptions, Policy};
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::report::FailureKind;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView};
 use pitstop::domain::time::Stamp;
 use pitstop::engine::{PlanInput, Run, plan, start};
-use pitstop::sim::api::faults::{Connection, Effect, Faults, Matching, Rule};
+use pitstop::sim::api::faults::{Connection, Effect, Faults, RequestFilter, Rule};
 use pitstop::sim::store::resources::LEASES;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ use std::time::Duration;
 const NODE: &str = "cp-1";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum ApiFault {
     Refused,
     /// Requests hang for ten seconds.
-    Silent,
+    ShortHang,
     /// Requests hang for longer than any request timeout.
-    Mute,
+    LongHang,
     /// Open connections are reset and every response is dropped.
     Reset,
     /// Every watch fails with 410 Gone.
@@ -35,9 +35,9 @@ enum Trouble {
     /// Every request fails with 429 and a `Retry-After` header.
     Throttled,
     /// Every request fails with 500.
-    Broken,
+    ServerError,
     /// Only reads fail with 500.
-    Unread,
+    ReadError,
     /// Every request fails with 401.
     TokenExpired,
 }
@@ -61,20 +61,21 @@ const STEPS: [StepKind; 15] = [
     StepKind::Unlock,
 ];
 
-impl Trouble {
+impl ApiFault {
     /// Returns how long the fault lasts.
-    fn lasts(self) -> Duration {
-        Duration::from_secs(if self == Self::Silent { 10 } else { 45 })
+    fn duration(self) -> Duration {
+        Duration::from_secs(if self == Self::ShortHang { 10 } else { 45 })
     }
 
-    fn begin(self, faults: &Faults) {
-        let lasts = self.lasts();
-        let watches = Matching { verbs: vec!["watch".to_owned()], ..Matching::default() };
-        let rule = |matching, effect| faults.add(Rule { matching, effect, times: None, lasts: Some(lasts) });
-        let all = Matching::default();
+    fn inject(self, faults: &Faults) {
+        let duration = self.duration();
+        let watches = RequestFilter { verbs: vec!["watch".to_owned()], ..RequestFilter::default() };
+        let rule =
+            |matching, effect| faults.add(Rule { matching, effect, times: None, duration: Some(duration) });
+        let all = RequestFilter::default();
         match self {
-            Self::Refused => faults.set_connection_for(Connection::Down, lasts),
-            Self::Silent | Self::Mute => faults.set_connection_for(Connection::Hanging, lasts),
+            Self::Refused => faults.set_connection_for(Connection::Down, duration),
+            Self::ShortHang | Self::LongHang => faults.set_connection_for(Connection::Hanging, duration),
             Self::Reset => {
                 faults.set_connection_for(Connection::Down, Duration::from_millis(1));
                 rule(all, Effect::Drop);
@@ -84,10 +85,10 @@ impl Trouble {
                 rule(watches, Effect::Fail(410));
             }
             Self::Throttled => rule(all, Effect::Throttle(5)),
-            Self::Broken => rule(all, Effect::Fail(500)),
-            Self::Unread => {
+            Self::ServerError => rule(all, Effect::Fail(500)),
+            Self::ReadError => {
                 let verbs = ["get", "list", "watch"].map(str::to_owned).to_vec();
-                rule(Matching { verbs, ..all }, Effect::Fail(500));
+                rule(RequestFilter { verbs, ..all }, Effect::Fail(500));
             }
             Self::TokenExpired => rule(all, Effect::Fail(401)),
         }
@@ -95,29 +96,29 @@ impl Trouble {
 
     /// Returns whether the fault affects every request.
     fn is_total(self) -> bool {
-        !matches!(self, Self::WatchesGone | Self::Unread)
+        !matches!(self, Self::WatchesGone | Self::ReadError)
     }
 
     /// Returns whether the run should wait out the fault instead of failing.
-    fn passes(self) -> bool {
-        !matches!(self, Self::Broken | Self::TokenExpired)
+    fn is_transient(self) -> bool {
+        !matches!(self, Self::ServerError | Self::TokenExpired)
     }
 }
 
-async fn reboot(stage: &Stage) -> Run {
-    let backends = stage.backends.clone();
-    let facts = PlanInput::read(&backends).await.expect("facts");
+async fn start_reboot(env: &TestEnv) -> Run {
+    let backends = env.backends.clone();
+    let facts = PlanInput::fetch(&backends).await.expect("facts");
     let nodes = vec![NodeName::from(NODE)];
     let drain = DrainOptions::default();
     let request = Request { drain, ..Request::new(Kind::Reboot, nodes) };
-    let world = GuardInput::of(&facts.cluster);
-    let given = Confirmation::Typed(NODE.to_owned());
-    let permit = grant(&Policy::default(), &request, world, given).expect("a permit");
+    let guard_input = GuardInput::from_cluster(&facts.cluster);
+    let confirmation = Confirmation::Typed(NODE.to_owned());
+    let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
     start(backends, plan(&request, &facts), permit, OpId(1), false)
 }
 
 /// Returns whether a step of this kind needs a response from the API server to succeed.
-fn reads(kind: StepKind) -> bool {
+fn needs_api(kind: StepKind) -> bool {
     matches!(
         kind,
         StepKind::Preflight
@@ -135,84 +136,87 @@ fn reads(kind: StepKind) -> bool {
 }
 
 /// A reboot run with a fault injected at each step.
-struct Ordeal {
-    trouble: Trouble,
-    stage: Stage,
+struct FaultTest {
+    fault: ApiFault,
+    env: TestEnv,
     run: Run,
     view: Option<RunView>,
     /// The steps at which the fault has been injected so far.
-    struck: Vec<StepKind>,
+    faulted_steps: Vec<StepKind>,
     /// The start and end of the most recent fault.
-    span: (Stamp, Stamp),
+    window: (Stamp, Stamp),
     /// When the current step started.
-    began: Stamp,
+    step_started: Stamp,
     retries: usize,
 }
 
-impl Ordeal {
+impl FaultTest {
     /// Returns whether `time` is strictly inside the fault window. A step that started at the same instant may already
     /// have completed its reads.
-    fn is_within(&self, at: Stamp) -> bool {
-        at.0 > self.span.0.0 && at.0 < self.span.1.0 - 1_000
+    fn is_during_fault(&self, time: Stamp) -> bool {
+        time.0 > self.window.0.0 && time.0 < self.window.1.0 - 1_000
     }
 
     /// Injects the fault, at most once per step.
-    fn begin(&mut self, step: StepKind, from: Stamp) {
-        if STEPS.contains(&step) && !self.struck.contains(&step) {
-            self.struck.push(step);
+    fn inject_once(&mut self, step: StepKind, from: Stamp) {
+        if STEPS.contains(&step) && !self.faulted_steps.contains(&step) {
+            self.faulted_steps.push(step);
             self.retries = 0;
-            self.span = (from, now().plus(self.trouble.lasts()));
-            self.trouble.begin(self.stage.sim.faults());
+            self.window = (from, now().plus(self.fault.duration()));
+            self.fault.inject(self.env.sim.faults());
         }
     }
 
-    async fn hear(&mut self, event: &RunEvent) {
+    async fn handle_event(&mut self, event: &RunEvent) {
         match &mut self.view {
             Some(view) => view.apply(event),
-            None => self.view = RunView::begin(event),
+            None => self.view = RunView::from_first_event(event),
         }
-        let known = self.view.clone().expect("the plan is told first");
-        let trouble = self.trouble;
+        let snapshot = self.view.clone().expect("the plan is told first");
+        let fault = self.fault;
         match &event.change {
             RunChange::StepStarted { step, .. } => {
-                self.began = event.at;
+                self.step_started = event.at;
                 // Covers the steps that start without waiting for confirmation.
-                self.begin(known.steps[*step].step.kind, now());
+                self.inject_once(snapshot.steps[*step].step.kind, now());
             }
-            RunChange::StepEnded { step, outcome: Outcome::Done(words) | Outcome::Warned(words), .. } => {
-                let kind = known.steps[*step].step.kind;
-                let is_within = self.is_within(self.began) && self.is_within(event.at);
+            RunChange::StepEnded {
+                step, outcome: Outcome::Done(message) | Outcome::Warned(message), ..
+            } => {
+                let kind = snapshot.steps[*step].step.kind;
+                let is_during_fault =
+                    self.is_during_fault(self.step_started) && self.is_during_fault(event.at);
                 assert!(
-                    !(trouble.is_total() && reads(kind) && is_within),
-                    "{trouble:?}: {kind:?} ended well while nothing could be read: {words}"
+                    !(fault.is_total() && needs_api(kind) && is_during_fault),
+                    "{fault:?}: {kind:?} ended well while nothing could be read: {message}"
                 );
             }
-            RunChange::StepEnded { step, outcome: Outcome::Failed(report), .. } => {
-                let line = report.line();
-                let kind = known.steps[*step].step.kind;
-                assert!(line.len() > 30, "{trouble:?}: no reason: {line}");
+            RunChange::StepEnded { step, outcome: Outcome::Failed(failure), .. } => {
+                let line = failure.to_line();
+                let kind = snapshot.steps[*step].step.kind;
+                assert!(line.len() > 30, "{fault:?}: no reason: {line}");
                 // A check fails if its input cannot be read. Otherwise the run waits out a transient fault.
-                let is_gate = report.kind == FailureKind::Denied;
+                let is_failed_check = failure.kind == FailureKind::Denied;
                 assert!(
-                    !trouble.passes() || is_gate || kind == StepKind::Backup,
-                    "{trouble:?}: {kind:?} gave up: {line}"
+                    !fault.is_transient() || is_failed_check || kind == StepKind::Backup,
+                    "{fault:?}: {kind:?} gave up: {line}"
                 );
-                if trouble == Trouble::TokenExpired {
+                if fault == ApiFault::TokenExpired {
                     assert!(
                         line.contains("401") || line.contains("Unauthorized"),
-                        "{trouble:?}: {kind:?}: {line}"
+                        "{fault:?}: {kind:?}: {line}"
                     );
                 }
             }
             RunChange::State { state: RunState::Failed, .. } => {
                 self.retries += 1;
-                assert!(self.retries < 4, "{trouble:?}: it does not go on: {known:#?}");
-                tokio::time::sleep(trouble.lasts()).await;
+                assert!(self.retries < 4, "{fault:?}: it does not go on: {snapshot:#?}");
+                tokio::time::sleep(fault.duration()).await;
                 self.run.commands.send(RunCommand::Retry).await.expect("the run listens");
             }
             RunChange::State { state: RunState::Waiting, .. } => {
-                let step = known.current().expect("a step waits");
-                self.begin(known.steps[step].step.kind, Stamp(now().0 - 1));
+                let step = snapshot.current().expect("a step waits");
+                self.inject_once(snapshot.steps[step].step.kind, Stamp(now().0 - 1));
                 self.run.commands.send(RunCommand::Confirm(step)).await.expect("the run listens");
             }
             _ => {}
@@ -220,27 +224,27 @@ impl Ordeal {
     }
 
     /// Asserts that the node rebooted once, that no pod was evicted twice and that the run left nothing behind.
-    fn judge(&self) {
-        let name = format!("{:?}", self.trouble);
+    fn assert_final_state(&self) {
+        let name = format!("{:?}", self.fault);
         let view = self.view.as_ref().expect("a run");
-        assert_eq!(self.struck, STEPS, "{name}: it did not fail at every step");
+        assert_eq!(self.faulted_steps, STEPS, "{name}: it did not fail at every step");
         assert_eq!(view.state, RunState::Done, "{name}: {view:#?}");
         assert!(view.left.is_empty(), "{name}: {:?}", view.left);
-        for machine in self.stage.sim.machines() {
+        for machine in self.env.sim.machines() {
             assert_eq!(machine.reboots(), u32::from(machine.name() == NODE), "{name}: {}", machine.name());
         }
         let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
-        for entry in self.stage.sim.store().history().iter().filter(|entry| entry.path.ends_with("/eviction"))
+        for entry in self.env.sim.store().audit_log().iter().filter(|entry| entry.path.ends_with("/eviction"))
         {
             if entry.code < 300 {
                 *evicted.entry(entry.path.clone()).or_default() += 1;
             }
         }
-        assert!(!evicted.is_empty() && evicted.values().all(|times| *times == 1), "{name}: {evicted:?}");
-        let lease = self.stage.sim.store().get(&LEASES, "kube-system", "pitstop");
+        assert!(!evicted.is_empty() && evicted.values().all(|count| *count == 1), "{name}: {evicted:?}");
+        let lease = self.env.sim.store().get(&LEASES, "kube-system", "pitstop");
         let holder = lease.as_ref().map(|lease| lease["spec"]["holderIdentity"].clone());
         assert!(holder.is_none_or(|holder| holder.is_null() || holder == json!("")), "{name}: {lease:?}");
-        for node in self.stage.nodes() {
+        for node in self.env.nodes() {
             let is_cordoned = node["spec"]["unschedulable"] == json!(true);
             assert!(!is_cordoned && !node.to_string().contains("pitstop.dev/"), "{name}: {node}");
         }
@@ -248,45 +252,45 @@ impl Ordeal {
 }
 
 /// Runs a reboot to completion, injecting `fault` at each step.
-async fn endure(trouble: Trouble) {
-    let stage = Stage::new("default");
-    let run = reboot(&stage).await;
-    let mut ordeal = Ordeal {
-        trouble,
-        stage,
+async fn reboot_with_fault(fault: ApiFault) {
+    let env = TestEnv::new("default");
+    let run = start_reboot(&env).await;
+    let mut test = FaultTest {
+        fault,
+        env,
         run,
         view: None,
-        struck: Vec::new(),
-        span: (Stamp(0), Stamp(0)),
-        began: Stamp(0),
+        faulted_steps: Vec::new(),
+        window: (Stamp(0), Stamp(0)),
+        step_started: Stamp(0),
         retries: 0,
     };
     loop {
-        let event = tokio::time::timeout(Duration::from_hours(2), ordeal.run.events.recv()).await;
-        let event = event.unwrap_or_else(|_| panic!("{trouble:?}: the run hangs: {:#?}", ordeal.view));
+        let event = tokio::time::timeout(Duration::from_hours(2), test.run.events.recv()).await;
+        let event = event.unwrap_or_else(|_| panic!("{fault:?}: the run hangs: {:#?}", test.view));
         let Some(event) = event else { break };
-        ordeal.hear(&event).await;
+        test.handle_event(&event).await;
     }
-    ordeal.judge();
+    test.assert_final_state();
 }
 
 macro_rules! endures {
     ($($name:ident: $trouble:expr;)*) => {$(
         #[tokio::test(start_paused = true)]
         async fn $name() {
-            endure($trouble).await;
+            reboot_with_fault($trouble).await;
         }
     )*};
 }
 
 endures! {
-    connections_are_refused: Trouble::Refused;
-    ten_seconds_of_silence: Trouble::Silent;
-    silence_for_longer_than_requests_wait: Trouble::Mute;
-    connections_are_reset: Trouble::Reset;
-    watches_are_too_old: Trouble::WatchesGone;
-    requests_are_throttled: Trouble::Throttled;
-    the_server_breaks_down: Trouble::Broken;
-    what_is_asked_fails: Trouble::Unread;
-    the_token_is_refused: Trouble::TokenExpired;
+    connections_are_refused: ApiFault::Refused;
+    ten_seconds_of_silence: ApiFault::ShortHang;
+    silence_for_longer_than_requests_wait: ApiFault::LongHang;
+    connections_are_reset: ApiFault::Reset;
+    watches_are_too_old: ApiFault::WatchesGone;
+    requests_are_throttled: ApiFault::Throttled;
+    the_server_breaks_down: ApiFault::ServerError;
+    what_is_asked_fails: ApiFault::ReadError;
+    the_token_is_refused: ApiFault::TokenExpired;
 }

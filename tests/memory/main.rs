@@ -10,7 +10,7 @@ mod compared;
 mod console;
 mod contract;
 mod defrag;
-mod desk;
+mod driver;
 mod evidence;
 mod faults;
 mod first_screen;
@@ -32,11 +32,11 @@ mod runs;
 mod scenarios;
 mod screens;
 mod service;
-#[path = "../support/stage.rs"]
-mod stage;
 #[path = "../support/steps.rs"]
 mod steps;
 mod stop_reason;
-#[path = "../support/story.rs"]
-mod story;
+#[path = "../support/test_case.rs"]
+mod test_case;
+#[path = "../support/test_env.rs"]
+mod test_env;
 mod window;

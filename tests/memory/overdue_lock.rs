@@ -1,28 +1,31 @@
 //! A lock whose renewal is only overdue is renewed before an irreversible change, instead of being reported as lost.
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
-use pitstop::engine::service::Patch;
+use pitstop::engine::service::CommandSpec;
 use pitstop::engine::{PlanInput, plan, start};
-use pitstop::sim::api::faults::{Effect, Matching, Rule};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use std::time::Duration;
 
 /// Runs a reboot step by step. Renewals fail from step `from` on, and succeed slowly once step `until` is confirmed.
-async fn outcome_with_overdue_lock(stage: &Stage, from: StepKind, until: StepKind) -> Outcome {
+async fn outcome_with_overdue_lock(stage: &TestEnv, from: StepKind, until: StepKind) -> Outcome {
     let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let given = Confirmation::Flag { context: None };
-    let permit =
-        grant(&Policy::default(), &request, GuardInput::of(&facts.cluster), given).expect("a permit");
+    let permit = grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), given)
+        .expect("a permit");
     let mut run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), false);
-    let mut view = RunView::begin(&run.events.recv().await.expect("an event")).expect("the plan");
+    let mut view = RunView::from_first_event(&run.events.recv().await.expect("an event")).expect("the plan");
     let renewals = |effect| {
         let verbs = vec!["update".to_owned(), "patch".to_owned()];
-        Rule::always(Matching { verbs, resource: Some("leases".into()), ..Matching::default() }, effect)
+        Rule::always(
+            RequestFilter { verbs, resource: Some("leases".into()), ..RequestFilter::default() },
+            effect,
+        )
     };
     loop {
         let event = run.events.recv().await.expect("the step ends");
@@ -51,15 +54,15 @@ async fn outcome_with_overdue_lock(stage: &Stage, from: StepKind, until: StepKin
 
 #[tokio::test(start_paused = true)]
 async fn the_reboot_renews_an_overdue_lock() {
-    let stage = Stage::new("default");
+    let stage = TestEnv::new("default");
     let outcome = outcome_with_overdue_lock(&stage, StepKind::Recheck, StepKind::Reboot).await;
     assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_patch_renews_an_overdue_lock() {
-    let mut stage = Stage::new("default");
-    let patch = Patch { argv: vec!["true".to_owned()], limit: Duration::from_mins(1) };
+    let mut stage = TestEnv::new("default");
+    let patch = CommandSpec { argv: vec!["true".to_owned()], timeout: Duration::from_mins(1) };
     stage.backends.settings.service.patch = Some(patch);
     let outcome = outcome_with_overdue_lock(&stage, StepKind::Patch, StepKind::Patch).await;
     assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");

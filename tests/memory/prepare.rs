@@ -2,19 +2,19 @@
 
 mod agreement;
 
-use crate::desk::sit_at;
-use crate::stage::Stage;
+use crate::driver::with_console_sized;
+use crate::test_env::TestEnv;
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::config::Policy;
+use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{Confirmation, Request, grant};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::report::Report;
 use pitstop::domain::roll::{RollAction, RollGroup, RollOptions};
 use pitstop::domain::run::{Outcome, RunChange, RunState};
 use pitstop::domain::upgrade::Upgrade;
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::service::Patch;
+use pitstop::engine::service::CommandSpec;
 use pitstop::engine::{Backends, Caller, Prepared, prepare, start};
 use pitstop::sim::store::resources::CONFIG_MAPS;
 use std::time::Duration;
@@ -44,7 +44,7 @@ async fn plan(backends: &Backends, request: &Request) -> Prepared {
 enum Start {
     /// It reached its first change to a node.
     Passed,
-    Refused(Report),
+    Refused(Failure),
     /// It reached its forecast, which ended with this warning.
     Warned(String),
 }
@@ -52,19 +52,19 @@ enum Start {
 async fn run(backends: &Backends, request: &Request) -> Start {
     let policy = Policy::default();
     let prepared = prepare(backends, &policy, request, &Caller::Unattended).await.expect("a plan");
-    if let Some(report) = prepared.refusals.first() {
-        return Start::Refused(report.clone());
+    if let Some(failure) = prepared.refusals.first() {
+        return Start::Refused(failure.clone());
     }
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&policy, &prepared.request, prepared.guard_input(), flag).expect("a permit");
     let steps = prepared.plan.steps.clone();
     let mut run = start(backends.clone(), prepared.plan, permit, OpId(1), true);
     let is_preparation =
-        |kind: StepKind| !kind.changes() || matches!(kind, StepKind::Lock | StepKind::Backup);
+        |kind: StepKind| !kind.is_mutating() || matches!(kind, StepKind::Lock | StepKind::Backup);
     let result = loop {
         match run.events.recv().await.expect("an event").change {
             RunChange::StepStarted { step, .. } if !is_preparation(steps[step].kind) => break Start::Passed,
-            RunChange::StepEnded { outcome: Outcome::Failed(report), .. } => break Start::Refused(report),
+            RunChange::StepEnded { outcome: Outcome::Failed(failure), .. } => break Start::Refused(failure),
             RunChange::StepEnded { outcome: Outcome::Warned(text), .. } => break Start::Warned(text),
             _ => {}
         }
@@ -78,14 +78,14 @@ async fn run(backends: &Backends, request: &Request) -> Start {
 async fn assert_refused(backends: &Backends, request: &Request, reason: &str) -> Duration {
     let prepared = plan(backends, request).await;
     assert_eq!(prepared.readiness(), Readiness::Refused);
-    assert!(prepared.refusals[0].line().contains(reason), "{}", prepared.refusals[0]);
+    assert!(prepared.refusals[0].to_line().contains(reason), "{}", prepared.refusals[0]);
     let started = Instant::now();
-    let Start::Refused(report) = run(backends, request).await else { panic!("the run was not refused") };
-    assert!(report.line().contains(reason), "{report}");
+    let Start::Refused(failure) = run(backends, request).await else { panic!("the run was not refused") };
+    assert!(failure.to_line().contains(reason), "{failure}");
     started.elapsed()
 }
 
-fn forget_host_key(stage: &Stage, node: &str) {
+fn forget_host_key(stage: &TestEnv, node: &str) {
     let machines = stage.sim.machines();
     let others = machines.iter().filter(|machine| machine.name() != node);
     let keys = stage
@@ -97,14 +97,14 @@ fn forget_host_key(stage: &Stage, node: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn plan_refuses_a_reboot_that_fails_preflight() {
-    let stage = Stage::new("ailing");
+    let stage = TestEnv::new("ailing");
     assert_refused(&stage.backends, &request(Kind::Reboot, &["cp-1"]), "kube-scheduler is missing on cp-2")
         .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn host_access_failures_are_not_retried() {
-    let stage = Stage::new("[[node]]\nname = \"worker-1\"\nhost = { sudo = \"password\" }\n");
+    let stage = TestEnv::new("[[node]]\nname = \"worker-1\"\nhost = { sudo = \"password\" }\n");
     forget_host_key(&stage, "worker-2");
     let without_ssh = Backends { hosts: None, ..stage.backends.clone() };
     for (backends, node, reason) in [
@@ -119,7 +119,7 @@ async fn host_access_failures_are_not_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn roll_checks_the_hosts_of_later_nodes() {
-    let stage = Stage::new("[[node]]\nname = \"worker-3\"\nhost = { sudo = \"password\" }\n");
+    let stage = TestEnv::new("[[node]]\nname = \"worker-3\"\nhost = { sudo = \"password\" }\n");
     let mut request = roll(RollAction::Reboot, &["worker-1", "worker-3"]);
     assert_refused(&stage.backends, &request, "worker-3 (could not verify sudo permission").await;
     request.accept.insert("host-access".into(), "fixed before it is reached".into());
@@ -129,14 +129,14 @@ async fn roll_checks_the_hosts_of_later_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_package_manager_on_a_later_node_does_not_refuse_a_roll() {
-    let stage = Stage::new("[[node]]\nname = \"worker-3\"\nhost = { upgrading = true }\n");
+    let stage = TestEnv::new("[[node]]\nname = \"worker-3\"\nhost = { upgrading = true }\n");
     let request = roll(RollAction::Reboot, &["worker-1", "worker-3"]);
     assert_eq!(plan(&stage.backends, &request).await.readiness(), Readiness::Ready);
 }
 
 #[tokio::test(start_paused = true)]
 async fn drain_only_roll_needs_no_ssh() {
-    let stage = Stage::new("");
+    let stage = TestEnv::new("");
     let backends = Backends { hosts: None, ..stage.backends.clone() };
     let request = roll(RollAction::DrainOnly, &["worker-1", "worker-2"]);
     assert_eq!(plan(&backends, &request).await.readiness(), Readiness::Ready);
@@ -145,12 +145,12 @@ async fn drain_only_roll_needs_no_ssh() {
 
 #[tokio::test(start_paused = true)]
 async fn missing_local_setup_is_refused_before_the_lock() {
-    let stage = Stage::new("");
+    let stage = TestEnv::new("");
     assert_refused(&stage.backends, &request(Kind::PowerCycle, &["worker-1"]), "no management controller")
         .await;
     let mut backends = stage.backends.clone();
     backends.settings.service.after =
-        Some(Patch { argv: vec!["no-such-hook".into()], limit: Duration::from_secs(1) });
+        Some(CommandSpec { argv: vec!["no-such-hook".into()], timeout: Duration::from_secs(1) });
     assert_refused(&backends, &request(Kind::Reboot, &["worker-1"]), "no-such-hook").await;
     std::fs::write(&stage.backends.settings.snapshot_dir, "").unwrap();
     assert_refused(&stage.backends, &request(Kind::Reboot, &["cp-1"]), "cannot store a snapshot").await;
@@ -158,7 +158,7 @@ async fn missing_local_setup_is_refused_before_the_lock() {
 
 #[tokio::test(start_paused = true)]
 async fn etcd_downgrade_is_refused_until_the_image_is_pinned() {
-    let stage = Stage::new("[cluster]\netcd = \"3.6.9\"\n[size]\nworkers = 1\n");
+    let stage = TestEnv::new("[cluster]\netcd = \"3.6.9\"\n[size]\nworkers = 1\n");
     let request = upgrade(&["cp-1", "cp-2", "cp-3"]);
     assert_refused(&stage.backends, &request, "etcd would be downgraded from 3.6.9-0").await;
     let pin = |map: &mut serde_json::Value| {
@@ -171,17 +171,17 @@ async fn etcd_downgrade_is_refused_until_the_image_is_pinned() {
 
 #[tokio::test(start_paused = true)]
 async fn upgrade_ignores_a_node_that_has_the_version() {
-    let stage = Stage::new(
+    let stage = TestEnv::new(
         "[size]\ncontrol_planes = 1\nworkers = 3\n[[node]]\nname = \"worker-1\"\nversion = \"v1.34.3\"\n",
     );
     forget_host_key(&stage, "worker-1");
     let request = Request { outage: true, ..upgrade(&["cp-1", "worker-1", "worker-2", "worker-3"]) };
     let prepared = plan(&stage.backends, &request).await;
     assert_eq!(prepared.readiness(), Readiness::Ready, "{:?}", prepared.refusals);
-    let turns = &prepared.plan.roll.as_ref().unwrap().turns;
+    let turns = &prepared.plan.roll.as_ref().unwrap().nodes;
     assert_eq!(turns.iter().find(|turn| turn.group == RollGroup::Canary).unwrap().node.as_str(), "worker-2");
     assert_eq!(prepared.forecast.as_ref().unwrap().nodes.len(), 3);
-    assert!(prepared.estimate.as_ref().unwrap().words.contains("2 workers"));
+    assert!(prepared.estimate.as_ref().unwrap().summary.contains("2 workers"));
 
     let flag = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, prepared.guard_input(), flag).unwrap();
@@ -199,17 +199,21 @@ async fn upgrade_ignores_a_node_that_has_the_version() {
 
 #[test]
 fn dialog_shows_the_preflight_result() {
-    sit_at((80, 24), "[[node]]\nname = \"cp-2\"\nhost = { sudo = \"password\" }\n", async |desk, _| {
-        desk.see("can lose 1").await;
-        desk.line(":reboot cp-2").await;
-        let screen = desk.see("Running preflight checks").await;
-        assert!(!screen.contains("will finish"), "{screen}");
-        let screen = desk.see("Preflight fails: could not verify sudo permission").await;
-        assert!(!screen.contains("will finish"), "{screen}");
-        desk.key(KeyCode::Esc, KeyModifiers::NONE).await;
-        desk.gone("Reboot cp-2?").await;
-        desk.line(":reboot cp-1").await;
-        assert!(desk.see("checks passed").await.contains("will finish"));
-        desk.hang_up();
-    });
+    with_console_sized(
+        (80, 24),
+        "[[node]]\nname = \"cp-2\"\nhost = { sudo = \"password\" }\n",
+        async |desk, _| {
+            desk.wait_for("can lose 1").await;
+            desk.type_line(":reboot cp-2").await;
+            let screen = desk.wait_for("Running preflight checks").await;
+            assert!(!screen.contains("will finish"), "{screen}");
+            let screen = desk.wait_for("Preflight fails: could not verify sudo permission").await;
+            assert!(!screen.contains("will finish"), "{screen}");
+            desk.press(KeyCode::Esc, KeyModifiers::NONE).await;
+            desk.wait_until_gone("Reboot cp-2?").await;
+            desk.type_line(":reboot cp-1").await;
+            assert!(desk.wait_for("checks passed").await.contains("will finish"));
+            desk.hang_up();
+        },
+    );
 }

@@ -1,16 +1,16 @@
 //! Tests for runs with an application probe. A degraded probe ends automatic mode, and a healthy run ends with its
 //! statistics.
 
-use crate::stage::Stage;
-use pitstop::backend::probe::Asker;
+use crate::test_env::TestEnv;
+use pitstop::backend::probe::Prober;
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitFor, Request, grant, grant_for};
+use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::probe::{Moment, ProbeSpec, ProbeTarget, ProbeVerdict};
+use pitstop::domain::probe::{ProbeSpec, ProbeTarget, ProbeVerdict, ReportTrigger};
 use pitstop::domain::run::{RunChange, RunCommand, RunEvent, RunState, RunView};
-use pitstop::engine::account::{RunReport, markdown};
 use pitstop::engine::probe::ProbeRunner;
+use pitstop::engine::report::{RunReport, render_markdown};
 use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,68 +20,74 @@ const HOUR: Duration = Duration::from_hours(1);
 
 /// A fake application that responds in 20ms. While failing, it takes 400ms and fails every other request.
 #[derive(Clone, Default)]
-struct App {
-    ill: Arc<AtomicBool>,
+struct FakeApp {
+    failing: Arc<AtomicBool>,
     slow: Arc<AtomicBool>,
     odd: Arc<AtomicBool>,
 }
 
-impl App {
-    fn ail(&self, is_ill: bool) {
-        self.ill.store(is_ill, Ordering::Relaxed);
+impl FakeApp {
+    fn set_failing(&self, is_failing: bool) {
+        self.failing.store(is_failing, Ordering::Relaxed);
     }
 
     fn probes(&self) -> ProbeRunner {
         let spec =
             ProbeSpec::new(ProbeTarget::parse("http://web.example.org/ok?key=topsecret").expect("a target"));
         let app = self.clone();
-        let asker = Asker::given(spec.pace.timeout, move || {
+        let prober = Prober::from_fn(spec.pace.timeout, move || {
             let app = app.clone();
             Box::pin(async move {
-                let is_ill = app.ill.load(Ordering::Relaxed);
+                let is_failing = app.failing.load(Ordering::Relaxed);
                 let is_slow = app.slow.load(Ordering::Relaxed);
                 let millis = if is_slow { 700 } else { 20 };
-                tokio::time::sleep(Duration::from_millis(if is_ill { 400 } else { millis })).await;
+                tokio::time::sleep(Duration::from_millis(if is_failing { 400 } else { millis })).await;
                 let is_odd = app.odd.fetch_xor(true, Ordering::Relaxed);
-                if is_ill && is_odd { Err("answered 503".to_owned()) } else { Ok(()) }
+                if is_failing && is_odd { Err("answered 503".to_owned()) } else { Ok(()) }
             })
         });
-        ProbeRunner::over(vec![(spec, asker)])
+        ProbeRunner::from_probes(vec![(spec, prober)])
     }
 }
 
-struct Driven {
+struct RunDriver {
     run: Run,
     view: Option<RunView>,
     events: Vec<RunEvent>,
 }
 
-impl Driven {
-    async fn start(stage: &Stage, app: &App, node: &str, given: Confirmation, is_automatic: bool) -> Self {
-        let mut backends = stage.backends.clone();
+impl RunDriver {
+    async fn start(
+        env: &TestEnv,
+        app: &FakeApp,
+        node: &str,
+        confirmation: Confirmation,
+        is_automatic: bool,
+    ) -> Self {
+        let mut backends = env.backends.clone();
         backends.probes = app.probes();
-        let facts = PlanInput::read(&backends).await.expect("facts");
+        let facts = PlanInput::fetch(&backends).await.expect("facts");
         let request = Request::new(Kind::Reboot, vec![NodeName::from(node)]);
-        let world = GuardInput::of(&facts.cluster);
-        let permit = grant(&Policy::default(), &request, world, given).expect("a permit");
+        let guard_input = GuardInput::from_cluster(&facts.cluster);
+        let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
         let run = start(backends, plan(&request, &facts), permit, OpId(1), is_automatic);
         Self { run, view: None, events: Vec::new() }
     }
 
-    async fn next(&mut self) -> Option<RunEvent> {
+    async fn next_event(&mut self) -> Option<RunEvent> {
         let event = tokio::time::timeout(HOUR, self.run.events.recv()).await.expect("the run hangs")?;
         match &mut self.view {
             Some(view) => view.apply(&event),
-            None => self.view = RunView::begin(&event),
+            None => self.view = RunView::from_first_event(&event),
         }
         self.events.push(event.clone());
         Some(event)
     }
 
-    async fn until(&mut self, wanted: impl Fn(&RunChange, &RunView) -> bool) -> RunEvent {
+    async fn wait_until(&mut self, predicate: impl Fn(&RunChange, &RunView) -> bool) -> RunEvent {
         loop {
-            let event = self.next().await.expect("it was never told");
-            if wanted(&event.change, self.view()) {
+            let event = self.next_event().await.expect("it was never told");
+            if predicate(&event.change, self.view()) {
                 return event;
             }
         }
@@ -91,130 +97,139 @@ impl Driven {
         self.view.as_ref().expect("the plan is told first")
     }
 
-    async fn order(&self, command: RunCommand) {
+    async fn send(&self, command: RunCommand) {
         self.run.commands.send(command).await.expect("the run listens");
     }
 }
 
-fn begins(kind: StepKind) -> impl Fn(&RunChange, &RunView) -> bool {
+fn step_started(kind: StepKind) -> impl Fn(&RunChange, &RunView) -> bool {
     move |change, view| match change {
         RunChange::StepStarted { step, .. } => view.steps[*step].step.kind == kind,
         _ => false,
     }
 }
 
-fn is_state(wanted: RunState) -> impl Fn(&RunChange, &RunView) -> bool {
-    move |change, _| matches!(change, RunChange::State { state, .. } if *state == wanted)
+fn is_state(expected: RunState) -> impl Fn(&RunChange, &RunView) -> bool {
+    move |change, _| matches!(change, RunChange::State { state, .. } if *state == expected)
 }
 
-fn typed() -> Confirmation {
+fn typed_confirmation() -> Confirmation {
     Confirmation::Typed("worker-1".into())
 }
 
 #[tokio::test(start_paused = true)]
 async fn resumed_run_samples_its_probes_before_the_next_step() {
-    let (stage, app) = (Stage::new("default"), App::default());
-    let mut first = Driven::start(&stage, &app, "worker-1", typed(), true).await;
-    first.until(begins(StepKind::Reboot)).await;
-    app.ail(true);
-    first.until(is_state(RunState::Waiting)).await;
+    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let mut first = RunDriver::start(&env, &app, "worker-1", typed_confirmation(), true).await;
+    first.wait_until(step_started(StepKind::Reboot)).await;
+    app.set_failing(true);
+    first.wait_until(is_state(RunState::Waiting)).await;
     first.run.cancel.cancel();
-    while first.next().await.is_some() {}
+    while first.next_event().await.is_some() {}
 
-    let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
-    let (purpose, world) = (PermitFor::GoOn { has_asked: true }, GuardInput::default());
-    let permit = grant_for(purpose, &Policy::default(), &record.request(), world, typed()).expect("a permit");
-    let backends = Backends { probes: app.probes(), ..stage.backends.clone() };
+    let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+    let (purpose, guard_input) = (PermitPurpose::Resume { request_sent: true }, GuardInput::default());
+    let permit = grant_for(purpose, &Policy::default(), &record.request(), guard_input, typed_confirmation())
+        .expect("a permit");
+    let backends = Backends { probes: app.probes(), ..env.backends.clone() };
     let run = resume(backends, &record, permit, OpId(2), true).expect("resumable");
-    let mut second = Driven { run, view: None, events: Vec::new() };
-    second.until(is_state(RunState::Waiting)).await;
+    let mut second = RunDriver { run, view: None, events: Vec::new() };
+    second.wait_until(is_state(RunState::Waiting)).await;
     let step = &second.view().steps[second.view().current().expect("a step")];
     assert_eq!((step.step.kind, step.attempts), (StepKind::Verify, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bad_turn_ends_the_automatic_mode_and_says_why() {
-    let (stage, app) = (Stage::new("default"), App::default());
-    let mut run = Driven::start(&stage, &app, "worker-1", typed(), true).await;
-    run.until(begins(StepKind::Reboot)).await;
-    app.ail(true);
-    let held = run.until(|change, _| matches!(change, RunChange::Held { .. })).await;
-    let RunChange::Held { why, .. } = &held.change else { panic!("{held:?}") };
-    let is_told = |why: &str| why.starts_with("probe web.example.org: ") && why.contains(" in the last 10s");
-    assert!(is_told(why), "{why}");
+async fn failing_probe_ends_automatic_mode_with_reason() {
+    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let mut run = RunDriver::start(&env, &app, "worker-1", typed_confirmation(), true).await;
+    run.wait_until(step_started(StepKind::Reboot)).await;
+    app.set_failing(true);
+    let held = run.wait_until(|change, _| matches!(change, RunChange::Held { .. })).await;
+    let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
+    let mentions_probe =
+        |reason: &str| reason.starts_with("probe web.example.org: ") && reason.contains(" in the last 10s");
+    assert!(mentions_probe(reason), "{reason}");
     // The steps that wait for the reboot continue. The next one pauses and still shows the reason.
-    run.until(is_state(RunState::Waiting)).await;
+    run.wait_until(is_state(RunState::Waiting)).await;
     assert!(!run.view().automatic);
-    let at = run.view().current().expect("a step");
-    assert_eq!(run.view().steps[at].step.kind, StepKind::Verify);
-    assert!(run.view().held.as_deref().is_some_and(is_told), "{:?}", run.view().held);
+    let index = run.view().current().expect("a step");
+    assert_eq!(run.view().steps[index].step.kind, StepKind::Verify);
+    assert!(run.view().held.as_deref().is_some_and(mentions_probe), "{:?}", run.view().held);
     // While the probe fails, automatic mode is refused but steps can be confirmed manually.
-    run.order(RunCommand::Automatic).await;
-    let no = run.until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
-    assert!(matches!(&no.change, RunChange::Noted { text, .. } if is_told(text)), "{no:?}");
-    run.order(RunCommand::Confirm(at)).await;
-    run.until(begins(StepKind::Verify)).await;
-    app.ail(false);
+    run.send(RunCommand::Automatic).await;
+    let refusal = run.wait_until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
+    assert!(matches!(&refusal.change, RunChange::Noted { text, .. } if mentions_probe(text)), "{refusal:?}");
+    run.send(RunCommand::Confirm(index)).await;
+    run.wait_until(step_started(StepKind::Verify)).await;
+    app.set_failing(false);
     tokio::time::sleep(Duration::from_secs(15)).await;
-    run.until(is_state(RunState::Waiting)).await;
-    run.order(RunCommand::Automatic).await;
-    while run.next().await.is_some() {}
+    run.wait_until(is_state(RunState::Waiting)).await;
+    run.send(RunCommand::Automatic).await;
+    while run.next_event().await.is_some() {}
     assert_eq!(run.view().state, RunState::Done);
-    let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
-    let page = markdown(&RunReport::new(&record));
+    let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+    let page = render_markdown(&RunReport::new(&record));
     assert!(page.contains("error budget spent") && page.contains("answered 503"), "{page}");
     assert!(!page.contains("topsecret"), "{page}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_run_ends_as_the_baseline_with_the_figures() {
-    let (stage, app) = (Stage::new("default"), App::default());
-    let mut run = Driven::start(&stage, &app, "worker-1", typed(), true).await;
-    while run.next().await.is_some() {}
+async fn healthy_run_reports_statistics_matching_baseline() {
+    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let mut run = RunDriver::start(&env, &app, "worker-1", typed_confirmation(), true).await;
+    while run.next_event().await.is_some() {}
     let view = run.view();
     assert_eq!((view.state, view.held.as_deref()), (RunState::Done, None));
     let probe = view.watched.ended.first().expect("a last word");
     assert_eq!(probe.verdict, ProbeVerdict::AsBaseline);
     assert!(
-        probe.words.contains("0 failed, p50 20 ms, p95 20 ms, p99 20 ms; baseline of 100: 0 failed")
-            && probe.words.starts_with("as the baseline: "),
+        probe.message.contains("0 failed, p50 20 ms, p95 20 ms, p99 20 ms; baseline of 100: 0 failed")
+            && probe.message.starts_with("as the baseline: "),
         "{}",
-        probe.words
+        probe.message
     );
     assert!(view.watched.probes[0].bars.len() > 10, "bars of the last minute");
-    let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
-    let kept = |wanted: Moment| {
-        let is_it = |event: &&RunEvent| matches!(&event.change, RunChange::Measured { moment, .. } if *moment == wanted);
-        record.events.iter().filter(is_it).count()
+    let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+    let count_recorded = |expected: ReportTrigger| {
+        let is_match = |event: &&RunEvent| matches!(&event.change, RunChange::Measured { moment, .. } if *moment == expected);
+        record.events.iter().filter(is_match).count()
     };
-    assert_eq!((kept(Moment::Baseline), kept(Moment::Spent), kept(Moment::End)), (1, 0, 1));
+    assert_eq!(
+        (
+            count_recorded(ReportTrigger::Baseline),
+            count_recorded(ReportTrigger::Spent),
+            count_recorded(ReportTrigger::End)
+        ),
+        (1, 0, 1)
+    );
     assert!(!record.events.iter().any(|event| matches!(event.change, RunChange::Probed { .. })));
-    let page = markdown(&RunReport::new(&record));
+    let page = render_markdown(&RunReport::new(&record));
     assert!(page.contains("as the baseline"), "{page}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_fails_before_anything_is_touched_stops_a_run_that_nobody_watches() {
-    let (stage, app) = (Stage::new("default"), App::default());
-    app.ail(true);
-    let mut run = Driven::start(&stage, &app, "worker-1", Confirmation::Flag { context: None }, false).await;
-    let held = run.until(|change, _| matches!(change, RunChange::Held { .. })).await;
-    let RunChange::Held { step: 0, why } = &held.change else { panic!("{held:?}") };
-    assert!(why.starts_with("probe web.example.org fails already: "), "{why}");
-    run.until(is_state(RunState::Waiting)).await;
+async fn unattended_run_does_not_start_if_probe_already_fails() {
+    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    app.set_failing(true);
+    let mut run = RunDriver::start(&env, &app, "worker-1", Confirmation::Flag { context: None }, false).await;
+    let held = run.wait_until(|change, _| matches!(change, RunChange::Held { .. })).await;
+    let RunChange::Held { step: 0, why: reason } = &held.change else { panic!("{held:?}") };
+    assert!(reason.starts_with("probe web.example.org fails already: "), "{reason}");
+    run.wait_until(is_state(RunState::Waiting)).await;
     run.run.cancel.cancel();
-    while run.next().await.is_some() {}
+    while run.next_event().await.is_some() {}
     assert!(!run.events.iter().any(|event| matches!(event.change, RunChange::StepStarted { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_that_nobody_watches_waits_while_the_application_is_slow_and_goes_on() {
-    let (stage, app) = (Stage::new("default"), App::default());
-    let mut run = Driven::start(&stage, &app, "worker-1", Confirmation::Flag { context: None }, true).await;
-    run.until(begins(StepKind::Predict)).await;
+async fn unattended_run_waits_while_application_is_slow() {
+    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let mut run = RunDriver::start(&env, &app, "worker-1", Confirmation::Flag { context: None }, true).await;
+    run.wait_until(step_started(StepKind::Predict)).await;
     app.slow.store(true, Ordering::Relaxed);
-    let waits = run.until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
-    let RunChange::Noted { step, text, .. } = &waits.change else { panic!("{waits:?}") };
+    let warning = run.wait_until(|change, _| matches!(change, RunChange::Noted { warn: true, .. })).await;
+    let RunChange::Noted { step, text, .. } = &warning.change else { panic!("{warning:?}") };
     assert!(
         text.contains(" were slow in the last 10s (over 500 ms, ")
             && text.ends_with(" waits until that is over"),
@@ -226,8 +241,9 @@ async fn a_run_that_nobody_watches_waits_while_the_application_is_slow_and_goes_
         tokio::time::sleep(Duration::from_mins(1)).await;
         is_slow.store(false, Ordering::Relaxed);
     });
-    run.until(|change, _| matches!(change, RunChange::StepStarted { step, .. } if *step == waiting)).await;
+    run.wait_until(|change, _| matches!(change, RunChange::StepStarted { step, .. } if *step == waiting))
+        .await;
     assert!(waited_from.elapsed() > Duration::from_mins(1));
-    while run.next().await.is_some() {}
+    while run.next_event().await.is_some() {}
     assert_eq!((run.view().state, run.view().held.as_deref()), (RunState::Done, None));
 }

@@ -1,8 +1,8 @@
 //! Tests for recording a console session against the simulated cluster and replaying it.
 
-use crate::desk::{self, Desk, sit};
+use crate::driver::{self, ConsoleDriver, with_console};
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
-use pitstop::console::shell::replay::{Playing, Tape, drive, read};
+use pitstop::console::shell::replay::{Playback, ReplayOptions, read, run_event_loop};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;
@@ -11,26 +11,26 @@ use std::path::PathBuf;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Returns the path of the only recording under `dir`.
-fn recorded(dir: &std::path::Path) -> PathBuf {
+fn find_recording(dir: &std::path::Path) -> PathBuf {
     let files = std::fs::read_dir(dir.join("recordings")).expect("the directory of recordings");
     let mut files: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
     assert_eq!(files.len(), 1, "{files:?}");
     files.remove(0)
 }
 
-async fn reboot_up_to_the_cordon(desk: &mut Desk) {
-    desk.see("can lose 1").await;
-    desk.see("cp-1").await;
-    desk.line(":reboot cp-1").await;
-    desk.see_armed("Enter start").await;
-    desk.line("cp-1").await;
-    desk.see("next step is preflight ").await;
-    desk.keys("N").await;
-    desk.see("next step is lock ").await;
-    desk.keys("N").await;
-    desk.see_armed("y run").await;
-    desk.keys("y").await;
-    desk.see("next step is backup ").await;
+async fn advance_reboot_to_backup(driver: &mut ConsoleDriver) {
+    driver.wait_for("can lose 1").await;
+    driver.wait_for("cp-1").await;
+    driver.type_line(":reboot cp-1").await;
+    driver.wait_for_dialog("Enter start").await;
+    driver.type_line("cp-1").await;
+    driver.wait_for("next step is preflight ").await;
+    driver.type_text("N").await;
+    driver.wait_for("next step is lock ").await;
+    driver.type_text("N").await;
+    driver.wait_for_dialog("y run").await;
+    driver.type_text("y").await;
+    driver.wait_for("next step is backup ").await;
 }
 
 fn lines(screen: &Buffer) -> Vec<String> {
@@ -39,71 +39,73 @@ fn lines(screen: &Buffer) -> Vec<String> {
 }
 
 #[test]
-fn a_recorded_session_is_played_to_the_screen_that_was_seen() {
-    let mut seen = String::new();
+fn replay_reproduces_recorded_screen() {
+    let mut live_screen = String::new();
     let mut path = PathBuf::new();
-    sit("default", async |desk, stage| {
-        reboot_up_to_the_cordon(desk).await;
-        desk.event(Event::Resize(140, 45)).await;
-        desk.keys("w").await;
-        seen = desk.see("play them with: pitstop replay").await;
+    with_console("default", async |driver, env| {
+        advance_reboot_to_backup(driver).await;
+        driver.send_event(Event::Resize(140, 45)).await;
+        driver.type_text("w").await;
+        live_screen = driver.wait_for("play them with: pitstop replay").await;
         // Copy the file, because its temporary directory is deleted with the simulated cluster.
         path = std::env::temp_dir().join(format!("pitstop-recorder-{}.jsonl", std::process::id()));
-        let file = recorded(stage.dir.path());
+        let file = find_recording(env.dir.path());
         let mode = std::fs::metadata(&file).expect("the file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         std::fs::copy(&file, &path).expect("a copy");
-        desk.keys("qy").await;
-        desk.see_armed("y quit").await;
-        desk.keys("y").await;
+        driver.type_text("qy").await;
+        driver.wait_for_dialog("y quit").await;
+        driver.type_text("y").await;
     });
-    let mut tape = Tape::new(read(&path).expect("a recording"));
+    let mut tape = Playback::new(read(&path).expect("a recording"));
     while tape.step() {}
-    let played = lines(&tape.screen());
-    assert!(played.iter().any(|line| line.contains("next step is backup ")), "{played:#?}");
+    let replayed = lines(&tape.render());
+    assert!(replayed.iter().any(|line| line.contains("next step is backup ")), "{replayed:#?}");
     // The response to the key is not in the recording, and ages may have advanced since.
-    let same = played.iter().zip(seen.lines()).filter(|(played, seen)| {
-        let seen = seen.trim_matches('"');
-        seen.trim_end() == played.trim_end()
+    let same = replayed.iter().zip(live_screen.lines()).filter(|(replayed, live_screen)| {
+        let live_screen = live_screen.trim_matches('"');
+        live_screen.trim_end() == replayed.trim_end()
     });
-    assert!(same.count() >= 40, "{played:#?}\n{seen}");
+    assert!(same.count() >= 40, "{replayed:#?}\n{live_screen}");
 
     let text = std::fs::read_to_string(&path).expect("the file");
     assert!(text.contains("\"typed\""), "a confirmation was typed");
     std::fs::remove_file(&path).expect("the copy goes");
-    play(&text);
+    assert_player_reaches_end(&text);
 }
 
 /// Runs the replay UI on a terminal of a different size, jumps to the end and quits.
-fn play(text: &str) {
-    let (_, recording) = pitstop::console::record::Recording::read(text).expect("a recording");
-    let count = recording.heard.len();
-    desk::run(async {
+fn assert_player_reaches_end(text: &str) {
+    let (_, recording) = pitstop::console::record::Recording::parse(text).expect("a recording");
+    let count = recording.events.len();
+    driver::block_on_paused(async {
         let (keys, input) = tokio::sync::mpsc::channel(8);
         let mut screen = Terminal::new(TestBackend::new(100, 30)).expect("a terminal");
         for code in [KeyCode::Char('G'), KeyCode::Char('q')] {
             keys.send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))).await.expect("room");
         }
-        let playing = Playing { speed: 1.0, is_stepping: true };
-        drive(&mut screen, recording, playing, ReceiverStream::new(input)).await.expect("it is played");
+        let options = ReplayOptions { speed: 1.0, start_paused: true };
+        run_event_loop(&mut screen, recording, options, ReceiverStream::new(input))
+            .await
+            .expect("it is played");
         let last = lines(screen.backend().buffer()).pop().expect("a line");
         assert!(last.contains(&format!("replay {count}/{count}")) && last.contains("end"), "{last}");
     });
 }
 
 #[test]
-fn a_recording_plays_by_itself_to_its_end() {
+fn replay_runs_to_end_without_input() {
     let mut text = String::new();
-    sit("default", async |desk, stage| {
-        desk.see("can lose 1").await;
-        desk.keys("w").await;
-        desk.see("play them with: pitstop replay").await;
-        text = std::fs::read_to_string(recorded(stage.dir.path())).expect("the file");
-        desk.keys("q").await;
+    with_console("default", async |driver, env| {
+        driver.wait_for("can lose 1").await;
+        driver.type_text("w").await;
+        driver.wait_for("play them with: pitstop replay").await;
+        text = std::fs::read_to_string(find_recording(env.dir.path())).expect("the file");
+        driver.type_text("q").await;
     });
-    let (_, recording) = pitstop::console::record::Recording::read(&text).expect("a recording");
-    let count = recording.heard.len();
-    desk::run(async {
+    let (_, recording) = pitstop::console::record::Recording::parse(&text).expect("a recording");
+    let count = recording.events.len();
+    driver::block_on_paused(async {
         let (keys, input) = tokio::sync::mpsc::channel(8);
         let mut screen = Terminal::new(TestBackend::new(140, 46)).expect("a terminal");
         let wait = async {
@@ -111,10 +113,10 @@ fn a_recording_plays_by_itself_to_its_end() {
             tokio::time::sleep(std::time::Duration::from_mins(5)).await;
             keys.send(Ok(Event::Key(KeyEvent::new(KeyCode::Esc, KeyModifiers::NONE)))).await
         };
-        let playing = Playing { speed: 4.0, is_stepping: false };
-        let (played, sent) =
-            tokio::join!(drive(&mut screen, recording, playing, ReceiverStream::new(input)), wait);
-        played.expect("it is played");
+        let options = ReplayOptions { speed: 4.0, start_paused: false };
+        let (replayed, sent) =
+            tokio::join!(run_event_loop(&mut screen, recording, options, ReceiverStream::new(input)), wait);
+        replayed.expect("it is played");
         sent.expect("it still listened: it waits at the end");
         let last = lines(screen.backend().buffer()).pop().expect("a line");
         assert!(last.contains(&format!("replay {count}/{count}")), "{last}");

@@ -1,13 +1,13 @@
 //! Tests each remedy for a blocked eviction against the simulated cluster. Checks the API requests, their order and
 //! that temporary changes are reverted.
 
-mod bench;
-mod lapsed;
-mod left;
+mod fixture;
+mod leftovers;
+mod recheck;
 mod safety;
 
-use crate::stage::Stage;
-use bench::{Bench, assert_done, follow, outcome};
+use crate::test_env::TestEnv;
+use fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::config::DrainOptions;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::{NodeName, OpId};
@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn each_block_of_the_scenario_has_its_class() {
-    let bench = Bench::new();
+async fn classifies_each_blocking_pdb() {
+    let fixture = Fixture::new();
     for (budget, class, app) in [
         ("billing/invoice-api", BlockClass::StructuralZero, "invoice-api"),
         ("billing/ledger", BlockClass::StructuralZero, "ledger"),
@@ -35,142 +35,150 @@ async fn each_block_of_the_scenario_has_its_class() {
         ("data/licences", BlockClass::PinnedPod, "licences"),
         ("ingress-nginx/ingress-nginx-controller", BlockClass::StructuralZero, "ingress-nginx-controller"),
     ] {
-        let analysis = bench.look(budget).await;
+        let analysis = fixture.diagnose(budget).await;
         let classes: Vec<BlockClass> = analysis.findings.iter().map(|finding| finding.class).collect();
         assert!(classes.contains(&class), "{budget} ({app}): {classes:?}");
         assert!(analysis.summary.contains("(D"), "{budget}: {}", analysis.summary);
     }
-    assert!(!bench.look("data/kafka").await.is_blocked);
-    assert!(bench.asked().is_empty(), "a diagnosis changes nothing: {:?}", bench.asked());
+    assert!(!fixture.diagnose("data/kafka").await.is_blocked);
+    assert!(
+        fixture.write_requests().is_empty(),
+        "a diagnosis changes nothing: {:?}",
+        fixture.write_requests()
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_surge_goes_up_moves_the_pod_and_comes_back() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "invoice-api");
-    let before = bench.pods("billing", "invoice-api");
-    let view = bench.carry_out("billing/invoice-api", Remedy::Surge).await;
+async fn surge_scales_up_evicts_and_scales_down() {
+    let fixture = Fixture::new();
+    let node = fixture.cordon_node_of("billing", "invoice-api");
+    let before = fixture.pods("billing", "invoice-api");
+    let view = fixture.run_remedy("billing/invoice-api", Remedy::Surge).await;
     assert_done(&view);
     assert_eq!(
-        bench.asked(),
+        fixture.write_requests(),
         [r#"patch scale {"replicas":2}"#, "create eviction", r#"patch scale {"replicas":1}"#]
     );
-    assert_eq!(bench.replicas("billing/invoice-api"), 1);
-    let after = bench.pods("billing", "invoice-api");
+    assert_eq!(fixture.replicas("billing/invoice-api"), 1);
+    let after = fixture.pods("billing", "invoice-api");
     assert!(after.iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()), "{after:?}");
     assert_ne!(before[0]["metadata"]["uid"], after[0]["metadata"]["uid"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_that_rounds_up_takes_two_more() {
-    let bench = Bench::new();
-    bench.cordon("billing", "receipts");
-    assert_eq!(bench.look("billing/receipts").await.offer(Remedy::Surge).expect("offered").surge, Some(2));
-    assert!(bench.look("billing/ledger").await.offer(Remedy::Surge).is_none(), "no number helps");
+async fn surge_adds_two_replicas_when_percentage_rounds_up() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "receipts");
+    assert_eq!(
+        fixture.diagnose("billing/receipts").await.offer(Remedy::Surge).expect("offered").surge,
+        Some(2)
+    );
+    assert!(fixture.diagnose("billing/ledger").await.offer(Remedy::Surge).is_none(), "no number helps");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_autoscaler_is_raised_and_lowered_again() {
-    let bench = Bench::new();
+async fn surge_raises_and_restores_hpa_min_replicas() {
+    let fixture = Fixture::new();
     let name = "ingress-nginx/ingress-nginx-controller";
-    bench.cordon("ingress-nginx", "ingress-nginx-controller");
-    let view = bench.carry_out(name, Remedy::Surge).await;
+    fixture.cordon_node_of("ingress-nginx", "ingress-nginx-controller");
+    let view = fixture.run_remedy(name, Remedy::Surge).await;
     assert_done(&view);
     assert_eq!(
-        bench.asked(),
+        fixture.write_requests(),
         [
             r#"patch horizontalpodautoscalers {"minReplicas":3}"#,
             "create eviction",
             r#"patch horizontalpodautoscalers {"minReplicas":2}"#
         ]
     );
-    assert_eq!(bench.object(&HORIZONTAL_POD_AUTOSCALERS, name)["spec"]["minReplicas"], 2);
+    assert_eq!(fixture.object(&HORIZONTAL_POD_AUTOSCALERS, name)["spec"]["minReplicas"], 2);
     tokio::time::sleep(Duration::from_mins(1)).await;
-    assert_eq!(bench.replicas(name), 2, "the autoscaler goes back by itself");
+    assert_eq!(fixture.replicas(name), 2, "the autoscaler goes back by itself");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_rollout_leaves_the_node() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "ledger");
-    let spec = bench.budget("billing/ledger");
-    let view = bench.carry_out("billing/ledger", Remedy::Restart).await;
+async fn rollout_restart_moves_pods_off_node() {
+    let fixture = Fixture::new();
+    let node = fixture.cordon_node_of("billing", "ledger");
+    let spec = fixture.budget_spec("billing/ledger");
+    let view = fixture.run_remedy("billing/ledger", Remedy::Restart).await;
     assert_done(&view);
-    let asked = bench.asked();
-    assert_eq!(asked.len(), 1, "{asked:?}");
-    assert!(asked[0].contains("restartedAt"), "{asked:?}");
-    assert!(bench.pods("billing", "ledger").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
-    assert_eq!(bench.budget("billing/ledger"), spec);
+    let requests = fixture.write_requests();
+    assert_eq!(requests.len(), 1, "{requests:?}");
+    assert!(requests[0].contains("restartedAt"), "{requests:?}");
+    assert!(fixture.pods("billing", "ledger").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
+    assert_eq!(fixture.budget_spec("billing/ledger"), spec);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_budget_is_relaxed_for_one_eviction_and_restored_at_once() {
-    let bench = Bench::new();
-    bench.cordon("billing", "ledger");
-    let spec = bench.budget("billing/ledger");
-    let view = bench.carry_out("billing/ledger", Remedy::Relax).await;
+async fn relax_restores_pdb_after_one_eviction() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "ledger");
+    let spec = fixture.budget_spec("billing/ledger");
+    let view = fixture.run_remedy("billing/ledger", Remedy::Relax).await;
     assert_done(&view);
     assert_eq!(
-        bench.asked(),
+        fixture.write_requests(),
         [
             r#"patch poddisruptionbudgets {"maxUnavailable":1}"#,
             "create eviction",
             r#"patch poddisruptionbudgets {"maxUnavailable":0}"#
         ]
     );
-    assert_eq!(bench.budget("billing/ledger"), spec);
-    assert_eq!(bench.pods("billing", "ledger").len(), 3);
+    assert_eq!(fixture.budget_spec("billing/ledger"), spec);
+    assert_eq!(fixture.pods("billing", "ledger").len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_budget_is_relaxed_for_several_pods_one_after_the_other() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "ledger");
-    let elsewhere = |pod: &&Value| pod["spec"]["nodeName"] != node.as_str();
-    let pods = bench.pods("billing", "ledger");
-    let name = pods.iter().find(elsewhere).and_then(|pod| pod["metadata"]["name"].as_str()).expect("another");
-    let store = bench.stage.sim.store();
+async fn relax_evicts_multiple_pods_one_at_a_time() {
+    let fixture = Fixture::new();
+    let node = fixture.cordon_node_of("billing", "ledger");
+    let is_on_other_node = |pod: &&Value| pod["spec"]["nodeName"] != node.as_str();
+    let pods = fixture.pods("billing", "ledger");
+    let name =
+        pods.iter().find(is_on_other_node).and_then(|pod| pod["metadata"]["name"].as_str()).expect("another");
+    let store = fixture.env.sim.store();
     store.modify(&PODS, "billing", name, |pod| pod["spec"]["nodeName"] = json!(node)).expect("the pod");
-    let chosen = bench.look("billing/ledger").await.choose_all(Remedy::Relax);
-    assert_eq!(chosen.targets.len(), 2);
-    let spec = bench.budget("billing/ledger");
-    assert_done(&follow(bench.begin(chosen).await, |_| {}).await);
+    let resolution = fixture.diagnose("billing/ledger").await.choose_all(Remedy::Relax);
+    assert_eq!(resolution.targets.len(), 2);
+    let spec = fixture.budget_spec("billing/ledger");
+    assert_done(&run_to_end(fixture.start_resolution(resolution).await, |_| {}).await);
     let round = [
         r#"patch poddisruptionbudgets {"maxUnavailable":1}"#,
         "create eviction",
         r#"patch poddisruptionbudgets {"maxUnavailable":0}"#,
     ];
-    assert_eq!(bench.asked(), [round, round].concat());
-    assert_eq!(bench.budget("billing/ledger"), spec);
-    let left = bench.pods("billing", "ledger");
-    assert!(left.len() == 3 && left.iter().all(|pod| elsewhere(&pod)), "{left:?}");
+    assert_eq!(fixture.write_requests(), [round, round].concat());
+    assert_eq!(fixture.budget_spec("billing/ledger"), spec);
+    let remaining = fixture.pods("billing", "ledger");
+    assert!(remaining.len() == 3 && remaining.iter().all(|pod| is_on_other_node(&pod)), "{remaining:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_that_are_not_ready_go_under_another_policy() {
-    let bench = Bench::new();
-    bench.cordon("search", "ranker");
-    let spec = bench.budget("search/ranker");
-    let view = bench.carry_out("search/ranker", Remedy::AllowUnhealthy).await;
+async fn allow_unhealthy_sets_and_restores_eviction_policy() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("search", "ranker");
+    let spec = fixture.budget_spec("search/ranker");
+    let view = fixture.run_remedy("search/ranker", Remedy::AllowUnhealthy).await;
     assert_done(&view);
     assert_eq!(
-        bench.asked(),
+        fixture.write_requests(),
         [
             r#"patch poddisruptionbudgets {"unhealthyPodEvictionPolicy":"AlwaysAllow"}"#,
             "create eviction",
             r#"patch poddisruptionbudgets {"unhealthyPodEvictionPolicy":null}"#
         ]
     );
-    assert_eq!(bench.budget("search/ranker"), spec, "the field was not set before, and is not now");
+    assert_eq!(fixture.budget_spec("search/ranker"), spec, "the field was not set before, and is not now");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_is_not_ready_is_deleted_as_it_was_seen() {
-    let bench = Bench::new();
-    bench.cordon("search", "ranker");
-    let view = bench.carry_out("search/ranker", Remedy::DeleteUnready).await;
+async fn delete_unready_uses_uid_and_version_preconditions() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("search", "ranker");
+    let view = fixture.run_remedy("search/ranker", Remedy::DeleteUnready).await;
     assert_done(&view);
-    let history = bench.stage.sim.store().history();
+    let history = fixture.env.sim.store().audit_log();
     let delete = history.iter().find(|line| line.verb == "delete").expect("deleted");
     assert!(delete.body["preconditions"]["uid"].is_string());
     assert!(delete.body["preconditions"]["resourceVersion"].is_string());
@@ -178,70 +186,74 @@ async fn a_pod_that_is_not_ready_is_deleted_as_it_was_seen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_pod_is_deleted_by_uid_and_comes_back() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "invoice-api");
-    let view = bench.carry_out("billing/invoice-api", Remedy::DeleteHealthy).await;
+async fn delete_healthy_replaces_pod_on_another_node() {
+    let fixture = Fixture::new();
+    let node = fixture.cordon_node_of("billing", "invoice-api");
+    let view = fixture.run_remedy("billing/invoice-api", Remedy::DeleteHealthy).await;
     assert_done(&view);
-    let pods = bench.pods("billing", "invoice-api");
+    let pods = fixture.pods("billing", "invoice-api");
     assert!(pods.len() == 1 && pods[0]["spec"]["nodeName"] != node.as_str());
-    assert_eq!(bench.asked(), ["delete pods"]);
+    assert_eq!(fixture.write_requests(), ["delete pods"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_rest_of_a_node_is_deleted_past_its_budgets() {
-    let stage = Stage::new(
+async fn disable_eviction_deletes_remaining_pods() {
+    let env = TestEnv::new(
         "[size]\ncontrol_planes = 1\nworkers = 2\n[[workload]]\nkind = \"Deployment\"\nnamespace = \"a\"\nname = \"x\"\n\
          replicas = 2\nbudget = { max_unavailable = 0 }\n",
     );
-    let bench = Bench { stage };
-    let node = bench.cordon("a", "x");
-    let view = bench.carry_out("a/x", Remedy::DisableEviction).await;
+    let fixture = Fixture { env };
+    let node = fixture.cordon_node_of("a", "x");
+    let view = fixture.run_remedy("a/x", Remedy::DisableEviction).await;
     assert_done(&view);
-    assert!(bench.pods("a", "x").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
-    assert!(bench.asked().iter().all(|line| line == "delete pods"), "{:?}", bench.asked());
+    assert!(fixture.pods("a", "x").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
+    assert!(
+        fixture.write_requests().iter().all(|line| line == "delete pods"),
+        "{:?}",
+        fixture.write_requests()
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_ends_when_there_is_room() {
-    let bench = Bench::new();
-    bench.cordon("data", "kafka");
-    let pod = bench.pods("data", "kafka").pop().expect("a pod");
+async fn wait_ends_when_pdb_allows_disruption() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("data", "kafka");
+    let pod = fixture.pods("data", "kafka").pop().expect("a pod");
     let name = pod["metadata"]["name"].as_str().expect("a name");
-    let store = bench.stage.sim.store();
-    store.delete(&PODS, "data", name, &pitstop::sim::store::Deletion::default()).expect("deleted");
+    let store = fixture.env.sim.store();
+    store.delete(&PODS, "data", name, &pitstop::sim::store::DeleteOptions::default()).expect("deleted");
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let analysis = bench.look("data/kafka").await;
+    let analysis = fixture.diagnose("data/kafka").await;
     assert!(analysis.is_blocked, "{}", analysis.summary);
-    let view = bench.carry_out("data/kafka", Remedy::Wait).await;
+    let view = fixture.run_remedy("data/kafka", Remedy::Wait).await;
     assert_done(&view);
-    assert!(bench.asked().is_empty(), "{:?}", bench.asked());
+    assert!(fixture.write_requests().is_empty(), "{:?}", fixture.write_requests());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_eviction_leaves_no_relaxed_budget() {
-    let bench = Bench::new();
-    bench.cordon("billing", "ledger");
-    let spec = bench.budget("billing/ledger");
+async fn relax_restores_pdb_when_eviction_is_denied() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "ledger");
+    let spec = fixture.budget_spec("billing/ledger");
     let webhook = json!({ "name": "guard.example.net", "message": "not now" });
     let webhook = serde_json::from_value(webhook).expect("a webhook");
-    bench.stage.sim.act(pitstop::sim::scenario::Action::Webhook(webhook)).await;
-    let view = bench.carry_out("billing/ledger", Remedy::Relax).await;
+    fixture.env.sim.act(pitstop::sim::scenario::Action::Webhook(webhook)).await;
+    let view = fixture.run_remedy("billing/ledger", Remedy::Relax).await;
     assert_eq!(view.state, RunState::Failed);
-    let Outcome::Failed(report) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
-    assert!(report.to_string().contains("asks for maxUnavailable 0 again"), "{report}");
-    assert_eq!(bench.budget("billing/ledger"), spec);
+    let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
+    assert!(failure.to_string().contains("asks for maxUnavailable 0 again"), "{failure}");
+    assert_eq!(fixture.budget_spec("billing/ledger"), spec);
     assert!(view.left.is_empty(), "{:?}", view.left);
 }
 
 #[tokio::test(start_paused = true)]
-async fn somebody_who_takes_the_surge_back_is_not_fought() {
-    let bench = Bench::new();
-    bench.cordon("billing", "invoice-api");
-    let run = bench.start("billing/invoice-api", Remedy::Surge).await;
-    let store = bench.stage.sim.store().clone();
-    let view = follow(run, |change| {
-        if matches!(change, RunChange::Borrowed { borrowed } if !borrowed.is_empty()) {
+async fn surge_fails_without_rescaling_after_external_scale_down() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "invoice-api");
+    let run = fixture.start_remedy("billing/invoice-api", Remedy::Surge).await;
+    let store = fixture.env.sim.store().clone();
+    let view = run_to_end(run, |change| {
+        if matches!(change, RunChange::TemporaryChanges { changes: borrowed } if !borrowed.is_empty()) {
             let store = store.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -252,33 +264,34 @@ async fn somebody_who_takes_the_surge_back_is_not_fought() {
     })
     .await;
     assert_eq!(view.state, RunState::Failed);
-    let Outcome::Failed(report) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
-    assert!(report.to_string().contains("to 1 meanwhile"), "{report}");
-    let scales = bench.asked().iter().filter(|line| line.starts_with("patch scale")).count();
-    assert_eq!(scales, 1, "scaled once, and not again: {:?}", bench.asked());
+    let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
+    assert!(failure.to_string().contains("to 1 meanwhile"), "{failure}");
+    let scales = fixture.write_requests().iter().filter(|line| line.starts_with("patch scale")).count();
+    assert_eq!(scales, 1, "scaled once, and not again: {:?}", fixture.write_requests());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_of_the_same_process_does_not_spend_the_room() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "ledger");
+async fn concurrent_drain_does_not_use_relaxed_disruption() {
+    let fixture = Fixture::new();
+    let node = fixture.cordon_node_of("billing", "ledger");
     let drain = Request {
         drain: DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() },
         blocked: true,
         ..Request::new(Kind::Drain, vec![NodeName::from(node.as_str())])
     };
-    let (facts, permit) = bench.permit(&drain).await;
-    let drain = start(bench.stage.backends.clone(), plan(&drain, &facts), permit, OpId(2), true);
+    let (facts, permit) = fixture.permit(&drain).await;
+    let drain = start(fixture.env.backends.clone(), plan(&drain, &facts), permit, OpId(2), true);
     let cancel = drain.cancel.clone();
-    let drained = tokio::spawn(follow(drain, |_| {}));
+    let drained = tokio::spawn(run_to_end(drain, |_| {}));
     tokio::time::sleep(Duration::from_secs(20)).await;
-    let view = bench.carry_out("billing/ledger", Remedy::Relax).await;
+    let view = fixture.run_remedy("billing/ledger", Remedy::Relax).await;
     assert_done(&view);
-    let history = bench.stage.sim.store().history();
-    let of_ledger = |line: &&pitstop::sim::store::Audit| line.path.contains("/ledger") && line.code < 300;
+    let history = fixture.env.sim.store().audit_log();
+    let is_ledger_write =
+        |line: &&pitstop::sim::store::AuditEntry| line.path.contains("/ledger") && line.code < 300;
     let changes: Vec<(&str, bool)> = history
         .iter()
-        .filter(of_ledger)
+        .filter(is_ledger_write)
         .map(|line| (line.verb.as_str(), line.path.ends_with("/eviction")))
         .collect();
     assert_eq!(
@@ -291,22 +304,22 @@ async fn a_drain_of_the_same_process_does_not_spend_the_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pods_of_a_dead_node_are_given_up_once_its_machine_is_off() {
+async fn out_of_service_replaces_pods_of_powered_off_node() {
     for budget in ["budget = { max_unavailable = 1 }", ""] {
-        gives_up(budget).await;
+        assert_out_of_service_replaces_pods(budget).await;
     }
 }
 
-async fn gives_up(budget: &str) {
+async fn assert_out_of_service_replaces_pods(budget: &str) {
     let scenario = "[size]\ncontrol_planes = 1\nworkers = 3\n\
         [[workload]]\nkind = \"StatefulSet\"\nnamespace = \"data\"\nname = \"ledger\"\nreplicas = 2\nspread = true\n";
-    let bench = Bench { stage: Stage::new(&format!("{scenario}{budget}\n")) };
-    let node = bench.cordon("data", "ledger");
-    assert!(bench.look("data/ledger").await.offer(Remedy::OutOfService).is_none(), "{node} lives");
-    bench.stage.sim.machine(&node).expect("a machine").power_off();
+    let fixture = Fixture { env: TestEnv::new(&format!("{scenario}{budget}\n")) };
+    let node = fixture.cordon_node_of("data", "ledger");
+    assert!(fixture.diagnose("data/ledger").await.offer(Remedy::OutOfService).is_none(), "{node} lives");
+    fixture.env.sim.machine(&node).expect("a machine").power_off();
     tokio::time::sleep(Duration::from_mins(1)).await;
-    assert_done(&bench.carry_out("data/ledger", Remedy::OutOfService).await);
-    let after = bench.pods("data", "ledger");
+    assert_done(&fixture.run_remedy("data/ledger", Remedy::OutOfService).await);
+    let after = fixture.pods("data", "ledger");
     assert!(
         after.len() == 2 && after.iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()),
         "{after:?}"

@@ -1,82 +1,85 @@
 //! Tests for rolls: node order, concurrency limits, failure handling and undo.
 
-mod left;
-mod turns;
+mod interrupted;
+mod node_runs;
 mod upgrade;
 mod watch;
 
-use crate::stage::Stage;
-use crate::stage::witness::Witness;
+use crate::test_env::TestEnv;
+use crate::test_env::witness::EvictionChecker;
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitFor, Request, grant, grant_for};
+use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
 use pitstop::domain::ids::{NodeName, OpId};
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::{PauseRole, RollAction, RollOptions};
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
-use pitstop::engine::{PlanInput, Run, journal, may_take_over, plan, resume, start};
+use pitstop::engine::{PlanInput, Run, check_takeover, journal, plan, resume, start};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use watch::Watch;
+use watch::NodeWatcher;
 
 /// A roll in progress, together with a watcher that observes it from the API server's side.
-struct Rolling {
+struct RollDriver {
     run: Run,
     view: Option<RunView>,
     stop: CancellationToken,
-    watch: tokio::task::JoinHandle<Watch>,
+    watch: tokio::task::JoinHandle<NodeWatcher>,
 }
 
-fn flag() -> Confirmation {
+fn flag_confirmation() -> Confirmation {
     Confirmation::Flag { context: None }
 }
 
-impl Rolling {
-    async fn start(stage: &Stage, nodes: &[&str], options: RollOptions, given: Confirmation) -> Self {
+impl RollDriver {
+    async fn start(env: &TestEnv, nodes: &[&str], options: RollOptions, confirmation: Confirmation) -> Self {
         let nodes = nodes.iter().map(|name| NodeName::from(*name)).collect();
         let request = Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, nodes) };
-        Self::begin(stage, request, given).await
+        Self::start_request(env, request, confirmation).await
     }
 
-    async fn begin(stage: &Stage, request: Request, given: Confirmation) -> Self {
-        let facts = PlanInput::read(&stage.backends).await.expect("facts");
-        let world = GuardInput::of(&facts.cluster);
-        let permit = grant(&Policy::default(), &request, world, given).expect("a permit");
+    async fn start_request(env: &TestEnv, request: Request, confirmation: Confirmation) -> Self {
+        let facts = PlanInput::fetch(&env.backends).await.expect("facts");
+        let guard_input = GuardInput::from_cluster(&facts.cluster);
+        let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
         let stop = CancellationToken::new();
-        let watch = Watch::new(stage.sim.store()).look(stop.clone());
-        let run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+        let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
+        let run = start(env.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
         Self { run, view: None, stop, watch }
     }
 
-    async fn next(&mut self) -> Option<RunEvent> {
+    async fn next_event(&mut self) -> Option<RunEvent> {
         let limit = Duration::from_hours(12);
         let event = tokio::time::timeout(limit, self.run.events.recv()).await;
-        let event = event.unwrap_or_else(|_| panic!("the roll hangs: {}", told(self.view())))?;
+        let event = event.unwrap_or_else(|_| panic!("the roll hangs: {}", describe_roll(self.view())))?;
         match &mut self.view {
             Some(view) => view.apply(&event),
-            None => self.view = RunView::begin(&event),
+            None => self.view = RunView::from_first_event(&event),
         }
         // Each undo step of an abort needs its own confirmation.
         if matches!(event.change, RunChange::State { state: RunState::Waiting, .. })
             && let Some(index) = self.view().current()
             && self.view().steps[index].is_undo
         {
-            self.tell(RunCommand::Confirm(index)).await;
+            self.send(RunCommand::Confirm(index)).await;
         }
         Some(event)
     }
 
-    async fn tell(&self, order: RunCommand) {
-        self.run.commands.send(order).await.expect("it listens");
+    async fn send(&self, command: RunCommand) {
+        self.run.commands.send(command).await.expect("it listens");
     }
 
     fn view(&self) -> &RunView {
         self.view.as_ref().expect("a plan")
     }
 
-    async fn until(&mut self, wanted: impl Fn(&RunChange) -> bool) -> RunEvent {
+    async fn wait_until(&mut self, predicate: impl Fn(&RunChange) -> bool) -> RunEvent {
         loop {
-            let event = self.next().await.unwrap_or_else(|| panic!("never told: {}", told(self.view())));
-            if wanted(&event.change) {
+            let event = self
+                .next_event()
+                .await
+                .unwrap_or_else(|| panic!("never told: {}", describe_roll(self.view())));
+            if predicate(&event.change) {
                 return event;
             }
         }
@@ -84,8 +87,8 @@ impl Rolling {
 
     /// Runs the roll to its end. Closes the command channel if the roll fails or waits for input, unless it is being
     /// undone.
-    async fn end(mut self) -> (RunView, Watch) {
-        while let Some(event) = self.next().await {
+    async fn finish(mut self) -> (RunView, NodeWatcher) {
+        while let Some(event) = self.next_event().await {
             let is_undoing = self.view().steps.iter().any(|step| step.is_undo);
             if matches!(event.change, RunChange::State { state: RunState::Failed | RunState::Waiting, .. })
                 && !is_undoing
@@ -100,11 +103,11 @@ impl Rolling {
 }
 
 /// Formats the state of the roll and its steps for assertion messages.
-fn told(view: &RunView) -> String {
+fn describe_roll(view: &RunView) -> String {
     let step = |step: &pitstop::domain::run::StepView| {
         let node = step.step.node.as_ref().map_or("", NodeName::as_str);
         let state = match &step.state {
-            StepState::Ended(Outcome::Failed(report), _) => format!("failed {report}"),
+            StepState::Ended(Outcome::Failed(failure), _) => format!("failed {failure}"),
             other => format!("{other:?}"),
         };
         format!("{} {node}: {state}", step.step.kind.name())
@@ -114,65 +117,66 @@ fn told(view: &RunView) -> String {
     format!("{:?} {roll:?} held {:?}\n{}", view.state, view.held, steps.join("\n"))
 }
 
-fn options() -> RollOptions {
+fn no_canary_options() -> RollOptions {
     RollOptions { canary: false, ..RollOptions::default() }
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_workers_one_after_the_other() {
-    let stage = Stage::new("default");
-    let roll = Rolling::start(&stage, &["worker-2", "worker-1"], options(), flag()).await;
-    let (view, watch) = roll.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    assert_eq!((watch.masters, watch.workers), (0, 1));
+async fn rolls_two_workers_sequentially() {
+    let env = TestEnv::new("default");
+    let roll =
+        RollDriver::start(&env, &["worker-2", "worker-1"], no_canary_options(), flag_confirmation()).await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!((watch.peak_control_planes, watch.peak_workers), (0, 1));
     assert_eq!(watch.order, ["worker-1", "worker-2"]);
     for node in ["worker-1", "worker-2"] {
         assert_eq!(watch.reboots(node), 1, "{node}");
     }
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
-    assert!(view.left.is_empty() && view.borrowed.is_empty(), "{:?}", view.left);
-    assert!(view.has_done(StepKind::Components));
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+    assert!(view.left.is_empty() && view.temporary_changes.is_empty(), "{:?}", view.left);
+    assert!(view.has_completed(StepKind::Components));
 }
 
 /// Reboots each node of a 50-node cluster exactly once.
 #[tokio::test(start_paused = true)]
-async fn a_fleet_is_rolled_without_ever_taking_too_much_away() {
-    let stage = Stage::new("fleet");
+async fn fleet_roll_respects_unavailability_limits() {
+    let env = TestEnv::new("fleet");
     let mut nodes: Vec<String> = (1..=3).map(|number| format!("cp-{number}")).collect();
     nodes.extend((1..=47).map(|number| format!("worker-{number}")));
     let names: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let options = RollOptions { max_unavailable: "3".parse().expect("a quota"), ..RollOptions::default() };
     let stop = CancellationToken::new();
-    let witness = Witness::new(stage.sim.store()).look(stop.clone());
-    let roll = Rolling::start(&stage, &names, options, flag()).await;
-    let (view, watch) = roll.end().await;
+    let witness = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
+    let roll = RollDriver::start(&env, &names, options, flag_confirmation()).await;
+    let (view, watch) = roll.finish().await;
     stop.cancel();
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     witness.await.expect("the witness").verify("fleet", &nodes, true);
     for node in &nodes {
         assert_eq!(watch.reboots(node), 1, "{node}");
     }
-    assert_eq!((watch.masters, watch.workers, watch.of_zone), (1, 3, 1));
-    assert!(!watch.mixed, "no worker goes while the control plane is serviced");
+    assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.peak_per_zone), (1, 3, 1));
+    assert!(!watch.roles_overlapped, "no worker goes while the control plane is serviced");
     let first: Vec<&str> = watch.order.iter().take(4).map(String::as_str).collect();
     assert_eq!(first, ["cp-2", "cp-3", "cp-1", "worker-1"], "the leader is the last of its group");
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }
 
-fn ended<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
-    let of = |step: &&pitstop::domain::run::StepView| {
-        step.step.kind == StepKind::Turn
+fn node_outcome<'v>(view: &'v RunView, node: &str) -> &'v Outcome {
+    let is_node_run = |step: &&pitstop::domain::run::StepView| {
+        step.step.kind == StepKind::NodeRun
             && !step.is_undo
-            && step.step.node.as_ref().is_some_and(|on| on.as_str() == node)
+            && step.step.node.as_ref().is_some_and(|name| name.as_str() == node)
     };
-    match &view.steps.iter().find(of).expect("a turn").state {
+    match &view.steps.iter().find(is_node_run).expect("a turn").state {
         StepState::Ended(outcome, _) => outcome,
-        other => panic!("{node} is {other:?}: {}", told(view)),
+        other => panic!("{node} is {other:?}: {}", describe_roll(view)),
     }
 }
 
 /// A cluster whose second worker never returns from a reboot.
-const LOST: &str = r#"
+const LOST_WORKER: &str = r#"
 description = "worker-2 never returns"
 [[node]]
 name = "worker-2"
@@ -182,34 +186,36 @@ reboot = "never-returns"
 const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_return_stops_the_roll() {
-    let stage = Stage::new(LOST);
-    let (view, watch) = Rolling::start(&stage, &WORKERS, options(), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Failed, "{}", told(&view));
-    assert!(matches!(ended(&view, "worker-1"), Outcome::Done(_)));
+async fn stops_when_node_does_not_return() {
+    let env = TestEnv::new(LOST_WORKER);
+    let (view, watch) =
+        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)));
     assert!(
-        matches!(ended(&view, "worker-2"), Outcome::Failed(report) if report.message.contains("wait until Ready"))
+        matches!(node_outcome(&view, "worker-2"), Outcome::Failed(failure) if failure.message.contains("wait until Ready"))
     );
     assert_eq!(watch.order, ["worker-1", "worker-2"], "the third is not touched");
-    assert!(view.left.iter().any(|left| left.contains("worker-2 is cordoned")), "{:?}", view.left);
-    assert!(view.left.iter().any(|left| left.contains("pitstop.dev/scheduled")), "{:?}", view.left);
-    assert!(view.left.iter().any(|left| left.contains("lock")), "{:?}", view.left);
+    assert!(view.left.iter().any(|leftover| leftover.contains("worker-2 is cordoned")), "{:?}", view.left);
+    assert!(view.left.iter().any(|leftover| leftover.contains("pitstop.dev/scheduled")), "{:?}", view.left);
+    assert!(view.left.iter().any(|leftover| leftover.contains("lock")), "{:?}", view.left);
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_keep_going_the_others_are_still_rolled_as_far_as_there_is_room() {
-    let stage = Stage::new(LOST);
-    let options = RollOptions { keep_going: true, max_unavailable: "2".parse().expect("two"), ..options() };
-    let (view, watch) = Rolling::start(&stage, &WORKERS, options, flag()).await.end().await;
-    assert_eq!(view.state, RunState::Failed, "{}", told(&view));
+async fn keep_going_rolls_other_nodes_within_max_unavailable() {
+    let env = TestEnv::new(LOST_WORKER);
+    let options =
+        RollOptions { keep_going: true, max_unavailable: "2".parse().expect("two"), ..no_canary_options() };
+    let (view, watch) = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
     assert_eq!((watch.reboots("worker-1"), watch.reboots("worker-2"), watch.reboots("worker-3")), (1, 0, 1));
-    assert_eq!(watch.workers, 2, "the one that is lost counts");
-    assert_eq!(watch.unsettled(), ["worker-2"]);
+    assert_eq!(watch.peak_workers, 2, "the one that is lost counts");
+    assert_eq!(watch.unrestored_nodes(), ["worker-2"]);
 }
 
 /// Returns a scenario in which a PDB blocks the eviction of its only pod. `extra` is appended, for example to scale up
 /// the owner later.
-fn blocked(relief: &str) -> String {
+fn blocking_pdb_scenario(extra: &str) -> String {
     format!(
         r#"
 description = "a budget blocks one worker"
@@ -219,113 +225,125 @@ namespace = "shop"
 name = "ledger"
 replicas = 1
 budget = {{ min_available = 1 }}
-{relief}
+{extra}
 "#
     )
 }
 
-async fn home_of(stage: &Stage, name: &str) -> String {
-    let pods = stage.backends.cluster.pods().await.expect("pods");
+async fn node_of_pod(env: &TestEnv, name: &str) -> String {
+    let pods = env.backends.cluster.list_pods().await.expect("pods");
     let pod = pods.all().find(|pod| pod.key.name.starts_with(name)).expect("the pod");
     pod.node.clone().expect("placed").0.into()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blocked_node_comes_last_and_is_done_once_its_budget_allows_it() {
-    let relief = r#"
+async fn postpones_blocked_node_until_pdb_allows_eviction() {
+    let extra = r#"
 [[event]]
 at = "7m"
 action = { do = "scale", namespace = "shop", name = "ledger", replicas = 2 }
 "#;
-    let stage = Stage::new(&blocked(relief));
-    let home = home_of(&stage, "ledger").await;
-    let (view, watch) = Rolling::start(&stage, &WORKERS, options(), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+    let env = TestEnv::new(&blocking_pdb_scenario(extra));
+    let blocked_node = node_of_pod(&env, "ledger").await;
+    let (view, watch) =
+        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     let roll = view.roll.as_ref().expect("a roll");
-    let turn = roll.turns.iter().find(|turn| turn.node.as_str() == home).expect("its turn");
-    assert_eq!(turn.postponed, 1, "{home}");
-    assert_eq!(watch.order.last(), Some(&home), "{:?}", watch.order);
+    let node_run =
+        roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its turn");
+    assert_eq!(node_run.postponed, 1, "{blocked_node}");
+    assert_eq!(watch.order.last(), Some(&blocked_node), "{:?}", watch.order);
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stays_blocked_is_not_touched() {
-    let stage = Stage::new(&blocked(""));
-    let home = home_of(&stage, "ledger").await;
-    let (view, watch) = Rolling::start(&stage, &WORKERS, options(), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Failed, "{}", told(&view));
-    assert!(matches!(ended(&view, &home), Outcome::Failed(report) if report.message.contains("shop/ledger")));
+async fn does_not_touch_node_that_stays_blocked() {
+    let env = TestEnv::new(&blocking_pdb_scenario(""));
+    let blocked_node = node_of_pod(&env, "ledger").await;
+    let (view, watch) =
+        RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(
+        matches!(node_outcome(&view, &blocked_node), Outcome::Failed(failure) if failure.message.contains("shop/ledger"))
+    );
     let done = WORKERS.iter().filter(|node| watch.reboots(node) == 1).count();
-    assert_eq!((done, watch.reboots(&home)), (2, 0), "the others are done");
-    assert!(!watch.order.contains(&home), "it is not even cordoned");
+    assert_eq!((done, watch.reboots(&blocked_node)), (2, 0), "the others are done");
+    assert!(!watch.order.contains(&blocked_node), "it is not even cordoned");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abort_puts_back_the_node_in_work_and_all_marks() {
-    let stage = Stage::new("default");
-    let mut roll = Rolling::start(&stage, &WORKERS, options(), flag()).await;
-    roll.until(|change| {
+async fn abort_reverts_current_node_and_all_markers() {
+    let env = TestEnv::new("default");
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(|change| {
         matches!(change, RunChange::Child { child, .. } if matches!(child.change,
         RunChange::StepStarted { step: 6, .. }))
     })
     .await;
-    roll.tell(RunCommand::Abort).await;
-    let (view, watch) = roll.end().await;
-    assert_eq!(view.state, RunState::Aborted, "{}", told(&view));
+    roll.send(RunCommand::Abort).await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
     assert_eq!(watch.order, ["worker-1"]);
     assert!(WORKERS.iter().all(|node| watch.reboots(node) == 0));
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
-    assert_eq!(view.left.iter().filter(|left| !left.contains("moved away")).count(), 0, "{:?}", view.left);
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+    assert_eq!(
+        view.left.iter().filter(|leftover| !leftover.contains("moved away")).count(),
+        0,
+        "{:?}",
+        view.left
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_roll_of_drains_leaves_its_nodes_cordoned_and_an_abort_lets_them_go() {
-    let stage = Stage::new("default");
-    let options = RollOptions { action: RollAction::DrainOnly, ..options() };
-    let mut roll = Rolling::start(&stage, &["worker-1", "worker-2"], options.clone(), flag()).await;
-    roll.until(|change| {
-        matches!(change, RunChange::StepEnded { outcome: Outcome::Done(words), .. }
-        if words.starts_with("drained"))
+async fn drain_only_roll_leaves_nodes_cordoned_unless_aborted() {
+    let env = TestEnv::new("default");
+    let options = RollOptions { action: RollAction::DrainOnly, ..no_canary_options() };
+    let mut roll =
+        RollDriver::start(&env, &["worker-1", "worker-2"], options.clone(), flag_confirmation()).await;
+    roll.wait_until(|change| {
+        matches!(change, RunChange::StepEnded { outcome: Outcome::Done(message), .. }
+        if message.starts_with("drained"))
     })
     .await;
-    roll.tell(RunCommand::Abort).await;
-    let (view, watch) = roll.end().await;
-    assert_eq!(view.state, RunState::Aborted, "{}", told(&view));
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
+    roll.send(RunCommand::Abort).await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 
-    let (view, watch) = Rolling::start(&stage, &["worker-1", "worker-2"], options, flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    assert_eq!(watch.unsettled(), ["worker-1", "worker-2"]);
+    let (view, watch) =
+        RollDriver::start(&env, &["worker-1", "worker-2"], options, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(watch.unrestored_nodes(), ["worker-1", "worker-2"]);
     assert!(watch.reboots("worker-1") + watch.reboots("worker-2") == 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_sits_there_looks_at_the_canary_first() {
-    let stage = Stage::new("default");
-    let given = Confirmation::Typed(WORKERS.len().to_string());
-    let mut roll = Rolling::start(&stage, &WORKERS, RollOptions::default(), given).await;
-    let held = roll.until(|change| matches!(change, RunChange::Held { .. })).await;
-    assert!(matches!(held.change, RunChange::Held { why, .. } if why.contains("canary worker-1")));
-    roll.until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
-    let told = tokio::time::timeout(Duration::from_mins(10), roll.next()).await;
-    assert!(told.is_err(), "nothing begins: {told:?}");
-    roll.tell(RunCommand::Automatic).await;
-    let (view, watch) = roll.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", self::told(&view));
+async fn interactive_roll_pauses_after_canary() {
+    let env = TestEnv::new("default");
+    let confirmation = Confirmation::Typed(WORKERS.len().to_string());
+    let mut roll = RollDriver::start(&env, &WORKERS, RollOptions::default(), confirmation).await;
+    let held = roll.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
+    assert!(matches!(held.change, RunChange::Held { why: reason, .. } if reason.contains("canary worker-1")));
+    roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
+    let next = tokio::time::timeout(Duration::from_mins(10), roll.next_event()).await;
+    assert!(next.is_err(), "nothing begins: {next:?}");
+    roll.send(RunCommand::Automatic).await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", self::describe_roll(&view));
     assert_eq!(watch.order, WORKERS);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_can_be_changed_while_the_roll_goes() {
-    let stage = Stage::new("default");
-    let options = RollOptions { node_interval: Duration::from_hours(5), ..options() };
-    let mut roll = Rolling::start(&stage, &WORKERS, options, flag()).await;
-    roll.until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
+async fn node_interval_can_change_during_roll() {
+    let env = TestEnv::new("default");
+    let options = RollOptions { node_interval: Duration::from_hours(5), ..no_canary_options() };
+    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    roll.wait_until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
     let before = tokio::time::Instant::now();
-    roll.tell(RunCommand::Interval { role: PauseRole::Worker, quiet: Duration::from_secs(7) }).await;
-    let (view, watch) = roll.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+    roll.send(RunCommand::Interval { role: PauseRole::Worker, quiet: Duration::from_secs(7) }).await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     assert!(before.elapsed() < Duration::from_hours(1), "{:?}", before.elapsed());
     assert_eq!(watch.order.len(), 3);
     let roll = view.roll.expect("a roll");
@@ -334,48 +352,49 @@ async fn the_pause_can_be_changed_while_the_roll_goes() {
 
 /// The process stops mid-roll. Another one resumes both the roll and the node run that was in progress.
 #[tokio::test(start_paused = true)]
-async fn a_roll_that_was_left_is_gone_on_with() {
-    let stage = Stage::new("default");
+async fn resumes_interrupted_roll() {
+    let env = TestEnv::new("default");
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
-    let mut roll = Rolling::start(&stage, &nodes, RollOptions::default(), flag()).await;
+    let mut roll = RollDriver::start(&env, &nodes, RollOptions::default(), flag_confirmation()).await;
     // Wait until the second node's reboot has been requested.
-    let mut asked = 0;
-    while asked < 2 {
-        let event = roll.next().await.expect("told");
-        asked += usize::from(matches!(&event.change, RunChange::Child { child, .. }
-            if matches!(child.change, RunChange::Asked { .. })));
+    let mut reboot_requests = 0;
+    while reboot_requests < 2 {
+        let event = roll.next_event().await.expect("told");
+        reboot_requests += usize::from(matches!(&event.change, RunChange::Child { child, .. }
+            if matches!(child.change, RunChange::RequestSent { .. })));
     }
     roll.run.cancel.cancel();
-    let (view, _) = roll.end().await;
-    assert_eq!(view.state, RunState::Interrupted, "{}", told(&view));
-    assert!(view.left.iter().any(|left| left.contains("cp-3")), "{:?}", view.left);
+    let (view, _) = roll.finish().await;
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    assert!(view.left.iter().any(|leftover| leftover.contains("cp-3")), "{:?}", view.left);
 
-    let path = journal::directory(&stage.backends.settings.state_dir).join(format!("{}.jsonl", view.id));
+    let path = journal::directory(&env.backends.settings.state_dir).join(format!("{}.jsonl", view.id));
     let record = journal::read(&path).expect("its journal");
-    assert!(record.has_asked());
-    let world = GuardInput::default();
-    let permit_for = PermitFor::GoOn { has_asked: true };
+    assert!(record.may_have_sent_request());
+    let guard_input = GuardInput::default();
+    let permit_for = PermitPurpose::Resume { request_sent: true };
     let permit =
-        grant_for(permit_for, &Policy::default(), &record.request(), world, flag()).expect("a permit");
+        grant_for(permit_for, &Policy::default(), &record.request(), guard_input, flag_confirmation())
+            .expect("a permit");
     let stop = CancellationToken::new();
-    let watch = Watch::new(stage.sim.store()).look(stop.clone());
-    let run = resume(stage.backends.clone(), &record, permit, OpId(2), true).expect("gone on with");
-    let (view, watch) = Rolling { run, view: None, stop, watch }.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    assert_eq!((watch.masters, watch.workers, watch.mixed), (1, 1, false));
+    let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
+    let run = resume(env.backends.clone(), &record, permit, OpId(2), true).expect("gone on with");
+    let (view, watch) = RollDriver { run, view: None, stop, watch }.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.roles_overlapped), (1, 1, false));
     let reboots = |node: &str| watch.reboots(node);
     assert_eq!(reboots("cp-2"), 0, "it was done before");
     assert!(reboots("cp-3") <= 1, "the one in work was asked already");
     for node in ["cp-1", "worker-1", "worker-2", "worker-3"] {
         assert_eq!(reboots(node), 1, "{node}");
     }
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
     // A node run cannot be resumed on its own.
-    let child = journal::list_all(&stage.backends.settings.state_dir)
+    let child = journal::list_all(&env.backends.settings.state_dir)
         .into_iter()
         .flatten()
         .find(|record| record.header.parent.is_some())
         .expect("a run of a node");
-    let refused = may_take_over(&child, &stage.backends.settings, false).expect_err("refused");
-    assert!(refused.message.contains("is a part of roll-"), "{refused}");
+    let failure = check_takeover(&child, &env.backends.settings, false).expect_err("refused");
+    assert!(failure.message.contains("is a part of roll-"), "{failure}");
 }

@@ -6,39 +6,39 @@
 mod checks;
 mod clusters;
 mod distributions;
-mod powers;
+mod power_cycle;
 mod races;
 mod roles;
 mod unlabelled;
 
-use crate::stage;
-use crate::story::Story;
+use crate::test_case::TestCase;
+use crate::test_env;
 use std::path::{Path, PathBuf};
 
-fn directory() -> PathBuf {
+fn scenario_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/memory/scenarios")
 }
 
-fn play(name: &str) {
-    let path = directory().join(format!("{name}.toml"));
+fn run_scenario(name: &str) {
+    let path = scenario_dir().join(format!("{name}.toml"));
     let text = std::fs::read_to_string(&path).expect("the story");
-    let story: Story = toml::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let case: TestCase = toml::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)
         .build()
         .expect("a runtime");
-    runtime.block_on(stage::play(name, &story));
+    runtime.block_on(test_env::run_case(name, &case));
 }
 
-macro_rules! stories {
+macro_rules! scenario_tests {
     ($($name:ident),* $(,)?) => {
-        $(#[test] fn $name() { play(&stringify!($name).replace('_', "-")); })*
-        const STORIES: &[&str] = &[$(stringify!($name)),*];
+        $(#[test] fn $name() { run_scenario(&stringify!($name).replace('_', "-")); })*
+        const SCENARIOS: &[&str] = &[$(stringify!($name)),*];
     };
 }
 
-stories! {
+scenario_tests! {
     reboot_control_plane,
     reboot_worker,
     replace_lost_master,
@@ -115,15 +115,15 @@ stories! {
 }
 
 #[test]
-fn every_story_is_played() {
-    let mut files: Vec<String> = std::fs::read_dir(directory())
+fn every_scenario_file_has_a_test() {
+    let mut files: Vec<String> = std::fs::read_dir(scenario_dir())
         .expect("the directory")
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| path.extension().is_some_and(|extension| extension == "toml"))
         .filter_map(|path| Some(path.file_stem()?.to_str()?.replace('-', "_")))
         .collect();
     files.sort();
-    let mut played: Vec<&str> = STORIES.to_vec();
-    played.sort_unstable();
-    assert_eq!(files, played);
+    let mut tested: Vec<&str> = SCENARIOS.to_vec();
+    tested.sort_unstable();
+    assert_eq!(files, tested);
 }

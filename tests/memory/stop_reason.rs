@@ -1,16 +1,16 @@
 //! A resumed run checks again whatever stopped it, and never takes its own damage as the baseline.
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::change::Change;
 use pitstop::domain::config::Policy;
-use pitstop::domain::guard::{Confirmation, GuardInput, PermitFor, Request, grant, grant_for};
+use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant, grant_for};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView};
-use pitstop::engine::elsewhere::to_take_over;
+use pitstop::engine::remote_runs::prepare_takeover;
 use pitstop::engine::{Backends, PlanInput, Run, journal, plan, resume, start};
-use pitstop::sim::store::Deletion;
+use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{NODES, PODS, STATEFUL_SETS};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ on_delete = true
 "#;
 
 /// Sets how long new members take to become Ready.
-fn set_startup_time(stage: &Stage, time: &str) {
+fn set_startup_time(stage: &TestEnv, time: &str) {
     let annotate = |set: &mut Value| {
         set["spec"]["template"]["metadata"]["annotations"]["sim.pitstop.dev/ready"] = json!(time);
     };
@@ -43,8 +43,8 @@ fn set_startup_time(stage: &Stage, time: &str) {
 }
 
 /// A cluster in which no restarted member becomes Ready.
-fn sealed() -> Stage {
-    let stage = Stage::new(SCENARIO);
+fn sealed() -> TestEnv {
+    let stage = TestEnv::new(SCENARIO);
     set_startup_time(&stage, "100h");
     stage
 }
@@ -54,16 +54,16 @@ fn is_ready(pod: &Arc<Value>) -> bool {
     conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
 }
 
-fn ready_members(stage: &Stage) -> usize {
+fn ready_members(stage: &TestEnv) -> usize {
     stage.sim.store().list(&PODS, Some("keys")).iter().filter(|pod| is_ready(pod)).count()
 }
 
-async fn repair(stage: &Stage) {
+async fn repair(stage: &TestEnv) {
     set_startup_time(stage, "1s");
     let store = stage.sim.store();
     for pod in store.list(&PODS, Some("keys")).iter().filter(|pod| !is_ready(pod)) {
         let name = pod["metadata"]["name"].as_str().expect("a name");
-        store.delete(&PODS, "keys", name, &Deletion::default()).expect("deleted");
+        store.delete(&PODS, "keys", name, &DeleteOptions::default()).expect("deleted");
     }
     tokio::time::sleep(Duration::from_secs(30)).await;
 }
@@ -76,7 +76,7 @@ async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> RunView {
     {
         match &mut view {
             Some(view) => view.apply(&event),
-            None => view = RunView::begin(&event),
+            None => view = RunView::from_first_event(&event),
         }
         if kill(&event.change) {
             run.cancel.cancel();
@@ -98,22 +98,23 @@ async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> RunView {
     view.expect("a plan")
 }
 
-async fn begin(stage: &Stage, kind: Kind, canary: bool) -> Run {
+async fn begin(stage: &TestEnv, kind: Kind, canary: bool) -> Run {
     let roll = (kind == Kind::Roll).then(|| Box::new(RollOptions { canary, ..RollOptions::default() }));
     let request = Request { roll, ..Request::new(kind, WORKERS.map(Into::into).to_vec()) };
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
-    let permit = grant(&Policy::default(), &request, GuardInput::of(&facts.cluster), YES).expect("a permit");
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
+    let permit =
+        grant(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster), YES).expect("a permit");
     start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), kind == Kind::Roll)
 }
 
 async fn resumed(backends: &Backends, view: &RunView, accept: &[&str]) -> Run {
     let local = journal::find(&backends.settings.state_dir, Some(view.id.as_str()));
-    let record = to_take_over(backends, view.id.as_str(), local, drop).await.expect("a journal");
+    let record = prepare_takeover(backends, view.id.as_str(), local, drop).await.expect("a journal");
     let mut request = record.request();
     request.accept.extend(accept.iter().map(|name| ((*name).to_owned(), "known".to_owned())));
-    let facts = PlanInput::read(backends).await.expect("facts");
-    let purpose = PermitFor::GoOn { has_asked: record.has_asked() };
-    let world = GuardInput::of(&facts.cluster);
+    let facts = PlanInput::fetch(backends).await.expect("facts");
+    let purpose = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
+    let world = GuardInput::from_cluster(&facts.cluster);
     let permit = grant_for(purpose, &Policy::default(), &request, world, YES).expect("a permit");
     resume(backends.clone(), &record, permit, OpId(2), view.kind == Kind::Roll).expect("resumable")
 }
@@ -122,7 +123,7 @@ async fn resume_to_end(backends: &Backends, view: &RunView, accept: &[&str]) -> 
     follow(resumed(backends, view, accept).await, |_| false).await
 }
 
-fn other_machine(stage: &Stage) -> Backends {
+fn other_machine(stage: &TestEnv) -> Backends {
     let mut backends = stage.backends.clone();
     backends.settings.holder = "bob@laptop".into();
     backends.settings.state_dir = stage.dir.path().join("bob");
@@ -131,7 +132,7 @@ fn other_machine(stage: &Stage) -> Backends {
 
 fn open_findings(view: &RunView) -> Vec<&str> {
     let gates = view.steps.iter().flat_map(|step| &step.gates);
-    gates.filter(|gate| !gate.verdict.is_open()).map(|gate| gate.name.as_str()).collect()
+    gates.filter(|gate| !gate.verdict.allows_progress()).map(|gate| gate.name.as_str()).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +175,7 @@ async fn killed_roll_does_not_evict_the_next_member() {
         matches!(change, RunChange::Child { child, .. }
             if matches!(&child.change, RunChange::GateRead { gate, .. } if gate.name == "applications"))
     };
-    let is_reboot = |change: &RunChange| matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::Asked { .. }));
+    let is_reboot = |change: &RunChange| matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::RequestSent { .. }));
     let kills: [fn(&RunChange) -> bool; 2] = [is_finding, is_reboot];
     for kill in kills {
         let stage = sealed();
@@ -203,7 +204,7 @@ async fn finding_accepted_on_resume_holds_for_the_rest_of_the_run() {
 
 #[tokio::test(start_paused = true)]
 async fn resumed_roll_repeats_the_last_check() {
-    let stage = Stage::new("[size]\ncontrol_planes = 1\nworkers = 4\n");
+    let stage = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 4\n");
     let bystander = stage.sim.machine("worker-4").expect("a machine");
     let fail_after_uncordon = |change: &RunChange| {
         if let RunChange::Child { child, .. } = change

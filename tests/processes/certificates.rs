@@ -4,7 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pitstop::sim::{Cluster, Credentials, Pace, Scenario, Served, serve};
+use pitstop::sim::{Cluster, Credentials, Pace, Scenario, ServedCluster, serve};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -21,14 +21,14 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 type Authority = rcgen::CertifiedIssuer<'static, rcgen::KeyPair>;
 
-fn authority(name: &str) -> Authority {
+fn generate_ca(name: &str) -> Authority {
     let mut params = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, name);
     Authority::self_signed(params, rcgen::KeyPair::generate().expect("a key")).expect("an authority")
 }
 
-fn identity(authority: &Authority) -> Arc<ServerConfig> {
+fn server_config(authority: &Authority) -> Arc<ServerConfig> {
     let key = rcgen::KeyPair::generate().expect("a key");
     let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("parameters");
     let certificate = params.signed_by(&key, authority).expect("a certificate");
@@ -43,76 +43,86 @@ fn identity(authority: &Authority) -> Arc<ServerConfig> {
 }
 
 /// A TLS proxy in front of the simulated API server, with a replaceable certificate.
-struct Front {
+struct TlsProxy {
     port: u16,
     identity: Arc<Mutex<Arc<ServerConfig>>>,
-    turn: watch::Sender<u64>,
+    generation: watch::Sender<u64>,
 }
 
-impl Front {
-    async fn open(first: Arc<ServerConfig>, behind: TlsConnector, to: std::net::SocketAddr) -> Self {
+impl TlsProxy {
+    async fn start(
+        initial: Arc<ServerConfig>,
+        connector: TlsConnector,
+        upstream_addr: std::net::SocketAddr,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("its address").port();
-        let identity = Arc::new(Mutex::new(first));
-        let (turn, cut) = watch::channel(0);
-        let shown = identity.clone();
+        let identity = Arc::new(Mutex::new(initial));
+        let (generation, rotated) = watch::channel(0);
+        let current = identity.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let acceptor = TlsAcceptor::from(shown.lock().expect("whole").clone());
-                let (behind, mut cut) = (behind.clone(), cut.clone());
-                cut.mark_unchanged();
+                let acceptor = TlsAcceptor::from(current.lock().expect("whole").clone());
+                let (connector, mut rotated) = (connector.clone(), rotated.clone());
+                rotated.mark_unchanged();
                 tokio::spawn(async move {
-                    let pass = async {
-                        let mut near = acceptor.accept(stream).await?;
-                        let name = ServerName::from(to.ip());
-                        let mut far = behind.connect(name, TcpStream::connect(to).await?).await?;
-                        copy_bidirectional(&mut near, &mut far).await
+                    let forward = async {
+                        let mut client = acceptor.accept(stream).await?;
+                        let name = ServerName::from(upstream_addr.ip());
+                        let mut upstream =
+                            connector.connect(name, TcpStream::connect(upstream_addr).await?).await?;
+                        copy_bidirectional(&mut client, &mut upstream).await
                     };
                     tokio::select! {
-                        _ = pass => {}
-                        _ = cut.changed() => {}
+                        _ = forward => {}
+                        _ = rotated.changed() => {}
                     }
                 });
             }
         });
-        Self { port, identity, turn }
+        Self { port, identity, generation }
     }
 
     /// Switches to a new certificate and closes all open connections.
-    fn show(&self, identity: Arc<ServerConfig>) {
+    fn rotate_certificate(&self, identity: Arc<ServerConfig>) {
         *self.identity.lock().expect("whole") = identity;
-        self.turn.send_modify(|turn| *turn += 1);
+        self.generation.send_modify(|generation| *generation += 1);
     }
 }
 
-struct Lab {
+struct Fixture {
     cluster: Cluster,
     dir: tempfile::TempDir,
-    front: Front,
-    ours: Authority,
-    served: Served,
+    proxy: TlsProxy,
+    trusted_ca: Authority,
+    served: ServedCluster,
 }
 
-impl Lab {
-    async fn open() -> Self {
+impl Fixture {
+    async fn start() -> Self {
         let cluster = Cluster::start(Scenario::load("default").expect("a scenario"), Pace::new(50.0));
         let cluster = cluster.expect("a cluster");
         let dir = tempfile::tempdir().expect("a directory");
         let served = serve(&cluster, &dir.path().join("sim")).await.expect("served");
         let text = std::fs::read_to_string(&served.kubeconfig).expect("a kubeconfig");
-        let ours = authority("front");
-        let front = Front::open(identity(&ours), behind(cluster.credentials()), served.api).await;
+        let trusted_ca = generate_ca("front");
+        let proxy = TlsProxy::start(
+            server_config(&trusted_ca),
+            upstream_connector(cluster.credentials()),
+            served.api,
+        )
+        .await;
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let ca = STANDARD.encode(ours.pem());
+        let ca = STANDARD.encode(trusted_ca.pem());
         for line in &mut lines {
             if line.contains("certificate-authority-data:") {
                 *line = format!("    certificate-authority-data: {ca}");
             } else if line.contains("server: https://") {
-                *line = format!("    server: https://127.0.0.1:{}", front.port);
+                *line = format!("    server: https://127.0.0.1:{}", proxy.port);
             }
         }
         std::fs::write(dir.path().join("kubeconfig"), lines.join("\n")).expect("a kubeconfig");
-        Self { cluster, dir, front, ours, served }
+        Self { cluster, dir, proxy, trusted_ca, served }
     }
 
     fn pitstop(&self, args: &[&str]) -> Command {
@@ -133,26 +143,26 @@ impl Lab {
         &self,
         args: &[&str],
         step: u64,
-        meanwhile: impl FnOnce(&Front),
+        on_step: impl FnOnce(&TlsProxy),
     ) -> (ExitStatus, Vec<Value>, String) {
-        let errors = self.dir.path().join("errors");
-        let file = std::fs::File::create(&errors).expect("a file");
+        let stderr = self.dir.path().join("errors");
+        let file = std::fs::File::create(&stderr).expect("a file");
         let mut child = self.pitstop(args).stdout(Stdio::piped()).stderr(file).spawn().expect("it starts");
         let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-        let (mut events, mut meanwhile) = (Vec::new(), Some(meanwhile));
+        let (mut events, mut on_step) = (Vec::new(), Some(on_step));
         while let Some(line) = lines.next_line().await.expect("text") {
             let event: Value = serde_json::from_str(&line).expect("JSON");
             if event["event"] == "step_started"
                 && event["step"] == step
-                && let Some(meanwhile) = meanwhile.take()
+                && let Some(on_step) = on_step.take()
             {
-                meanwhile(&self.front);
+                on_step(&self.proxy);
             }
             events.push(event);
         }
-        assert!(meanwhile.is_none(), "step {step} did not begin: {events:#?}");
+        assert!(on_step.is_none(), "step {step} did not begin: {events:#?}");
         let status = child.wait().await.expect("its end");
-        (status, events, std::fs::read_to_string(errors).expect("text"))
+        (status, events, std::fs::read_to_string(stderr).expect("text"))
     }
 
     fn run_id(&self) -> String {
@@ -162,12 +172,12 @@ impl Lab {
     }
 
     /// Asserts that only cp-1 rebooted, exactly once, and that no pod was evicted twice.
-    fn judge(&self) {
+    fn assert_single_reboot(&self) {
         for machine in self.cluster.machines() {
             assert_eq!(machine.reboots(), u32::from(machine.name() == "cp-1"), "{}", machine.name());
         }
         let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
-        for line in self.cluster.store().history() {
+        for line in self.cluster.store().audit_log() {
             if line.path.ends_with("/eviction") && line.code < 300 {
                 *evicted.entry(line.path).or_default() += 1;
             }
@@ -177,14 +187,14 @@ impl Lab {
 }
 
 /// Returns the proxy's connector to the API server, which uses the operator's client certificate.
-fn behind(credentials: &Credentials) -> TlsConnector {
+fn upstream_connector(credentials: &Credentials) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(credentials.api_ca().as_bytes()) {
         roots.add(root.expect("PEM")).expect("a root");
     }
     let pair = &credentials.api_client;
     let cert: Vec<_> =
-        CertificateDer::pem_slice_iter(pair.cert.as_bytes()).map(|one| one.expect("PEM")).collect();
+        CertificateDer::pem_slice_iter(pair.cert.as_bytes()).map(|pem| pem.expect("PEM")).collect();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -195,32 +205,35 @@ fn behind(credentials: &Credentials) -> TlsConnector {
 }
 
 const REBOOT: [&str; 6] = ["run", "reboot", "cp-1", "--yes", "-o", "json"];
-const CORDON: u64 = 4;
-const DRAIN: u64 = 6;
+const CORDON_STEP: u64 = 4;
+const DRAIN_STEP: u64 = 6;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_certificate_of_the_same_authority_is_nothing() {
-    let lab = Lab::open().await;
-    let (status, events, errors) = lab.run(&REBOOT, DRAIN, |front| front.show(identity(&lab.ours))).await;
-    assert!(status.success(), "{status:?} {errors}\n{:#?}", events.last());
-    lab.judge();
+async fn run_survives_certificate_rotation_with_same_ca() {
+    let fixture = Fixture::start().await;
+    let (status, events, stderr) = fixture
+        .run(&REBOOT, DRAIN_STEP, |proxy| proxy.rotate_certificate(server_config(&fixture.trusted_ca)))
+        .await;
+    assert!(status.success(), "{status:?} {stderr}\n{:#?}", events.last());
+    fixture.assert_single_reboot();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_another_authority_stops_the_run_with_a_reason_until_it_is_over() {
-    for step in [CORDON, DRAIN] {
-        let lab = Lab::open().await;
-        let (status, events, errors) =
-            lab.run(&REBOOT, step, |front| front.show(identity(&authority("stranger")))).await;
-        assert_eq!(status.code(), Some(1), "step {step}: {errors}\n{events:#?}");
-        let words = serde_json::to_string(&events).expect("JSON");
-        assert!(words.contains("is not signed by the authority of the kubeconfig"), "step {step}: {words}");
-        assert!(lab.cluster.machines().iter().all(|machine| machine.reboots() == 0), "step {step}");
-        lab.front.show(identity(&lab.ours));
-        let id = lab.run_id();
-        let (status, events, errors) =
-            lab.run(&["runs", "resume", &id, "--yes", "-o", "json"], DRAIN, |_| {}).await;
-        assert!(status.success(), "step {step}: {status:?} {errors}\n{:#?}", events.last());
-        lab.judge();
+async fn untrusted_certificate_fails_run_until_replaced() {
+    for step in [CORDON_STEP, DRAIN_STEP] {
+        let fixture = Fixture::start().await;
+        let (status, events, stderr) = fixture
+            .run(&REBOOT, step, |proxy| proxy.rotate_certificate(server_config(&generate_ca("stranger"))))
+            .await;
+        assert_eq!(status.code(), Some(1), "step {step}: {stderr}\n{events:#?}");
+        let output = serde_json::to_string(&events).expect("JSON");
+        assert!(output.contains("is not signed by the authority of the kubeconfig"), "step {step}: {output}");
+        assert!(fixture.cluster.machines().iter().all(|machine| machine.reboots() == 0), "step {step}");
+        fixture.proxy.rotate_certificate(server_config(&fixture.trusted_ca));
+        let id = fixture.run_id();
+        let (status, events, stderr) =
+            fixture.run(&["runs", "resume", &id, "--yes", "-o", "json"], DRAIN_STEP, |_| {}).await;
+        assert!(status.success(), "step {step}: {status:?} {stderr}\n{:#?}", events.last());
+        fixture.assert_single_reboot();
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the non-interactive commands of the real binary against a simulated cluster that a second process serves on
 //! loopback.
 
-use crate::served::{Served, pitstop};
+use crate::served::{ServedCluster, pitstop};
 use k8s_openapi::api::core::v1::Node;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
@@ -10,38 +10,38 @@ use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
 /// Runs the binary against a served cluster.
-fn run(served: &Served, args: &[&str]) -> Output {
+fn run(served: &ServedCluster, args: &[&str]) -> Output {
     served.command().args(args).output().expect("pitstop runs")
 }
 
-fn code(output: &Output) -> i32 {
+fn exit_code(output: &Output) -> i32 {
     output.status.code().unwrap_or_else(|| panic!("{output:?}"))
 }
 
-fn text(bytes: &[u8]) -> String {
+fn lossy_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn objects(output: &Output) -> Vec<Value> {
-    text(&output.stdout).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+fn json_lines(output: &Output) -> Vec<Value> {
+    lossy_text(&output.stdout).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
-async fn client(served: &Served) -> kube::Client {
-    let kubeconfig = Kubeconfig::read_from(served.sim().join("kubeconfig")).expect("a kubeconfig");
+async fn kube_client(served: &ServedCluster) -> kube::Client {
+    let kubeconfig = Kubeconfig::read_from(served.sim_dir().join("kubeconfig")).expect("a kubeconfig");
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
     kube::Client::try_from(config.expect("a configuration")).expect("a client")
 }
 
-fn serve(scenario: &str) -> Served {
+fn serve_scenario(scenario: &str) -> ServedCluster {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("scenario.toml");
     std::fs::write(&file, scenario).expect("a file");
-    Served::start(file.to_str().expect("a path"))
+    ServedCluster::start(file.to_str().expect("a path"))
 }
 
 /// Starts a reboot whose drain takes about half a minute, and returns once the node is cordoned.
-fn held_reboot() -> (Served, Child, Lines<BufReader<ChildStdout>>) {
-    let served = serve(
+fn start_slow_reboot() -> (ServedCluster, Child, Lines<BufReader<ChildStdout>>) {
+    let served = serve_scenario(
         "[size]\ncontrol_planes = 3\nworkers = 2\n\n[[workload]]\nkind = \"Deployment\"\nnamespace = \"lab\"\n\
          name = \"held\"\nreplicas = 4\ngrace = 1500\nstop = \"1500s\"\n",
     );
@@ -55,61 +55,61 @@ fn held_reboot() -> (Served, Child, Lines<BufReader<ChildStdout>>) {
 }
 
 #[test]
-fn etcd_is_defragmented_without_the_name_of_a_node() {
-    let served = Served::start("default");
+fn defrag_needs_no_node_argument() {
+    let served = ServedCluster::start("default");
     let output = run(&served, &["defrag", "--yes"]);
-    assert_eq!(code(&output), 0, "{}", text(&output.stderr));
-    let said = text(&output.stdout);
-    assert_eq!(said.matches("20.0 MiB before, 13.0 MiB now").count(), 3, "{said}");
+    assert_eq!(exit_code(&output), 0, "{}", lossy_text(&output.stderr));
+    let stdout = lossy_text(&output.stdout);
+    assert_eq!(stdout.matches("20.0 MiB before, 13.0 MiB now").count(), 3, "{stdout}");
 }
 
 #[test]
-fn a_reboot_is_told_as_one_event_a_line() {
-    let served = Served::start("default");
+fn reboot_prints_one_json_event_per_line() {
+    let served = ServedCluster::start("default");
     let output = run(&served, &["run", "reboot", "cp-2", "--yes", "-o", "json"]);
-    assert_eq!(code(&output), 0, "{}", text(&output.stderr));
-    let events = objects(&output);
+    assert_eq!(exit_code(&output), 0, "{}", lossy_text(&output.stderr));
+    let events = json_lines(&output);
     assert_eq!(events.first().expect("events")["event"], "planned");
     let last = events.last().expect("events");
     assert_eq!((&last["event"], &last["state"]), (&"finished".into(), &"done".into()));
     assert!(events.iter().all(|event| event["run"].is_string() && event["at"].is_i64()));
-    let runs = objects(&run(&served, &["runs", "list", "-o", "json"]));
+    let runs = json_lines(&run(&served, &["runs", "list", "-o", "json"]));
     assert_eq!((&runs[0]["state"], &runs[0]["kind"]), (&"done".into(), &"reboot".into()));
-    assert_eq!(code(&run(&served, &["check"])), 0);
+    assert_eq!(exit_code(&run(&served, &["check"])), 0);
     let shown = run(&served, &["runs", "show"]);
-    assert!(text(&shown.stdout).contains("verified snapshot"), "{}", text(&shown.stdout));
+    assert!(lossy_text(&shown.stdout).contains("verified snapshot"), "{}", lossy_text(&shown.stdout));
 }
 
 #[test]
-fn a_denied_run_says_why_and_a_finding_is_code_two() {
-    let served = Served::start("one-member-down");
+fn denied_run_and_failed_check_exit_2() {
+    let served = ServedCluster::start("one-member-down");
     let output = run(&served, &["run", "reboot", "cp-1", "--yes"]);
-    assert_eq!(code(&output), 2);
-    let words = text(&output.stderr);
-    assert!(words.contains("without cp-1 1 would be left, below the quorum of 2"), "{words}");
+    assert_eq!(exit_code(&output), 2);
+    let stderr = lossy_text(&output.stderr);
+    assert!(stderr.contains("without cp-1 1 would be left, below the quorum of 2"), "{stderr}");
     let check = run(&served, &["check"]);
-    assert_eq!(code(&check), 2);
-    assert!(text(&check.stdout).contains("cp-3"), "{}", text(&check.stdout));
+    assert_eq!(exit_code(&check), 2);
+    assert!(lossy_text(&check.stdout).contains("cp-3"), "{}", lossy_text(&check.stdout));
     let plan = run(&served, &["plan", "reboot", "cp-1", "-o", "json"]);
-    assert_eq!(code(&plan), 2);
-    assert!(objects(&plan)[0]["denied"]["message"].is_string());
+    assert_eq!(exit_code(&plan), 2);
+    assert!(json_lines(&plan)[0]["denied"]["message"].is_string());
 }
 
 #[tokio::test]
-async fn a_provisioner_is_played_once_the_old_node_is_deleted() {
-    let served = Served::start("default");
-    let dir = served.sim().display().to_string();
-    let order = || pitstop(served.home()).args(["sim", "--dir", &dir, "--replace", "worker-3"]).output();
-    let refused = order().expect("pitstop runs");
-    assert_eq!((code(&refused), refused.stdout.len()), (1, 0));
-    assert!(text(&refused.stderr).contains("the Node worker-3 of the old machine still exists"));
+async fn sim_replace_requires_old_node_to_be_deleted() {
+    let served = ServedCluster::start("default");
+    let dir = served.sim_dir().display().to_string();
+    let replace = || pitstop(served.home()).args(["sim", "--dir", &dir, "--replace", "worker-3"]).output();
+    let refused = replace().expect("pitstop runs");
+    assert_eq!((exit_code(&refused), refused.stdout.len()), (1, 0));
+    assert!(lossy_text(&refused.stderr).contains("the Node worker-3 of the old machine still exists"));
 
-    let nodes: kube::Api<Node> = kube::Api::all(client(&served).await);
+    let nodes: kube::Api<Node> = kube::Api::all(kube_client(&served).await);
     let old = nodes.get("worker-3").await.expect("the node").metadata.uid;
     nodes.delete("worker-3", &kube::api::DeleteParams::default()).await.expect("deleted");
-    let ordered = order().expect("pitstop runs");
-    assert_eq!(code(&ordered), 0, "{}", text(&ordered.stderr));
-    assert_eq!(text(&ordered.stdout), "a new machine for worker-3 starts and joins automatically\n");
+    let accepted = replace().expect("pitstop runs");
+    assert_eq!(exit_code(&accepted), 0, "{}", lossy_text(&accepted.stderr));
+    assert_eq!(lossy_text(&accepted.stdout), "a new machine for worker-3 starts and joins automatically\n");
     let joined = tokio::time::timeout(Duration::from_mins(2), async {
         loop {
             if let Some(node) = nodes.get_opt("worker-3").await.expect("an answer") {
@@ -122,27 +122,27 @@ async fn a_provisioner_is_played_once_the_old_node_is_deleted() {
 }
 
 #[test]
-fn nothing_starts_without_being_confirmed() {
-    let served = Served::start("minimal");
+fn run_requires_confirmation() {
+    let served = ServedCluster::start("minimal");
     let output = run(&served, &["run", "cordon", "worker-1"]);
-    assert_eq!(code(&output), 1);
-    assert!(text(&output.stderr).contains("add --yes"), "{}", text(&output.stderr));
-    assert!(objects(&run(&served, &["runs", "list", "-o", "json"])).is_empty());
-    assert_eq!(code(&run(&served, &["run", "cordon", "worker-1", "--yes"])), 0);
-    assert_eq!(code(&run(&served, &["run", "uncordon", "worker-1", "--yes"])), 0);
-    assert_eq!(code(&run(&served, &["run", "drain", "worker-1", "--dry-run"])), 0);
+    assert_eq!(exit_code(&output), 1);
+    assert!(lossy_text(&output.stderr).contains("add --yes"), "{}", lossy_text(&output.stderr));
+    assert!(json_lines(&run(&served, &["runs", "list", "-o", "json"])).is_empty());
+    assert_eq!(exit_code(&run(&served, &["run", "cordon", "worker-1", "--yes"])), 0);
+    assert_eq!(exit_code(&run(&served, &["run", "uncordon", "worker-1", "--yes"])), 0);
+    assert_eq!(exit_code(&run(&served, &["run", "drain", "worker-1", "--dry-run"])), 0);
 }
 
 #[test]
-fn an_interrupted_run_says_what_is_left() {
-    for name in ["-INT", "-HUP"] {
-        ends_in_good_order(name);
+fn interrupted_run_reports_leftovers() {
+    for signal in ["-INT", "-HUP"] {
+        assert_graceful_shutdown(signal);
     }
 }
 
-fn ends_in_good_order(name: &str) {
-    let (_served, mut child, lines) = held_reboot();
-    let killed = Command::new("kill").args([name, &child.id().to_string()]).status().expect("kill");
+fn assert_graceful_shutdown(signal: &str) {
+    let (_served, mut child, lines) = start_slow_reboot();
+    let killed = Command::new("kill").args([signal, &child.id().to_string()]).status().expect("kill");
     assert!(killed.success());
     let rest: Vec<String> = lines.map(|line| line.expect("a line")).collect();
     assert_eq!(child.wait().expect("an end").code(), Some(130));
@@ -150,76 +150,80 @@ fn ends_in_good_order(name: &str) {
 }
 
 #[test]
-fn a_run_whose_output_nobody_reads_stops_and_says_what_is_left() {
-    let (served, child, lines) = held_reboot();
+fn closed_stdout_stops_run_and_reports_leftovers() {
+    let (served, child, lines) = start_slow_reboot();
     drop(lines);
     let output = child.wait_with_output().expect("an end");
-    let told = text(&output.stderr);
-    assert_eq!(code(&output), 1, "{told}");
-    assert!(told.contains("left: worker-1 is cordoned by this run"), "{told}");
-    assert!(told.contains("standard output cannot be written"), "{told}");
-    let runs = objects(&run(&served, &["runs", "list", "-o", "json"]));
+    let stderr = lossy_text(&output.stderr);
+    assert_eq!(exit_code(&output), 1, "{stderr}");
+    assert!(stderr.contains("left: worker-1 is cordoned by this run"), "{stderr}");
+    assert!(stderr.contains("standard output cannot be written"), "{stderr}");
+    let runs = json_lines(&run(&served, &["runs", "list", "-o", "json"]));
     assert_eq!(runs[0]["state"], "interrupted");
 }
 
 #[test]
-fn yes_stops_at_what_is_not_green() {
-    let served = serve(
+fn yes_flag_stops_at_blocked_drain() {
+    let served = serve_scenario(
         "[size]\ncontrol_planes = 3\nworkers = 2\n\n[[workload]]\nkind = \"Deployment\"\nnamespace = \"lab\"\n\
          name = \"held\"\nreplicas = 4\nbudget = { max_unavailable = 0 }\n",
     );
     let output = run(&served, &["run", "reboot", "worker-1", "--yes"]);
-    let told = text(&output.stderr);
-    assert_eq!(code(&output), 2, "{} {told}", text(&output.stdout));
-    assert!(told.contains("lab/held"), "{told}");
-    assert!(told.contains("--accept drain-blocked"), "{told}");
-    assert!(!text(&output.stdout).contains("drain             begins"), "{}", text(&output.stdout));
+    let stderr = lossy_text(&output.stderr);
+    assert_eq!(exit_code(&output), 2, "{} {stderr}", lossy_text(&output.stdout));
+    assert!(stderr.contains("lab/held"), "{stderr}");
+    assert!(stderr.contains("--accept drain-blocked"), "{stderr}");
+    assert!(
+        !lossy_text(&output.stdout).contains("drain             begins"),
+        "{}",
+        lossy_text(&output.stdout)
+    );
 }
 
 #[test]
-fn errors_are_one_sentence_and_code_one() {
+fn errors_print_message_and_exit_1() {
     let home = tempfile::tempdir().expect("a directory");
-    let fails = |args: &[&str], words: &str| {
+    let assert_fails = |args: &[&str], expected: &str| {
         let output = pitstop(home.path()).args(args).output().expect("pitstop runs");
-        assert_eq!(code(&output), 1, "{args:?}");
-        let told = text(&output.stderr);
-        assert!(told.starts_with("error: ") && told.contains(words), "{args:?}: {told}");
-        assert!(!told.contains("panicked") && output.stdout.is_empty(), "{told}");
+        assert_eq!(exit_code(&output), 1, "{args:?}");
+        let stderr = lossy_text(&output.stderr);
+        assert!(stderr.starts_with("error: ") && stderr.contains(expected), "{args:?}: {stderr}");
+        assert!(!stderr.contains("panicked") && output.stdout.is_empty(), "{stderr}");
     };
     let config = home.path().join("wrong.toml");
     std::fs::write(&config, "protectd = []\n").expect("a file");
-    fails(&["--kubeconfig", "/nowhere/kubeconfig", "check"], "/nowhere/kubeconfig");
-    fails(&["check"], "kubeconfig");
-    fails(
+    assert_fails(&["--kubeconfig", "/nowhere/kubeconfig", "check"], "/nowhere/kubeconfig");
+    assert_fails(&["check"], "kubeconfig");
+    assert_fails(
         &["--config", config.to_str().expect("a path"), "check"],
         "wrong.toml:1: there is no key protectd: did you mean protected?",
     );
-    fails(&["--log-level", "loud", "info"], "--log-level");
-    fails(&["runs", "show"], "there is no run");
-    fails(&["sim", "--dir", "/proc/nowhere"], "/proc/nowhere");
-    fails(&["sim", "--dir", "d", "--scenario", "no-such"], "no-such");
-    fails(&["sim", "--dir", "d", "--replace", "cp-2"], "no simulated cluster answers from d");
-    fails(&[], "interactive terminal");
+    assert_fails(&["--log-level", "loud", "info"], "--log-level");
+    assert_fails(&["runs", "show"], "there is no run");
+    assert_fails(&["sim", "--dir", "/proc/nowhere"], "/proc/nowhere");
+    assert_fails(&["sim", "--dir", "d", "--scenario", "no-such"], "no-such");
+    assert_fails(&["sim", "--dir", "d", "--replace", "cp-2"], "no simulated cluster answers from d");
+    assert_fails(&[], "interactive terminal");
 }
 
 #[test]
-fn an_unreachable_server_and_a_refused_token_are_told_apart() {
-    let served = Served::start("minimal");
+fn distinguishes_unreachable_server_from_rejected_token() {
+    let served = ServedCluster::start("minimal");
     let original = std::fs::read_to_string(served.home().join("sim/kubeconfig")).expect("a kubeconfig");
-    let fails = |kubeconfig: String, words: &str| {
+    let assert_fails = |kubeconfig: String, expected: &str| {
         let path = served.home().join("other");
         std::fs::write(&path, kubeconfig).expect("a file");
         let output = pitstop(served.home()).arg("--kubeconfig").arg(&path).arg("check").output();
         let output = output.expect("pitstop runs");
-        assert_eq!(code(&output), 1);
-        assert!(text(&output.stderr).contains(words), "{}", text(&output.stderr));
+        assert_eq!(exit_code(&output), 1);
+        assert!(lossy_text(&output.stderr).contains(expected), "{}", lossy_text(&output.stderr));
     };
     let value = |key: &str| {
         let line = original.lines().find_map(|line| line.trim().strip_prefix(key)).expect("a value");
         line.trim().to_owned()
     };
     let (endpoint, authority) = (value("server:"), value("certificate-authority-data:"));
-    let with = |server: &str| {
+    let kubeconfig_for = |server: &str| {
         format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
              clusters: [{{name: c, cluster: {{server: {server}, certificate-authority-data: {authority}}}}}]\n\
@@ -227,141 +231,150 @@ fn an_unreachable_server_and_a_refused_token_are_told_apart() {
              contexts: [{{name: c, context: {{cluster: c, user: ann}}}}]\n"
         )
     };
-    fails(with("https://127.0.0.1:1"), "refuses connections");
-    fails(with(endpoint.trim_matches('"')), "ann");
+    assert_fails(kubeconfig_for("https://127.0.0.1:1"), "refuses connections");
+    assert_fails(kubeconfig_for(endpoint.trim_matches('"')), "ann");
 }
 
 #[test]
-fn texts_that_need_no_cluster() {
+fn informational_commands_work_without_cluster() {
     let home = tempfile::tempdir().expect("a directory");
-    let says = |args: &[&str], words: &str| {
+    let assert_prints = |args: &[&str], expected: &str| {
         let output = pitstop(home.path()).args(args).output().expect("pitstop runs");
-        assert_eq!(code(&output), 0, "{args:?}: {}", text(&output.stderr));
-        assert!(text(&output.stdout).contains(words), "{args:?}");
+        assert_eq!(exit_code(&output), 0, "{args:?}: {}", lossy_text(&output.stderr));
+        assert!(lossy_text(&output.stdout).contains(expected), "{args:?}");
     };
-    says(&["completions", "bash"], "_pitstop");
-    says(&["man"], ".TH pitstop");
-    says(&["info", "--sample-config"], "maintenance_namespace");
-    says(&["info"], "journals");
-    says(&["runs", "list"], "no runs in");
-    says(&["--version"], env!("CARGO_PKG_VERSION"));
+    assert_prints(&["completions", "bash"], "_pitstop");
+    assert_prints(&["man"], ".TH pitstop");
+    assert_prints(&["info", "--sample-config"], "maintenance_namespace");
+    assert_prints(&["info"], "journals");
+    assert_prints(&["runs", "list"], "no runs in");
+    assert_prints(&["--version"], env!("CARGO_PKG_VERSION"));
 }
 
 /// Starts a webhook server and returns its URL and a channel that receives each request body.
-fn chat_room() -> (String, std::sync::mpsc::Receiver<String>) {
+fn start_webhook_server() -> (String, std::sync::mpsc::Receiver<String>) {
     use std::io::{Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}/hooks/topsecret", listener.local_addr().expect("its address"));
-    let (tell, told) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.expect("a connection");
-            let mut heard = String::new();
-            let mut piece = [0; 4096];
-            while !heard.ends_with("\"}") {
-                let count = stream.read(&mut piece).expect("a request");
-                heard.push_str(&String::from_utf8_lossy(&piece[..count]));
+            let mut request = String::new();
+            let mut buf = [0; 4096];
+            while !request.ends_with("\"}") {
+                let count = stream.read(&mut buf).expect("a request");
+                request.push_str(&String::from_utf8_lossy(&buf[..count]));
             }
             stream
                 .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
                 .expect("sent");
-            let body = heard.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned();
-            if tell.send(body).is_err() {
+            let body = request.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned();
+            if sender.send(body).is_err() {
                 return;
             }
         }
     });
-    (address, told)
+    (address, receiver)
 }
 
 #[test]
-fn a_chat_room_is_told_of_the_end_and_the_address_is_shown_nowhere() {
-    let served = Served::start("minimal");
-    let (address, told) = chat_room();
+fn webhook_is_notified_without_leaking_url() {
+    let served = ServedCluster::start("minimal");
+    let (address, requests) = start_webhook_server();
     let output = served
         .command()
         .args(["run", "drain", "worker-1", "--yes"])
         .env("PITSTOP_WEBHOOK", &address)
         .output();
     let output = output.expect("pitstop runs");
-    assert_eq!(code(&output), 0, "{}", text(&output.stderr));
-    let body = told.recv_timeout(Duration::from_mins(1)).expect("a post");
+    assert_eq!(exit_code(&output), 0, "{}", lossy_text(&output.stderr));
+    let body = requests.recv_timeout(Duration::from_mins(1)).expect("a post");
     let body: Value = serde_json::from_str(&body).expect("JSON");
-    let said = body["text"].as_str().expect("a text");
-    assert!(said.starts_with("pitstop: pitstop-sim: drain worker-1 done"), "{said}");
-    assert!(said.contains("worker-1 is drained and stays cordoned"), "{said}");
+    let message = body["text"].as_str().expect("a text");
+    assert!(message.starts_with("pitstop: pitstop-sim: drain worker-1 done"), "{message}");
+    assert!(message.contains("worker-1 is drained and stays cordoned"), "{message}");
     assert_eq!(body.as_object().map(serde_json::Map::len), Some(1));
-    let dead = served
+    let undelivered = served
         .command()
         .args(["run", "drain", "worker-1", "--yes"])
         .env("PITSTOP_WEBHOOK", "http://127.0.0.1:9/topsecret")
         .output()
         .expect("pitstop runs");
-    assert_eq!(code(&dead), 0, "a webhook that is away changes nothing: {}", text(&dead.stderr));
-    assert!(text(&dead.stderr).contains("the webhook at 127.0.0.1 cannot be connected to"));
-    let mut shown = [output.stdout, output.stderr, dead.stdout, dead.stderr].concat();
+    assert_eq!(
+        exit_code(&undelivered),
+        0,
+        "a webhook that is away changes nothing: {}",
+        lossy_text(&undelivered.stderr)
+    );
+    assert!(lossy_text(&undelivered.stderr).contains("the webhook at 127.0.0.1 cannot be connected to"));
+    let mut all_output = [output.stdout, output.stderr, undelivered.stdout, undelivered.stderr].concat();
     for file in std::fs::read_dir(served.home().join("state/pitstop")).expect("the state").flatten() {
-        shown.extend(std::fs::read(file.path()).unwrap_or_default());
+        all_output.extend(std::fs::read(file.path()).unwrap_or_default());
     }
-    assert!(!text(&shown).contains("topsecret"));
-    assert!(!text(&shown).contains('\x07'), "no escapes into a pipe");
+    assert!(!lossy_text(&all_output).contains("topsecret"));
+    assert!(!lossy_text(&all_output).contains('\x07'), "no escapes into a pipe");
 }
 
 #[test]
-fn what_is_confirmed_beforehand_is_not_begun_outside_of_the_window() {
-    let served = Served::start("minimal");
+fn yes_flag_is_denied_outside_maintenance_window() {
+    let served = ServedCluster::start("minimal");
     let config = served.home().join("sim/config.toml");
-    let mut text_of = std::fs::read_to_string(&config).expect("the configuration");
+    let mut contents = std::fs::read_to_string(&config).expect("the configuration");
     // Open the window for the hour that is farthest from now.
     let hour =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a time").as_secs() / 3600;
     let (from, to) = ((hour + 11) % 24, (hour + 12) % 24);
-    text_of.push_str(&format!(
+    contents.push_str(&format!(
         "\n[[cluster.pitstop-sim.window]]\nfrom = \"{from:02}:00\"\nto = \"{to:02}:00\"\nzone = \"UTC\"\n"
     ));
-    std::fs::write(&config, text_of).expect("the configuration");
+    std::fs::write(&config, contents).expect("the configuration");
     let output = run(&served, &["run", "drain", "worker-1", "--yes"]);
-    assert_eq!(code(&output), 2);
-    let words = text(&output.stderr);
-    assert!(words.contains(&format!("drain is denied: window closed at {to:02}:00 UTC")), "{words}");
-    assert!(words.contains(&format!("it opens at {from:02}:00 UTC, in ")), "{words}");
-    assert!(objects(&run(&served, &["runs", "list", "-o", "json"])).is_empty(), "nothing was begun");
-    assert_eq!(code(&run(&served, &["run", "cordon", "worker-1", "--yes"])), 0, "a single action is no run");
+    assert_eq!(exit_code(&output), 2);
+    let stderr = lossy_text(&output.stderr);
+    assert!(stderr.contains(&format!("drain is denied: window closed at {to:02}:00 UTC")), "{stderr}");
+    assert!(stderr.contains(&format!("it opens at {from:02}:00 UTC, in ")), "{stderr}");
+    assert!(json_lines(&run(&served, &["runs", "list", "-o", "json"])).is_empty(), "nothing was begun");
+    assert_eq!(
+        exit_code(&run(&served, &["run", "cordon", "worker-1", "--yes"])),
+        0,
+        "a single action is no run"
+    );
 }
 
 #[test]
-fn a_full_disk_stops_a_run_before_the_change() {
-    let served = Served::start("default");
+fn full_disk_stops_run_before_any_change() {
+    let served = ServedCluster::start("default");
     let command = served.command();
-    let words: Vec<String> = command.get_args().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let args: Vec<String> = command.get_args().map(|arg| arg.to_string_lossy().into_owned()).collect();
     // Simulate a full disk by limiting the process's files to one block.
     let script = format!(
         "trap '' XFSZ; ulimit -f 1; exec {} {} run cordon worker-1 --yes",
         env!("CARGO_BIN_EXE_pitstop"),
-        words.join(" ")
+        args.join(" ")
     );
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).env_clear().env("HOME", served.home()).env("USER", "ann");
     shell.env("XDG_STATE_HOME", served.home().join("full"));
     let output = shell.output().expect("a shell");
-    assert_eq!(code(&output), 1, "{output:?}");
-    let told = text(&output.stdout);
-    assert!(told.contains("FAILED") && told.contains("journal"), "{told}");
-    assert!(told.contains("cannot be written"), "{told}");
+    assert_eq!(exit_code(&output), 1, "{output:?}");
+    let stdout = lossy_text(&output.stdout);
+    assert!(stdout.contains("FAILED") && stdout.contains("journal"), "{stdout}");
+    assert!(stdout.contains("cannot be written"), "{stdout}");
     let checked = run(&served, &["run", "cordon", "worker-1", "--yes", "-o", "json"]);
-    let skipped = objects(&checked).into_iter().any(|event| event["outcome"]["skipped"].is_string());
-    assert!(!skipped, "the node was cordoned without a journal: {}", text(&checked.stdout));
+    let skipped = json_lines(&checked).into_iter().any(|event| event["outcome"]["skipped"].is_string());
+    assert!(!skipped, "the node was cordoned without a journal: {}", lossy_text(&checked.stdout));
 }
 
 #[test]
-fn with_json_an_error_is_one_object_and_what_is_written_is_private() {
+fn json_error_is_one_object_and_state_files_are_private() {
     let home = tempfile::tempdir().expect("a directory");
     let output =
         pitstop(home.path()).args(["runs", "show", "nothing", "-o", "json"]).output().expect("it runs");
-    assert_eq!(code(&output), 1);
+    assert_eq!(exit_code(&output), 1);
     let error: Value = serde_json::from_slice(&output.stderr).expect("JSON");
     assert_eq!(error["error"]["kind"], "not-found", "{error}");
-    assert!(error["error"]["message"].as_str().is_some_and(|words| words.contains("no run")), "{error}");
+    assert!(error["error"]["message"].as_str().is_some_and(|message| message.contains("no run")), "{error}");
     let state = home.path().join("state/pitstop");
     for entry in std::fs::read_dir(&state).expect("a state directory") {
         let entry = entry.expect("an entry");
@@ -371,15 +384,15 @@ fn with_json_an_error_is_one_object_and_what_is_written_is_private() {
 }
 
 #[test]
-fn a_plan_foretells_the_drain() {
-    let served = Served::start("tight-budgets");
+fn plan_predicts_drain() {
+    let served = ServedCluster::start("tight-budgets");
     let unknown = run(&served, &["plan", "drain", "nosuch"]);
-    assert_eq!((code(&unknown), text(&unknown.stdout).as_str()), (1, ""));
-    assert!(text(&unknown.stderr).starts_with("error: there is no node named nosuch"), "{unknown:?}");
+    assert_eq!((exit_code(&unknown), lossy_text(&unknown.stdout).as_str()), (1, ""));
+    assert!(lossy_text(&unknown.stderr).starts_with("error: there is no node named nosuch"), "{unknown:?}");
 
     let refused = run(&served, &["plan", "drain", "worker-1", "worker-2", "worker-3"]);
-    assert_eq!(code(&refused), 2);
-    let lines = text(&refused.stdout);
+    assert_eq!(exit_code(&refused), 2);
+    let lines = lossy_text(&refused.stdout);
     assert_eq!(lines.lines().nth(1), Some("result: the run would be refused"), "{lines}");
     assert!(lines.lines().any(|line| line.starts_with("verdict: will not finish")), "{lines}");
     let long = lines.lines().find(|line| line.chars().count() > 80 && !line.contains("command"));
@@ -388,32 +401,32 @@ fn a_plan_foretells_the_drain() {
     let options = ["--force", "--delete-emptydir-data", "--timeout", "90s", "-o", "json"];
     let nodes = ["plan", "drain", "worker-1", "worker-2", "worker-3"];
     let plan = run(&served, &[&nodes[..], &options[..]].concat());
-    assert_eq!(code(&plan), 2);
-    let page = &objects(&plan)[0];
-    assert_eq!(page["plan"]["drain"]["timeout_seconds"], 90);
-    assert_eq!(page["forecast"]["verdict"], "blocked");
-    let blocks = page["forecast"]["blocks"].as_array().expect("blocks");
+    assert_eq!(exit_code(&plan), 2);
+    let document = &json_lines(&plan)[0];
+    assert_eq!(document["plan"]["drain"]["timeout_seconds"], 90);
+    assert_eq!(document["forecast"]["verdict"], "blocked");
+    let blocks = document["forecast"]["blocks"].as_array().expect("blocks");
     for budget in ["billing/invoice-api", "billing/ledger", "search/indexer"] {
         let block = blocks.iter().find(|block| block["budget"].as_str().is_some_and(|key| key == budget));
         let block =
             block.or_else(|| blocks.iter().find(|block| block["why"].to_string().contains("more than one")));
-        let block = block.unwrap_or_else(|| panic!("{budget} in {page}"));
+        let block = block.unwrap_or_else(|| panic!("{budget} in {document}"));
         assert!(block["waiting_helps"] == false && block["pod"].is_string(), "{block}");
     }
 }
 
 /// Resolves a path in the documentation's notation, such as `forecast.nodes[].pods[]`.
-fn found<'a>(page: &'a Value, path: &str) -> Option<&'a Value> {
-    path.split('.').try_fold(page, |at, part| match part.strip_suffix("[]") {
-        Some(list) => at.get(list)?.as_array().map(|list| list.first().unwrap_or(&Value::Null)),
-        None => at.get(part),
+fn resolve_path<'a>(document: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(document, |value, part| match part.strip_suffix("[]") {
+        Some(list) => value.get(list)?.as_array().map(|list| list.first().unwrap_or(&Value::Null)),
+        None => value.get(part),
     })
 }
 
 #[test]
-fn the_plan_as_json_has_the_fields_that_its_page_names() {
-    let served = Served::start("default");
-    let page = objects(&run(&served, &["plan", "drain", "worker-1", "-o", "json"])).remove(0);
+fn plan_json_has_documented_fields() {
+    let served = ServedCluster::start("default");
+    let document = json_lines(&run(&served, &["plan", "drain", "worker-1", "-o", "json"])).remove(0);
     let manual =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/drains.md")).expect("the manual");
     let table = manual.split("## The plan as JSON").nth(1).expect("the chapter");
@@ -422,6 +435,6 @@ fn the_plan_as_json_has_the_fields_that_its_page_names() {
         rows.flat_map(|row| row.split('|').nth(1).expect("a cell").split('`').skip(1).step_by(2)).collect();
     assert!(paths.contains(&"forecast.nodes[].pods[]"), "{paths:?}");
     for path in paths {
-        assert!(found(&page, path).is_some(), "{path} is not in {page:#}");
+        assert!(resolve_path(&document, path).is_some(), "{path} is not in {document:#}");
     }
 }

@@ -5,7 +5,7 @@
 mod loopback;
 mod replace;
 
-use crate::served::Served;
+use crate::served::ServedCluster;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -13,27 +13,27 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Stdio;
 
-const STEPS: usize = 17;
+const STEP_COUNT: usize = 17;
 
 /// A served cluster on which a run is killed repeatedly.
-struct Stage {
-    served: Served,
+struct TestEnv {
+    served: ServedCluster,
 }
 
 /// The default cluster with a long boot time, so that the run has to wait for the node however loaded the test machine
 /// is.
-const SLOW: &str =
+const SLOW_BOOT_SCENARIO: &str =
     concat!(include_str!("../../assets/scenarios/default.toml"), "\n[timings]\nboot = \"10m\"\n");
 
-impl Stage {
+impl TestEnv {
     fn start() -> Self {
-        Self::serving("default")
+        Self::with_scenario("default")
     }
 
-    fn serving(scenario: &str) -> Self {
-        let served = Served::start(scenario);
+    fn with_scenario(scenario: &str) -> Self {
+        let served = ServedCluster::start(scenario);
         // The simulated cluster is sped up, so a host goes down within 2 seconds of a reboot request.
-        let config = served.sim().join("config.toml");
+        let config = served.sim_dir().join("config.toml");
         let text = std::fs::read_to_string(&config).expect("its configuration");
         let text = text.replace("settle = ", "gone = \"3s\"\nsettle = ");
         std::fs::write(&config, text).expect("its configuration");
@@ -70,10 +70,10 @@ impl Stage {
             .spawn()
             .expect("it runs");
         let lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         for line in lines {
             let Ok(line) = line else { break };
-            told.push(line.clone());
+            output.push(line.clone());
             let Ok(event) = serde_json::from_str::<Value>(&line) else { continue };
             if event["event"] == "progressed" && event["step"] == step {
                 child.kill().expect("killed");
@@ -81,11 +81,11 @@ impl Stage {
             }
         }
         let status = child.wait().expect("its end");
-        assert!(is_killed(status), "{status:?} before any progress in step {step}: {}", told.join("\n"));
+        assert!(is_killed(status), "{status:?} before any progress in step {step}: {}", output.join("\n"));
         true
     }
 
-    fn journal(&self) -> PathBuf {
+    fn journal_path(&self) -> PathBuf {
         let runs = self.served.home().join("state/pitstop/runs");
         let mut files: Vec<PathBuf> =
             std::fs::read_dir(runs).expect("journals").map(|entry| entry.expect("one").path()).collect();
@@ -115,45 +115,46 @@ fn is_killed(status: std::process::ExitStatus) -> bool {
 }
 
 #[derive(Debug, Clone)]
-enum Death {
+enum KillPoint {
     /// Kill the process once this text has been written to the journal.
-    At(String),
+    JournalText(String),
     /// Kill the process from outside when it reports progress in this step.
-    InProgressOf(usize),
+    StepProgress(usize),
 }
 
 /// Reboots `node`, killing the process at each kill point and resuming in a new one. The last process completes the
 /// run.
-async fn killed_again_and_again(served: Stage, node: &str, deaths: &[Death]) {
-    let before = served.boot_id(node).await;
+async fn reboot_with_kills(env: TestEnv, node: &str, kill_points: &[KillPoint]) {
+    let boot_id = env.boot_id(node).await;
     let mut kills = Vec::new();
-    for (count, death) in deaths.iter().chain([&Death::At(String::new())]).enumerate() {
-        let run = id(&served, count);
+    for (count, kill_point) in kill_points.iter().chain([&KillPoint::JournalText(String::new())]).enumerate()
+    {
+        let run = resume_id(&env, count);
         let args: Vec<&str> = match &run {
             None => vec!["run", "reboot", node, "--yes", "-o", "json"],
             Some(id) => vec!["runs", "resume", id, "--yes", "-o", "json"],
         };
-        let is_killed = match death {
-            Death::At(text) if text.is_empty() => served.run(&args, None),
-            Death::At(text) => served.run(&args, Some(text)),
-            Death::InProgressOf(step) => served.run_until_progress(&args, *step),
+        let is_killed = match kill_point {
+            KillPoint::JournalText(text) if text.is_empty() => env.run(&args, None),
+            KillPoint::JournalText(text) => env.run(&args, Some(text)),
+            KillPoint::StepProgress(step) => env.run_until_progress(&args, *step),
         };
-        kills.push((death.clone(), is_killed));
-        let is_over = !is_killed;
-        assert!(!is_over || count == deaths.len(), "it ended before it was killed: {kills:?}");
+        kills.push((kill_point.clone(), is_killed));
+        let finished = !is_killed;
+        assert!(!finished || count == kill_points.len(), "it ended before it was killed: {kills:?}");
     }
-    untouched(&served, node, &before).await;
-    accounted_for(&served, deaths.len());
+    assert_cluster_state(&env, node, &boot_id).await;
+    assert_report_complete(&env, kill_points.len());
 }
 
-fn id(served: &Stage, count: usize) -> Option<String> {
-    (count > 0).then(|| served.journal().file_stem().expect("a name").to_string_lossy().into_owned())
+fn resume_id(env: &TestEnv, count: usize) -> Option<String> {
+    (count > 0).then(|| env.journal_path().file_stem().expect("a name").to_string_lossy().into_owned())
 }
 
 /// Asserts that the node rebooted once, no pod was evicted twice, the lock is free and the node is restored.
-async fn untouched(served: &Stage, node: &str, before: &str) {
-    assert_ne!(served.boot_id(node).await, before, "it has rebooted");
-    let events = served.get("/api/v1/events").await;
+async fn assert_cluster_state(env: &TestEnv, node: &str, boot_id: &str) {
+    assert_ne!(env.boot_id(node).await, boot_id, "it has rebooted");
+    let events = env.get("/api/v1/events").await;
     let reboots: u64 = events["items"]
         .as_array()
         .expect("events")
@@ -163,7 +164,7 @@ async fn untouched(served: &Stage, node: &str, before: &str) {
         .sum();
     assert_eq!(reboots, 1, "{events}");
 
-    let history = served.get("/sim/history").await;
+    let history = env.get("/sim/history").await;
     let history = history.as_array().expect("a history");
     let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
     for entry in
@@ -182,63 +183,63 @@ async fn untouched(served: &Stage, node: &str, before: &str) {
     });
     assert_eq!(cordons.count(), 1, "cordoned once");
 
-    let lease = served.get("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/pitstop").await;
+    let lease = env.get("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/pitstop").await;
     assert!(lease["spec"]["holderIdentity"].is_null(), "{lease}");
-    let found = served.get(&format!("/api/v1/nodes/{node}")).await;
-    assert!(found["spec"]["unschedulable"].as_bool() != Some(true), "{}", found["spec"]);
-    let notes = found["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
-    assert!(!notes.keys().any(|key| key.starts_with("pitstop.dev/")), "{notes:?}");
+    let node_object = env.get(&format!("/api/v1/nodes/{node}")).await;
+    assert!(node_object["spec"]["unschedulable"].as_bool() != Some(true), "{}", node_object["spec"]);
+    let annotations = node_object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
+    assert!(!annotations.keys().any(|key| key.starts_with("pitstop.dev/")), "{annotations:?}");
 }
 
 /// Asserts that the journal and the report cover every process, step and change.
-fn accounted_for(served: &Stage, kills: usize) {
-    let text = std::fs::read_to_string(served.journal()).expect("the journal");
+fn assert_report_complete(env: &TestEnv, kills: usize) {
+    let text = std::fs::read_to_string(env.journal_path()).expect("the journal");
     let headers = text.lines().filter(|line| line.starts_with("{\"line\":\"header\"")).count();
     assert_eq!(headers, kills + 1, "every process wrote its header");
-    let output = served.served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
+    let output = env.served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["state"], "done", "{report}");
     assert_eq!(report["sessions"].as_array().expect("processes").len(), kills + 1);
     let steps = report["steps"].as_array().expect("steps");
-    assert!(steps.len() == STEPS && steps.iter().all(|step| !step["outcome"].is_null()), "{steps:?}");
+    assert!(steps.len() == STEP_COUNT && steps.iter().all(|step| !step["outcome"].is_null()), "{steps:?}");
     let changes = report["changes"].as_array().expect("changes");
-    let is_done = |what: &str| {
-        let known = |change: &&Value| change["change"].as_str().is_some_and(|text| text.starts_with(what));
-        changes.iter().filter(known).any(|change| change["done"] != false)
+    let is_done = |name: &str| {
+        let is_match = |change: &&Value| change["change"].as_str().is_some_and(|text| text.starts_with(name));
+        changes.iter().filter(is_match).any(|change| change["done"] != false)
     };
-    for what in ["take the maintenance lock", "cordon ", "evict ", "reboot ", "uncordon ", "give the"] {
-        assert!(is_done(what), "{what}: {changes:?}");
+    for name in ["take the maintenance lock", "cordon ", "evict ", "reboot ", "uncordon ", "give the"] {
+        assert!(is_done(name), "{name}: {changes:?}");
     }
     let predictions = report["predictions"].as_array().expect("predictions");
-    assert!(predictions.iter().any(|one| one["asked"] != 0), "{predictions:?}");
+    assert!(predictions.iter().any(|entry| entry["asked"] != 0), "{predictions:?}");
     assert!(report["decisions"].as_array().is_some_and(|list| !list.is_empty()));
     assert!(report["compared"].as_array().is_some_and(|list| !list.is_empty()));
     assert_eq!(report["left"], serde_json::json!([]));
 }
 
-fn ended(step: usize) -> Death {
-    Death::At(format!("\"event\":\"step_ended\",\"step\":{step},"))
+fn at_step_end(step: usize) -> KillPoint {
+    KillPoint::JournalText(format!("\"event\":\"step_ended\",\"step\":{step},"))
 }
 
-fn started(step: usize) -> Death {
-    Death::At(format!("\"event\":\"step_started\",\"step\":{step},"))
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn at_the_end_of_every_step() {
-    let deaths: Vec<Death> = (0..STEPS).map(ended).collect();
-    killed_again_and_again(Stage::start(), "cp-1", &deaths).await;
+fn at_step_start(step: usize) -> KillPoint {
+    KillPoint::JournalText(format!("\"event\":\"step_started\",\"step\":{step},"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn at_the_beginning_of_every_step() {
-    let deaths: Vec<Death> = (0..STEPS).map(started).collect();
-    killed_again_and_again(Stage::start(), "cp-2", &deaths).await;
+async fn resumes_after_kill_at_end_of_every_step() {
+    let kill_points: Vec<KillPoint> = (0..STEP_COUNT).map(at_step_end).collect();
+    reboot_with_kills(TestEnv::start(), "cp-1", &kill_points).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resumes_after_kill_at_start_of_every_step() {
+    let kill_points: Vec<KillPoint> = (0..STEP_COUNT).map(at_step_start).collect();
+    reboot_with_kills(TestEnv::start(), "cp-2", &kill_points).await;
 }
 
 /// Kills the process immediately before and after each mutating request.
 #[tokio::test(flavor = "multi_thread")]
-async fn around_every_change() {
+async fn resumes_after_kill_around_every_change() {
     let node = "cp-3";
     let changes = [
         "take the maintenance lock".to_owned(),
@@ -251,70 +252,76 @@ async fn around_every_change() {
         "give the maintenance lock back".to_owned(),
     ];
     let lines = |change: &String| {
-        let of = |line: &str| Death::At(format!("\"line\":\"{line}\"&\"change\":\"{change}"));
+        let at_line =
+            |line: &str| KillPoint::JournalText(format!("\"line\":\"{line}\"&\"change\":\"{change}"));
         // A request that was journaled but not sent is repeated on resume, so every intent gets a result.
-        [of("intent"), of("result")]
+        [at_line("intent"), at_line("result")]
     };
-    let mut deaths: Vec<Death> = changes.iter().flat_map(lines).collect();
+    let mut kill_points: Vec<KillPoint> = changes.iter().flat_map(lines).collect();
     // The reboot is recorded as requested, but its intent is not journaled yet.
-    let noted = Death::At("\"line\":\"memory\"&\"reboot_requested\":1".to_owned());
-    deaths.insert(10, noted);
-    killed_again_and_again(Stage::start(), node, &deaths).await;
+    let recorded = KillPoint::JournalText("\"line\":\"memory\"&\"reboot_requested\":1".to_owned());
+    kill_points.insert(10, recorded);
+    reboot_with_kills(TestEnv::start(), node, &kill_points).await;
 }
 
 /// Kills the process from outside while a step is waiting. There is no wait for a host that goes down immediately.
 #[tokio::test(flavor = "multi_thread")]
-async fn while_a_step_waits() {
-    let deaths: Vec<Death> = [0, 2, 6, 8, 11, 12, 14].map(Death::InProgressOf).to_vec();
+async fn resumes_after_kill_during_wait() {
+    let kill_points: Vec<KillPoint> = [0, 2, 6, 8, 11, 12, 14].map(KillPoint::StepProgress).to_vec();
     let dir = tempfile::tempdir().expect("a directory");
     let slow = dir.path().join("slow.toml");
-    std::fs::write(&slow, SLOW).expect("a scenario");
-    killed_again_and_again(Stage::serving(slow.to_str().expect("a path")), "cp-1", &deaths).await;
+    std::fs::write(&slow, SLOW_BOOT_SCENARIO).expect("a scenario");
+    reboot_with_kills(TestEnv::with_scenario(slow.to_str().expect("a path")), "cp-1", &kill_points).await;
 }
 
 /// Returns the JSON output of `runs list` for the only run.
-fn listed(stage: &Stage) -> Value {
-    let output = stage.served.command().args(["runs", "list", "-o", "json"]).output().expect("a list");
+fn list_run(env: &TestEnv) -> Value {
+    let output = env.served.command().args(["runs", "list", "-o", "json"]).output().expect("a list");
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).expect("one run")
 }
 
 /// Another process undoes a killed run. The report covers both processes, and the exit codes match the documentation.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_run_is_put_back_and_accounted_for() {
-    let stage = Stage::start();
+async fn killed_run_can_be_aborted_and_reported() {
+    let env = TestEnv::start();
     let args = ["run", "reboot", "worker-1", "--yes", "-o", "json"];
-    let Death::At(text) = started(8) else { return };
-    assert!(stage.run(&args, Some(&text)), "it was killed");
-    let found = listed(&stage);
-    let left = found["leftovers"].as_array().expect("what it left");
-    let now: Vec<&Value> = left.iter().map(|one| &one["now"]).filter(|now| !now.is_null()).collect();
-    assert_eq!(now, ["still_so", "still_so"], "the cordon and the lock: {left:?}");
+    let KillPoint::JournalText(text) = at_step_start(8) else { return };
+    assert!(env.run(&args, Some(&text)), "it was killed");
+    let listed = list_run(&env);
+    let leftovers = listed["leftovers"].as_array().expect("what it left");
+    let states: Vec<&Value> =
+        leftovers.iter().map(|entry| &entry["now"]).filter(|states| !states.is_null()).collect();
+    assert_eq!(states, ["still_so", "still_so"], "the cordon and the lock: {leftovers:?}");
 
-    let id = id(&stage, 1).expect("a run");
-    let run = |args: &[&str]| stage.served.command().args(args).output().expect("pitstop runs").status.code();
+    let id = resume_id(&env, 1).expect("a run");
+    let run = |args: &[&str]| env.served.command().args(args).output().expect("pitstop runs").status.code();
     assert_eq!(run(&["runs", "abort", &id]), Some(1), "nobody can be asked, and nothing was confirmed");
     assert_eq!(run(&["runs", "abort", &id, "--yes", "-o", "json"]), Some(0));
     assert_eq!(run(&["runs", "abort", &id, "--yes"]), Some(2), "it is over: denied");
     assert_eq!(run(&["runs", "resume", &id, "--yes"]), Some(2), "it is over: denied");
     assert_eq!(run(&["runs", "resume", "no-such-run", "--yes"]), Some(1));
-    assert!(listed(&stage)["leftovers"].is_null(), "it is settled");
+    assert!(list_run(&env)["leftovers"].is_null(), "it is settled");
 
-    let output = stage.served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
+    let output = env.served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["state"], "aborted", "{report}");
     assert_eq!(report["sessions"].as_array().map(Vec::len), Some(2));
-    let undone: Vec<&Value> = report["steps"].as_array().expect("steps")[STEPS..].iter().collect();
+    let undone: Vec<&Value> = report["steps"].as_array().expect("steps")[STEP_COUNT..].iter().collect();
     assert_eq!(undone.len(), 2, "uncordon and unlock: {undone:?}");
     assert!(undone.iter().all(|step| step["outcome"]["done"].is_string()), "{undone:?}");
     let compared = report["compared"].as_array().expect("what differs");
-    let is_same = |what: &str| compared.iter().any(|one| one["what"] == what && one["found"] == one["left"]);
-    for what in ["worker-1 scheduling", "worker-1 boot", "maintenance lock"] {
-        assert!(is_same(what), "{what}: {compared:?}");
+    let is_same =
+        |name: &str| compared.iter().any(|entry| entry["what"] == name && entry["found"] == entry["left"]);
+    for name in ["worker-1 scheduling", "worker-1 boot", "maintenance lock"] {
+        assert!(is_same(name), "{name}: {compared:?}");
     }
-    let left = report["left"].as_array().expect("what stays");
-    assert!(left.iter().all(|one| one.as_str().is_some_and(|text| text.contains("moved away"))), "{left:?}");
-    let markdown = stage.served.command().args(["runs", "report"]).output().expect("a report").stdout;
+    let leftovers = report["left"].as_array().expect("what stays");
+    assert!(
+        leftovers.iter().all(|entry| entry.as_str().is_some_and(|text| text.contains("moved away"))),
+        "{leftovers:?}"
+    );
+    let markdown = env.served.command().args(["runs", "report"]).output().expect("a report").stdout;
     let markdown = String::from_utf8(markdown).expect("text");
     assert!(markdown.contains("is undone by ann@"), "{markdown}");
 }

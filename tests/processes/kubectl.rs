@@ -31,7 +31,7 @@ fn each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
 }
 
 #[test]
-fn a_selector_is_refused_when_kubectl_refuses_it() {
+fn rejects_same_selectors_as_kubectl() {
     let cases = [
         "a!=b,!c",
         "a in (b,,c)",
@@ -74,7 +74,7 @@ fn drained_by_pitstop(output: &Output) -> Option<BTreeSet<String>> {
 }
 
 #[test]
-fn a_drain_means_the_nodes_that_kubectl_means() {
+fn drain_selects_same_nodes_as_kubectl() {
     if kubectl(&["version", "--client"]).is_none() {
         return;
     }
@@ -126,7 +126,7 @@ const KUBECONFIGS: [&str; 12] = [
 ];
 
 #[test]
-fn a_kubeconfig_leads_where_kubectl_goes() {
+fn kubeconfig_resolves_to_same_server_as_kubectl() {
     let dir = tempfile::tempdir().expect("a directory");
     let numbered: Vec<(usize, &str)> = KUBECONFIGS.into_iter().enumerate().collect();
     each(&numbered, |(number, contexts)| {

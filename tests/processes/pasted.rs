@@ -1,6 +1,6 @@
 //! Pastes commands that the binary prints into a real shell, against simulated clusters.
 
-use crate::served::{Served, pitstop};
+use crate::served::{ServedCluster, pitstop};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -9,14 +9,14 @@ const WORKLOAD: &str =
     "[[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 3\n";
 
 /// Serves a cluster in which a PDB with the given name blocks every drain.
-fn serve_blocked(budget: &str) -> Served {
+fn serve_blocked(budget: &str) -> ServedCluster {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("scenario.toml");
     let budget = format!(
         "[[budget]]\nnamespace = \"shop\"\nname = {budget:?}\nselector = {{ app = \"web\" }}\nmin_available = 3\n"
     );
     std::fs::write(&file, format!("{WORKLOAD}{budget}")).expect("written");
-    Served::start(file.to_str().expect("UTF-8"))
+    ServedCluster::start(file.to_str().expect("UTF-8"))
 }
 
 fn text(output: &Output) -> String {
@@ -24,7 +24,7 @@ fn text(output: &Output) -> String {
 }
 
 /// Runs a script in the home directory of `served`, with the binary on `PATH`.
-fn paste(served: &Served, script: &str) -> Output {
+fn paste(served: &ServedCluster, script: &str) -> Output {
     let bin = Path::new(env!("CARGO_BIN_EXE_pitstop")).parent().expect("a directory");
     let mut shell = Command::new("/bin/sh");
     shell.env_clear().env("PATH", format!("{}:/usr/bin:/bin", bin.display())).env("USER", "ann");
@@ -39,9 +39,9 @@ fn after<'a>(output: &'a str, label: &str) -> &'a str {
 }
 
 /// Writes the default kubeconfig. Context `green` is the simulated cluster; context `blue` has no cluster.
-fn use_context(served: &Served, current: &str) {
+fn use_context(served: &ServedCluster, current: &str) {
     let mut config =
-        kube::config::Kubeconfig::read_from(served.sim().join("kubeconfig")).expect("a kubeconfig");
+        kube::config::Kubeconfig::read_from(served.sim_dir().join("kubeconfig")).expect("a kubeconfig");
     config.contexts[0].name = "green".to_owned();
     config.contexts.push(kube::config::NamedContext { name: "blue".to_owned(), ..Default::default() });
     config.current_context = Some(current.to_owned());
@@ -74,7 +74,7 @@ fn hint_for_a_hostile_budget_name_resolves_that_budget() {
 
 #[test]
 fn commands_reach_the_cluster_of_their_run() {
-    let served = Served::start("default");
+    let served = ServedCluster::start("default");
     let run =
         |args: &str| text(&pitstop(served.home()).args(args.split(' ')).output().expect("pitstop runs"));
     let label = "is cordoned by this run: ";
@@ -110,7 +110,7 @@ fn accept_reason_cannot_control_the_terminal() {
 
 #[test]
 fn restore_recipe_is_printed_with_quorum_and_runs_only_without() {
-    let served = Served::start("default");
+    let served = ServedCluster::start("default");
     assert!(served.command().arg("snapshot").output().expect("pitstop runs").status.success());
     let first_line = |flags: &[&str]| {
         let output = served
@@ -131,13 +131,13 @@ fn restore_recipe_is_printed_with_quorum_and_runs_only_without() {
     assert!(text(&stopped).contains("etcd has quorum"), "{stopped:?}");
 
     // Without access to etcd, the API server is the evidence.
-    let config = served.sim().join("config.toml");
+    let config = served.sim_dir().join("config.toml");
     std::fs::write(&config, "[cluster.\"*\".etcd]\naccess = \"none\"\n").expect("written");
     assert!(text(&paste(&served, &runbook)).contains("the API server serves reads"));
 
     // The same runbook continues once the control plane is down: this server drops every connection.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let path = served.sim().join("kubeconfig");
+    let path = served.sim_dir().join("kubeconfig");
     let mut kubeconfig = kube::config::Kubeconfig::read_from(&path).expect("a kubeconfig");
     let cluster = kubeconfig.clusters[0].cluster.as_mut().expect("a cluster");
     cluster.server = Some(format!("https://{}", listener.local_addr().expect("an address")));

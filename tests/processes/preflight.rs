@@ -1,19 +1,19 @@
 //! The exit codes and output of `check`, `plan` and `--dry-run` when a run would be refused.
 
-use crate::served::Served;
+use crate::served::ServedCluster;
 use serde_json::Value;
 
 /// Returns the exit code and the standard output.
-fn run(served: &Served, args: &str) -> (i32, String) {
+fn run(served: &ServedCluster, args: &str) -> (i32, String) {
     let output = served.command().args(args.split(' ')).output().expect("pitstop runs");
     (output.status.code().expect("an exit code"), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn serve(scenario: &str) -> Served {
+fn serve(scenario: &str) -> ServedCluster {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("scenario.toml");
     std::fs::write(&file, scenario).expect("a file");
-    Served::start(file.to_str().expect("a path"))
+    ServedCluster::start(file.to_str().expect("a path"))
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests the real binary in a pseudoterminal.
 
-use crate::steps::STEPS;
+use crate::steps::REBOOT_STEPS;
 use crate::terminal::Terminal;
 use portable_pty::{CommandBuilder, PtySize, native_pty_system};
 use std::cell::Cell;
@@ -9,56 +9,56 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-fn home() -> tempfile::TempDir {
+fn temp_home() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
 #[test]
-fn a_control_plane_is_rebooted_by_keys() {
-    let home = home();
+fn reboots_control_plane_node_from_keyboard() {
+    let home = temp_home();
     let mut terminal = Terminal::start(home.path(), 120, 40, &["demo", "--speed", "20"]);
-    for filled in ["3/3, can lose 1", "cp-1", "worker-3", "data/postgres", "context pitstop-sim"] {
-        terminal.see(filled);
+    for expected in ["3/3, can lose 1", "cp-1", "worker-3", "data/postgres", "context pitstop-sim"] {
+        terminal.wait_for_text(expected);
     }
-    assert!(terminal.is_alternate());
-    terminal.keys("R");
-    terminal.see_armed("Enter start");
-    terminal.keys("cp-1\r");
-    for (name, changes) in STEPS {
-        terminal.see(&format!("next step is {name}   "));
-        terminal.keys("N");
+    assert!(terminal.is_alternate_screen());
+    terminal.send_keys("R");
+    terminal.wait_for_armed_dialog("Enter start");
+    terminal.send_keys("cp-1\r");
+    for (name, changes) in REBOOT_STEPS {
+        terminal.wait_for_text(&format!("next step is {name}   "));
+        terminal.send_keys("N");
         if changes {
-            terminal.see_armed("y run");
-            terminal.keys("y");
+            terminal.wait_for_armed_dialog("y run");
+            terminal.send_keys("y");
         }
-        terminal.gone(&format!("next step is {name}   "));
+        terminal.wait_until_gone(&format!("next step is {name}   "));
     }
-    terminal.see("reboot done in");
-    terminal.keys("q");
-    assert_eq!(terminal.end(), 0);
-    assert!(!terminal.is_alternate());
+    terminal.wait_for_text("reboot done in");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
+    assert!(!terminal.is_alternate_screen());
     let snapshots = home.path().join("state/pitstop/demo/snapshots");
     let files = std::fs::read_dir(&snapshots).expect("the directory of snapshots");
     assert!(files.flatten().any(|file| file.path().extension().is_some_and(|kind| kind == "db")));
 }
 
 #[test]
-fn a_missing_kubeconfig_is_shown_and_the_console_stays() {
-    let home = home();
+fn missing_kubeconfig_is_shown_without_exiting() {
+    let home = temp_home();
     let mut terminal = Terminal::start(home.path(), 100, 30, &["--kubeconfig", "/nonexistent"]);
-    terminal.see("could not read the kubeconfig /nonexistent");
-    terminal.keys("?");
-    terminal.see("Here and now");
-    terminal.keys("q");
-    terminal.gone("Here and now");
-    terminal.keys("q");
-    assert_eq!(terminal.end(), 0);
-    assert!(!terminal.is_alternate());
+    terminal.wait_for_text("could not read the kubeconfig /nonexistent");
+    terminal.send_keys("?");
+    terminal.wait_for_text("Here and now");
+    terminal.send_keys("q");
+    terminal.wait_until_gone("Here and now");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
+    assert!(!terminal.is_alternate_screen());
 }
 
 #[test]
-fn a_server_that_is_not_there_is_named() {
-    let home = home();
+fn shows_address_of_unreachable_server() {
+    let home = temp_home();
     let config = home.path().join("kubeconfig");
     // Nothing listens on the loopback interface's discard port.
     let text = "apiVersion: v1\nkind: Config\ncurrent-context: lab\n\
@@ -68,31 +68,31 @@ fn a_server_that_is_not_there_is_named() {
     std::fs::write(&config, text).expect("a kubeconfig");
     let mut terminal =
         Terminal::start(home.path(), 120, 40, &["--kubeconfig", &config.display().to_string()]);
-    terminal.see("127.0.0.1:9");
-    terminal.see("lab");
-    terminal.keys("q");
-    assert_eq!(terminal.end(), 0);
+    terminal.wait_for_text("127.0.0.1:9");
+    terminal.wait_for_text("lab");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
 }
 
 #[test]
-fn every_size_is_drawn_and_a_signal_gives_the_terminal_back() {
-    let home = home();
+fn redraws_on_resize_and_restores_terminal_on_sighup() {
+    let home = temp_home();
     let mut terminal = Terminal::start(home.path(), 200, 60, &["demo", "--speed", "20"]);
-    terminal.see("worker-3");
+    terminal.wait_for_text("worker-3");
     terminal.resize(80, 24);
-    terminal.until("the smaller screen is drawn", |screen| {
+    terminal.wait_until("the smaller screen is drawn", |screen| {
         screen.contains("worker-3") && screen.lines().count() <= 24
     });
     terminal.resize(50, 10);
-    terminal.see("50x10");
+    terminal.wait_for_text("50x10");
     terminal.signal("HUP");
-    assert_eq!(terminal.end(), 0);
-    assert!(!terminal.is_alternate());
+    assert_eq!(terminal.wait_for_exit(), 0);
+    assert!(!terminal.is_alternate_screen());
 }
 
 #[test]
-fn without_a_terminal_it_says_so() {
-    let home = home();
+fn fails_without_terminal() {
+    let home = temp_home();
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_pitstop"))
         .env("HOME", home.path())
         .env("XDG_STATE_HOME", home.path())
@@ -101,56 +101,56 @@ fn without_a_terminal_it_says_so() {
         .expect("the program runs");
     assert_eq!(output.status.code(), Some(1));
     assert!(output.stdout.is_empty(), "no escape sequences into a pipe");
-    let words = String::from_utf8_lossy(&output.stderr);
-    assert!(words.contains("not a terminal"), "{words}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains("not a terminal"), "{stderr}");
 }
 
 #[test]
-fn a_shell_on_a_node_has_the_terminal_and_the_console_comes_back() {
-    let home = home();
+fn node_shell_suspends_and_restores_console() {
+    let home = temp_home();
     let mut terminal = Terminal::start(home.path(), 120, 40, &["demo", "--speed", "20"]);
-    terminal.see("worker-2");
-    terminal.keys("x");
-    terminal.see("This host is simulated");
-    terminal.see("[Enter: back to pitstop]");
-    assert!(!terminal.is_alternate(), "the terminal is the shell's");
-    terminal.keys("\r");
-    terminal.see("no shell on cp-1");
-    assert!(terminal.is_alternate());
-    terminal.keys("jy");
-    terminal.see("copied cp-2");
-    terminal.keys("q");
-    assert_eq!(terminal.end(), 0);
+    terminal.wait_for_text("worker-2");
+    terminal.send_keys("x");
+    terminal.wait_for_text("This host is simulated");
+    terminal.wait_for_text("[Enter: back to pitstop]");
+    assert!(!terminal.is_alternate_screen(), "the terminal is the shell's");
+    terminal.send_keys("\r");
+    terminal.wait_for_text("no shell on cp-1");
+    assert!(terminal.is_alternate_screen());
+    terminal.send_keys("jy");
+    terminal.wait_for_text("copied cp-2");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
 }
 
 #[test]
-fn the_mouse_selects_a_row_and_is_given_back() {
-    let home = home();
+fn mouse_selects_row_and_capture_is_released_on_exit() {
+    let home = temp_home();
     let mut terminal = Terminal::start(home.path(), 120, 40, &["demo", "--speed", "20"]);
     let line = Cell::new(0);
-    terminal.until("worker-2 is drawn", |screen| {
-        let at = screen.lines().position(|line| line.contains("worker-2") && line.contains("Ready"));
-        line.set(at.map_or(0, |at| at + 1));
-        at.is_some()
+    terminal.wait_until("worker-2 is drawn", |screen| {
+        let index = screen.lines().position(|line| line.contains("worker-2") && line.contains("Ready"));
+        line.set(index.map_or(0, |index| index + 1));
+        index.is_some()
     });
-    terminal.keys(&format!("\x1b[<0;6;{}M", line.get()));
-    terminal.keys("y");
-    terminal.see("copied worker-2");
-    terminal.keys("q");
-    assert_eq!(terminal.end(), 0);
-    let sent = String::from_utf8_lossy(&terminal.bytes()).into_owned();
+    terminal.send_keys(&format!("\x1b[<0;6;{}M", line.get()));
+    terminal.send_keys("y");
+    terminal.wait_for_text("copied worker-2");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
+    let sent = String::from_utf8_lossy(&terminal.raw_output()).into_owned();
     assert!(sent.contains("\x1b[?1000h") && sent.contains("\x1b[?1006h"));
     assert!(sent.rfind("\x1b[?1000l") > sent.rfind("\x1b[?1000h"), "given back");
     let mut terminal = Terminal::start(home.path(), 80, 24, &["--no-mouse", "demo", "--speed", "20"]);
-    terminal.see("worker-2");
-    terminal.keys("q");
-    assert_eq!(terminal.end(), 0);
-    assert!(!String::from_utf8_lossy(&terminal.bytes()).contains("\x1b[?1000h"));
+    terminal.wait_for_text("worker-2");
+    terminal.send_keys("q");
+    assert_eq!(terminal.wait_for_exit(), 0);
+    assert!(!String::from_utf8_lossy(&terminal.raw_output()).contains("\x1b[?1000h"));
 }
 
 #[test]
-fn a_console_ends_when_its_terminal_takes_nothing_any_more() {
-    let home = home();
+fn exits_on_sigterm_when_terminal_is_blocked() {
+    let home = temp_home();
     let size = PtySize { rows: 60, cols: 200, pixel_width: 0, pixel_height: 0 };
     let pair = native_pty_system().openpty(size).expect("a pty");
     let mut command = CommandBuilder::new(env!("CARGO_BIN_EXE_pitstop"));
@@ -172,10 +172,10 @@ fn a_console_ends_when_its_terminal_takes_nothing_any_more() {
     }
     let pid = child.process_id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-s", "TERM", &pid]).status().expect("kill").success());
-    let (ended, end) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let mut killer = child.clone_killer();
-    std::thread::spawn(move || ended.send(child.wait().is_ok()));
-    let is_over = end.recv_timeout(Duration::from_mins(1));
+    std::thread::spawn(move || sender.send(child.wait().is_ok()));
+    let exited = receiver.recv_timeout(Duration::from_mins(1));
     drop(killer.kill());
-    assert_eq!(is_over, Ok(true), "it hangs on its terminal");
+    assert_eq!(exited, Ok(true), "it hangs on its terminal");
 }

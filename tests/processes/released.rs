@@ -1,49 +1,51 @@
 //! Compatibility tests for a journal written by commit 8add88d, whose reboot was killed after the drain. The run must
 //! be listed, resumed and aborted correctly.
 
-use crate::roll_kills::client;
-use crate::served::Served;
+use crate::roll_kills::kube_client;
+use crate::served::ServedCluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const RUN: &str = "reboot-worker-1-20261218T153742-dc3e";
+const RUN_ID: &str = "reboot-worker-1-20261218T153742-dc3e";
 /// The node UID in the recorded journal, replaced with that of the simulated node.
-const UID: &str = "c2ceb123-c395-461c-8d68-1c1682812a6a";
-const BOOT: &str = "73053423-62c3-4637-b59a-74d9f33fc64b";
+const RECORDED_UID: &str = "c2ceb123-c395-461c-8d68-1c1682812a6a";
+const RECORDED_BOOT_ID: &str = "73053423-62c3-4637-b59a-74d9f33fc64b";
 
-struct Killed {
-    served: Served,
+struct KilledRun {
+    served: ServedCluster,
     client: kube::Client,
-    boot: String,
+    boot_id: String,
 }
 
-impl Killed {
+impl KilledRun {
     /// Installs the journal and recreates the cluster state that the killed process left.
     async fn new() -> Self {
-        let served = Served::start("default");
-        let client = client(&served).await;
-        let mut killed = Self { served, client, boot: String::new() };
+        let served = ServedCluster::start("default");
+        let client = kube_client(&served).await;
+        let mut killed = Self { served, client, boot_id: String::new() };
         let node = killed.node().await;
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
-        killed.boot = text(&node["status"]["nodeInfo"]["bootID"]);
+        killed.boot_id = text(&node["status"]["nodeInfo"]["bootID"]);
         let journal = include_str!("../released/killed-reboot.jsonl");
-        let journal = journal.replace(UID, &text(&node["metadata"]["uid"])).replace(BOOT, &killed.boot);
-        let journal = killed.with_manifests(&journal).await;
+        let journal = journal
+            .replace(RECORDED_UID, &text(&node["metadata"]["uid"]))
+            .replace(RECORDED_BOOT_ID, &killed.boot_id);
+        let journal = killed.with_current_manifest_hashes(&journal).await;
         let runs = killed.served.home().join("state/pitstop/runs");
         std::fs::create_dir_all(&runs).expect("a directory");
-        std::fs::write(runs.join(format!("{RUN}.jsonl")), journal).expect("written");
+        std::fs::write(runs.join(format!("{RUN_ID}.jsonl")), journal).expect("written");
 
         let since = "2026-12-18T15:37:43Z";
-        let notes = json!({
-            "pitstop.dev/run": RUN, "pitstop.dev/holder": "root@vm", "pitstop.dev/since": since,
+        let annotations = json!({
+            "pitstop.dev/run": RUN_ID, "pitstop.dev/holder": "root@vm", "pitstop.dev/since": since,
             "pitstop.dev/reason": "reboot", "pitstop.dev/prior": "schedulable",
         });
-        let cordoned = json!({"metadata": {"annotations": notes}, "spec": {"unschedulable": true}});
+        let cordoned = json!({"metadata": {"annotations": annotations}, "spec": {"unschedulable": true}});
         killed.send("PATCH", "/api/v1/nodes/worker-1?fieldManager=pitstop", &cordoned).await;
         let lease = json!({
             "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": "pitstop", "namespace": "kube-system", "annotations": {
-                "pitstop.dev/run": RUN, "pitstop.dev/step": "drain", "pitstop.dev/node": "worker-1",
+                "pitstop.dev/run": RUN_ID, "pitstop.dev/step": "drain", "pitstop.dev/node": "worker-1",
             }},
             "spec": {
                 "holderIdentity": "root@vm", "leaseDurationSeconds": 60, "leaseTransitions": 1,
@@ -55,7 +57,7 @@ impl Killed {
     }
 
     /// Returns `journal` with its static pod hashes replaced by those of the simulated cluster.
-    async fn with_manifests(&self, journal: &str) -> String {
+    async fn with_current_manifest_hashes(&self, journal: &str) -> String {
         let pods = self.send("GET", "/api/v1/namespaces/kube-system/pods", &Value::Null).await;
         let hash = |pod: &Value| {
             let meta = &pod["metadata"];
@@ -66,8 +68,8 @@ impl Killed {
             pods["items"].as_array().expect("pods").iter().filter_map(hash).collect();
         let line = |line: &str| {
             let mut line: Value = serde_json::from_str(line).expect("a line");
-            for (pod, known) in line["memory"]["manifests"].as_object_mut().into_iter().flatten() {
-                *known = json!(hashes[pod]);
+            for (pod, recorded) in line["memory"]["manifests"].as_object_mut().into_iter().flatten() {
+                *recorded = json!(hashes[pod]);
             }
             format!("{line}\n")
         };
@@ -75,10 +77,11 @@ impl Killed {
     }
 
     async fn send(&self, method: &str, path: &str, body: &Value) -> Value {
-        let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        let content_type =
+            if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
         let request =
-            http::Request::builder().method(method).uri(path).header("content-type", kind).body(body);
+            http::Request::builder().method(method).uri(path).header("content-type", content_type).body(body);
         self.client.request(request.expect("a request")).await.expect("an answer")
     }
 
@@ -88,36 +91,36 @@ impl Killed {
 
     fn run(&self, args: &[&str]) -> String {
         let output = self.served.command().args(args).output().expect("pitstop runs");
-        let said = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text).into_owned());
-        assert!(output.status.success(), "{args:?}: {}", said.join("\n"));
-        said.concat()
+        let streams = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text).into_owned());
+        assert!(output.status.success(), "{args:?}: {}", streams.join("\n"));
+        streams.concat()
     }
 
     /// Asserts that the node rebooted if and only if `rebooted` is set, is schedulable and has no pitstop annotations,
     /// and that the lock is free.
-    async fn ends(&self, reboots: bool) {
+    async fn assert_restored(&self, rebooted: bool) {
         let node = self.node().await;
-        assert_eq!(node["status"]["nodeInfo"]["bootID"] != self.boot.as_str(), reboots);
+        assert_eq!(node["status"]["nodeInfo"]["bootID"] != self.boot_id.as_str(), rebooted);
         assert_ne!(node["spec"]["unschedulable"], true);
-        let notes = node["metadata"]["annotations"].to_string();
-        assert!(!notes.contains("pitstop.dev"), "{notes}");
+        let annotations = node["metadata"]["annotations"].to_string();
+        assert!(!annotations.contains("pitstop.dev"), "{annotations}");
         let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/pitstop";
         assert!(self.send("GET", lease, &Value::Null).await["spec"]["holderIdentity"].is_null());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_reboot_of_the_released_version_is_shown_and_gone_on_with() {
-    let killed = Killed::new().await;
-    assert!(killed.run(&["runs", "list"]).contains(RUN));
-    assert!(killed.run(&["runs", "report", RUN]).contains("worker-1"));
-    killed.run(&["runs", "resume", RUN, "--yes"]);
-    killed.ends(true).await;
+async fn resumes_run_of_released_version() {
+    let killed = KilledRun::new().await;
+    assert!(killed.run(&["runs", "list"]).contains(RUN_ID));
+    assert!(killed.run(&["runs", "report", RUN_ID]).contains("worker-1"));
+    killed.run(&["runs", "resume", RUN_ID, "--yes"]);
+    killed.assert_restored(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_reboot_of_the_released_version_is_put_back() {
-    let killed = Killed::new().await;
-    killed.run(&["runs", "abort", RUN, "--yes"]);
-    killed.ends(false).await;
+async fn aborts_run_of_released_version() {
+    let killed = KilledRun::new().await;
+    killed.run(&["runs", "abort", RUN_ID, "--yes"]);
+    killed.assert_restored(false).await;
 }

@@ -2,8 +2,8 @@
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-mod ended;
 mod etcd;
+mod outcomes;
 #[path = "../support/ports.rs"]
 mod ports;
 mod power;
@@ -13,12 +13,12 @@ mod secrets;
 #[path = "../support/served.rs"]
 mod served;
 mod ssh;
-#[path = "../support/stage.rs"]
-#[expect(dead_code, reason = "stories are played in memory")]
-mod stage;
 mod stores;
-#[path = "../support/story.rs"]
-mod story;
 #[path = "../support/terminal.rs"]
 #[expect(dead_code, reason = "the tests of the terminal need more of it")]
 mod terminal;
+#[path = "../support/test_case.rs"]
+mod test_case;
+#[path = "../support/test_env.rs"]
+#[expect(dead_code, reason = "stories are played in memory")]
+mod test_env;

@@ -6,19 +6,19 @@ pub mod redfish;
 
 use crate::rows;
 use pitstop::backend::error::Error;
-use pitstop::backend::power::{Bmc, PasswordFrom, Protocol};
+use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
 use pitstop::domain::ids::NodeName;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::power::{NextBoot, PowerState};
-use pitstop::domain::report::FailureKind;
-use redfish::{Tells, Ways};
+use redfish::{Quirks, ResetTypeListing};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-const PLANTED: &str = "PLANTED-secret-9";
+const CANARY_PASSWORD: &str = "PLANTED-secret-9";
 
-fn node() -> NodeName {
+fn node_name() -> NodeName {
     "cp-1".into()
 }
 
@@ -26,75 +26,93 @@ fn permit(kind: Kind) -> Permit {
     rows::permit(kind, &["cp-1"])
 }
 
-fn file(dir: &Path, text: &str) -> PasswordFrom {
+fn password_file(dir: &Path, text: &str) -> PasswordSource {
     let path = dir.join("password");
     std::fs::write(&path, format!("{text}\n")).expect("write");
-    PasswordFrom::File(path)
+    PasswordSource::File(path)
 }
 
 /// Renders an error in every form in which it can be displayed or stored.
-fn all_of(error: &Error) -> String {
-    let report = serde_json::to_string(&error.report()).expect("plain data");
-    format!("{error} {error:?} {report}")
+fn render_error(error: &Error) -> String {
+    let failure = serde_json::to_string(&error.to_failure()).expect("plain data");
+    format!("{error} {error:?} {failure}")
 }
 
 #[tokio::test]
-async fn ipmi_tells_and_changes_the_power() {
+async fn ipmi_reads_and_changes_power_state() {
     let Some(sim) = ipmi::Simulator::start() else { return };
-    let bmc = |password: PasswordFrom| Bmc {
+    let bmc = |password: PasswordSource| Bmc {
         host: "127.0.0.1".to_owned(),
         port: Some(sim.port),
         user: "ipmiusr".to_owned(),
         password,
         protocol: Protocol::Ipmi { program: sim.program.clone(), interface: "lanplus".to_owned() },
     };
-    let good = bmc(file(sim.dir.path(), ipmi::PASSWORD));
-    assert_eq!(good.status(&node()).await.expect("status"), PowerState::Off);
+    let valid = bmc(password_file(sim.dir.path(), ipmi::PASSWORD));
+    assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
 
-    let denied =
-        good.cycle(&node(), &permit(Kind::Reboot), None, async { Ok(()) }).await.expect_err("no permit");
+    let denied = valid
+        .power_cycle(&node_name(), &permit(Kind::Reboot), None, async { Ok(()) })
+        .await
+        .expect_err("no permit");
     assert_eq!(denied.kind, FailureKind::Denied);
     let stopped = async { Err(Error::new(FailureKind::Cancelled, "stop", "", "by hand")) };
-    let error = good.cycle(&node(), &permit(Kind::PowerCycle), None, stopped).await.expect_err("stopped");
+    let error =
+        valid.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, stopped).await.expect_err("stopped");
     assert_eq!(error.kind, FailureKind::Cancelled);
-    assert_eq!(good.status(&node()).await.expect("status"), PowerState::Off, "nothing was sent");
+    assert_eq!(
+        valid.fetch_power_state(&node_name()).await.expect("status"),
+        PowerState::Off,
+        "nothing was sent"
+    );
 
-    let before =
-        good.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("switched on");
+    let before = valid
+        .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+        .await
+        .expect("switched on");
     assert_eq!(before, PowerState::Off);
-    assert_eq!(good.status(&node()).await.expect("status"), PowerState::On);
-    let before = good
-        .off(&node(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), async { Ok(()) })
+    assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
+    let before = valid
+        .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), async { Ok(()) })
         .await
         .expect("switched off");
     assert_eq!(before, PowerState::On);
     assert!(sim.next_boot().contains("pxe"), "{}", sim.next_boot());
-    assert_eq!(good.status(&node()).await.expect("status"), PowerState::Off);
-    good.off(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect_err("another's permit");
-    good.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("on again");
+    assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
+    valid
+        .power_off(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+        .await
+        .expect_err("another's permit");
+    valid
+        .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+        .await
+        .expect("on again");
 
     // Read the password from a command's output.
-    let command = PasswordFrom::Command(vec!["printf".into(), ipmi::PASSWORD.into()]);
-    assert_eq!(bmc(command).status(&node()).await.expect("status"), PowerState::On);
+    let command = PasswordSource::Command(vec!["printf".into(), ipmi::PASSWORD.into()]);
+    assert_eq!(bmc(command).fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
 
-    let wrong = bmc(file(sim.dir.path(), PLANTED)).status(&node()).await.expect_err("wrong");
+    let wrong = bmc(password_file(sim.dir.path(), CANARY_PASSWORD))
+        .fetch_power_state(&node_name())
+        .await
+        .expect_err("wrong");
     assert_eq!(wrong.kind, FailureKind::Unauthorized, "{wrong}");
     assert!(
         wrong.to_string().contains("does not accept the user name ipmiusr with this password"),
         "{wrong}"
     );
-    assert!(!all_of(&wrong).contains(PLANTED));
+    assert!(!render_error(&wrong).contains(CANARY_PASSWORD));
 }
 
 #[tokio::test]
-async fn redfish_tells_and_changes_the_power() {
+async fn redfish_reads_and_changes_power_state() {
     for session in [false, true] {
-        let server = redfish::Server::start(COMMON).await;
+        let server = redfish::Server::start(TYPICAL_VENDOR).await;
         let bmc = |password: &str, fingerprint: Option<String>, ca: bool| Bmc {
             host: "localhost".to_owned(),
             port: Some(server.port),
             user: "ops".to_owned(),
-            password: file(server.dir.path(), password),
+            password: password_file(server.dir.path(), password),
             protocol: Protocol::Redfish {
                 ca: ca.then(|| server.dir.path().join("ca.pem")),
                 fingerprint,
@@ -102,78 +120,111 @@ async fn redfish_tells_and_changes_the_power() {
                 session,
             },
         };
-        let good = bmc(redfish::PASSWORD, Some(server.fingerprint.clone()), false);
-        assert_eq!(good.status(&node()).await.expect("status"), PowerState::On);
+        let valid = bmc(redfish::PASSWORD, Some(server.fingerprint.clone()), false);
+        assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
         let by_ca = bmc(redfish::PASSWORD, None, true);
-        assert_eq!(by_ca.status(&node()).await.expect("by its authority"), PowerState::On);
-        let before =
-            good.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("cycled");
+        assert_eq!(by_ca.fetch_power_state(&node_name()).await.expect("by its authority"), PowerState::On);
+        let before = valid
+            .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+            .await
+            .expect("cycled");
         assert_eq!(before, PowerState::On);
         assert_eq!(server.resets(), ["PowerCycle"]);
-        server.set("Off");
-        good.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("switched on");
-        good.off(&node(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), async { Ok(()) })
+        server.set_power("Off");
+        valid
+            .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+            .await
+            .expect("switched on");
+        valid
+            .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), async { Ok(()) })
             .await
             .expect("switched off");
-        assert_eq!(good.status(&node()).await.expect("status"), PowerState::Off);
-        good.off(&node(), &permit(Kind::PowerOff), None, async { Ok(()) }).await.expect("is off already");
+        assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
+        valid
+            .power_off(&node_name(), &permit(Kind::PowerOff), None, async { Ok(()) })
+            .await
+            .expect("is off already");
         assert_eq!(server.resets(), ["PowerCycle", "On", "boots from Pxe", "ForceOff"]);
         if session {
             assert_eq!(server.sessions(), 0, "every session was ended");
         }
 
-        let wrong =
-            bmc(PLANTED, Some(server.fingerprint.clone()), false).status(&node()).await.expect_err("wrong");
+        let wrong = bmc(CANARY_PASSWORD, Some(server.fingerprint.clone()), false)
+            .fetch_power_state(&node_name())
+            .await
+            .expect_err("wrong");
         assert_eq!(wrong.kind, FailureKind::Unauthorized, "{wrong}");
         assert!(
             wrong.to_string().contains("does not accept the user name ops with this password"),
             "{wrong}"
         );
-        assert!(!all_of(&wrong).contains(PLANTED));
+        assert!(!render_error(&wrong).contains(CANARY_PASSWORD));
 
         // The password is not sent if the certificate does not match or no trust anchor is configured.
-        let heard = server.requests();
-        let other = bmc(PLANTED, Some("ab".repeat(32)), false).status(&node()).await.expect_err("another");
+        let requests_before = server.requests();
+        let other = bmc(CANARY_PASSWORD, Some("ab".repeat(32)), false)
+            .fetch_power_state(&node_name())
+            .await
+            .expect_err("another");
         assert_eq!(other.kind, FailureKind::Identity, "{other}");
-        let none = bmc(PLANTED, None, false).status(&node()).await.expect_err("not configured");
+        let none = bmc(CANARY_PASSWORD, None, false)
+            .fetch_power_state(&node_name())
+            .await
+            .expect_err("not configured");
         assert!(none.to_string().contains("neither ca nor fingerprint"), "{none}");
-        assert_eq!(server.requests(), heard);
+        assert_eq!(server.requests(), requests_before);
     }
 }
 
 /// The behavior of a typical Redfish BMC.
-pub const COMMON: Ways = Ways {
-    wants_slash: false,
-    tells: Tells::InAction,
-    kinds: &["On", "ForceOff", "ForceRestart", "PowerCycle"],
+pub const TYPICAL_VENDOR: Quirks = Quirks {
+    requires_trailing_slash: false,
+    advertised: ResetTypeListing::InAction,
+    reset_types: &["On", "ForceOff", "ForceRestart", "PowerCycle"],
 };
 
 #[tokio::test]
-async fn controllers_of_all_vendors_cycle_the_power() {
-    let without: &[&str] = &["On", "ForceOff", "GracefulShutdown", "ForceRestart"];
-    for (vendor, ways, resets) in [
-        ("Dell", COMMON, &["PowerCycle"][..]),
-        ("HPE", Ways { wants_slash: true, kinds: without, ..COMMON }, &["ForceOff", "On"]),
-        ("Supermicro", Ways { tells: Tells::InActionInfo, ..COMMON }, &["PowerCycle"]),
+async fn power_cycles_across_vendor_quirks() {
+    let without_cycle: &[&str] = &["On", "ForceOff", "GracefulShutdown", "ForceRestart"];
+    for (vendor, quirks, resets) in [
+        ("Dell", TYPICAL_VENDOR, &["PowerCycle"][..]),
+        (
+            "HPE",
+            Quirks { requires_trailing_slash: true, reset_types: without_cycle, ..TYPICAL_VENDOR },
+            &["ForceOff", "On"],
+        ),
+        (
+            "Supermicro",
+            Quirks { advertised: ResetTypeListing::InActionInfo, ..TYPICAL_VENDOR },
+            &["PowerCycle"],
+        ),
         (
             "Supermicro, older",
-            Ways { tells: Tells::InActionInfo, kinds: without, ..COMMON },
+            Quirks {
+                advertised: ResetTypeListing::InActionInfo,
+                reset_types: without_cycle,
+                ..TYPICAL_VENDOR
+            },
             &["ForceOff", "On"],
         ),
         (
             "one that does not say",
-            Ways { tells: Tells::Nowhere, kinds: without, ..COMMON },
+            Quirks { advertised: ResetTypeListing::Nowhere, reset_types: without_cycle, ..TYPICAL_VENDOR },
             &["ForceOff", "On"],
         ),
-        ("one that cannot cut it", Ways { kinds: &["On", "ForceRestart"], ..COMMON }, &["ForceRestart"]),
+        (
+            "one that cannot cut it",
+            Quirks { reset_types: &["On", "ForceRestart"], ..TYPICAL_VENDOR },
+            &["ForceRestart"],
+        ),
     ] {
         for session in [false, true] {
-            let server = redfish::Server::start(ways).await;
+            let server = redfish::Server::start(quirks).await;
             let bmc = Bmc {
                 host: "localhost".to_owned(),
                 port: Some(server.port),
                 user: "ops".to_owned(),
-                password: file(server.dir.path(), redfish::PASSWORD),
+                password: password_file(server.dir.path(), redfish::PASSWORD),
                 protocol: Protocol::Redfish {
                     ca: None,
                     fingerprint: Some(server.fingerprint.clone()),
@@ -181,16 +232,18 @@ async fn controllers_of_all_vendors_cycle_the_power() {
                     session,
                 },
             };
-            bmc.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect(vendor);
+            bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) })
+                .await
+                .expect(vendor);
             assert_eq!(server.resets(), resets, "{vendor}");
-            assert_eq!(bmc.status(&node()).await.expect(vendor), PowerState::On);
+            assert_eq!(bmc.fetch_power_state(&node_name()).await.expect(vendor), PowerState::On);
             assert_eq!(server.sessions(), 0, "{vendor}: every session was ended");
         }
     }
 }
 
 /// Returns a BMC whose `ipmitool` is replaced by `script`.
-fn answering(dir: &Path, script: &str) -> Bmc {
+fn scripted_bmc(dir: &Path, script: &str) -> Bmc {
     let program = dir.join("ipmitool");
     std::fs::write(&program, format!("#!/bin/sh\ncd {}\n{script}\n", dir.display())).expect("write");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("mode");
@@ -198,28 +251,31 @@ fn answering(dir: &Path, script: &str) -> Bmc {
         host: "127.0.0.1".to_owned(),
         port: None,
         user: "ops".to_owned(),
-        password: file(dir, PLANTED),
+        password: password_file(dir, CANARY_PASSWORD),
         protocol: Protocol::Ipmi { program, interface: "lanplus".to_owned() },
     }
 }
 
 #[tokio::test]
-async fn an_account_of_an_operator_is_enough_for_ipmi() {
+async fn ipmi_works_with_operator_privilege() {
     let dir = tempfile::tempdir().expect("dir");
-    let refuses = "echo 'RAKP 2 message indicates an error : unauthorized role requested' >&2; exit 1";
+    let reject = "echo 'RAKP 2 message indicates an error : unauthorized role requested' >&2; exit 1";
     for level in ["OPERATOR", "ADMINISTRATOR"] {
         let script =
-            format!("case \"$*\" in *'-L {level}'*) echo 'Chassis Power is on' ;; *) {refuses} ;; esac");
-        assert_eq!(answering(dir.path(), &script).status(&node()).await.expect(level), PowerState::On);
+            format!("case \"$*\" in *'-L {level}'*) echo 'Chassis Power is on' ;; *) {reject} ;; esac");
+        assert_eq!(
+            scripted_bmc(dir.path(), &script).fetch_power_state(&node_name()).await.expect(level),
+            PowerState::On
+        );
     }
-    let lower = answering(dir.path(), refuses).status(&node()).await.expect_err("neither");
-    assert_eq!(lower.kind, FailureKind::Forbidden, "{lower}");
-    assert!(lower.to_string().contains("the privilege level OPERATOR"), "{lower}");
-    assert!(!all_of(&lower).contains(PLANTED));
+    let error = scripted_bmc(dir.path(), reject).fetch_power_state(&node_name()).await.expect_err("neither");
+    assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
+    assert!(error.to_string().contains("the privilege level OPERATOR"), "{error}");
+    assert!(!render_error(&error).contains(CANARY_PASSWORD));
 }
 
 #[tokio::test]
-async fn a_controller_without_a_cycle_switches_off_and_on() {
+async fn falls_back_to_off_and_on_if_cycle_is_unsupported() {
     let dir = tempfile::tempdir().expect("dir");
     let script = "noise='Invalid completion code received: Invalid command'; echo \"$noise\" >&2\n\
         for verb; do :; done; [ \"$verb\" = status ] || echo \"$verb\" >> asked\ncase $verb in\n\
@@ -227,26 +283,26 @@ async fn a_controller_without_a_cycle_switches_off_and_on() {
         cycle) echo 'Set Chassis Power Control to Cycle failed: Invalid data field in request' >&2; exit 1 ;;\n\
         *) echo $verb > power ;;\nesac";
     std::fs::write(dir.path().join("power"), "on").expect("write");
-    let bmc = answering(dir.path(), script);
-    bmc.cycle(&node(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("cycled");
-    let asked = std::fs::read_to_string(dir.path().join("asked")).expect("asked");
-    assert_eq!(asked, "cycle\noff\non\n");
-    assert_eq!(bmc.status(&node()).await.expect("status"), PowerState::On);
+    let bmc = scripted_bmc(dir.path(), script);
+    bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, async { Ok(()) }).await.expect("cycled");
+    let commands = std::fs::read_to_string(dir.path().join("asked")).expect("asked");
+    assert_eq!(commands, "cycle\noff\non\n");
+    assert_eq!(bmc.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
 }
 
 #[test]
-fn cutting_the_power_of_a_working_control_plane_is_weighed_like_its_reboot() {
+fn power_cycle_requires_typed_name_and_single_node() {
     let request = |nodes: &[&str]| Request {
         drain: pitstop::domain::config::DrainOptions::default(),
         lock: pitstop::domain::lock::LockChoice::default(),
         ..Request::new(Kind::PowerCycle, nodes.iter().map(|node| NodeName::from(*node)).collect())
     };
-    let world = GuardInput::default();
+    let guard_input = GuardInput::default();
     let policy = pitstop::domain::config::Policy::default();
     let refused =
-        grant(&policy, &request(&["cp-1"]), world, Confirmation::Key).expect_err("a key is not enough");
+        grant(&policy, &request(&["cp-1"]), guard_input, Confirmation::Key).expect_err("a key is not enough");
     assert_eq!(refused.hint.as_deref(), Some("type cp-1"));
-    grant(&policy, &request(&["cp-1"]), world, Confirmation::Typed("cp-1".into())).expect("typed");
-    grant(&policy, &request(&["cp-1", "cp-2"]), world, Confirmation::Typed("cp-1".into()))
+    grant(&policy, &request(&["cp-1"]), guard_input, Confirmation::Typed("cp-1".into())).expect("typed");
+    grant(&policy, &request(&["cp-1", "cp-2"]), guard_input, Confirmation::Typed("cp-1".into()))
         .expect_err("two at a time");
 }

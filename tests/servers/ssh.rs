@@ -6,22 +6,22 @@ mod machine;
 mod names;
 mod options;
 mod patch;
+mod routing;
 mod runs;
 mod server;
 mod sudo;
 mod systems;
 mod upgrades;
-mod way;
 
 use crate::rows;
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::error::Error;
-use pitstop::backend::host::{Contents, Hosts, RebootAnswer, SshOptions};
+use pitstop::backend::host::{ArchiveContents, Hosts, RebootResponse, SshOptions};
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::host::Privilege;
 use pitstop::domain::node::NodeRow;
 use pitstop::domain::plan::Kind;
-use pitstop::domain::report::FailureKind;
-use server::{Agent, Server, generate, must, public, run};
+use server::{Agent, Server, generate_key, read_public_key, run_checked, run_program};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,56 +30,56 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 /// Returns the node that the test server represents.
-fn node() -> NodeRow {
+fn test_node() -> NodeRow {
     rows::node("cp-1", "127.0.0.1")
 }
 
 async fn whoami(options: SshOptions) -> Result<String, Error> {
-    let output = Hosts::new(options, Dialer::tcp()).run(&node(), &["id", "-un"]).await?;
+    let output = Hosts::new(options, Dialer::tcp()).run(&test_node(), &["id", "-un"]).await?;
     assert_eq!(output.status, Some(0), "{output:?}");
     Ok(output.stdout.trim().to_owned())
 }
 
 #[tokio::test]
-async fn keys_of_all_kinds_log_in_and_refusals_name_each_key() {
+async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
     let server = Server::start("");
-    let with = |files: &[PathBuf]| SshOptions { identity_files: files.to_vec(), ..server.options() };
+    let options_with = |files: &[PathBuf]| SshOptions { identity_files: files.to_vec(), ..server.options() };
     assert_eq!(whoami(server.options()).await.expect("ed25519"), server.user);
     for kind in ["rsa", "ecdsa"] {
-        let key = generate(server.dir.path(), kind, kind, "");
+        let key = generate_key(server.dir.path(), kind, kind, "");
         server.authorize(&key);
-        assert_eq!(whoami(with(&[key])).await.expect(kind), server.user);
+        assert_eq!(whoami(options_with(&[key])).await.expect(kind), server.user);
     }
-    let pem = generate(server.dir.path(), "pem", "rsa", "");
+    let pem = generate_key(server.dir.path(), "pem", "rsa", "");
     server.authorize(&pem);
-    must("ssh-keygen", &["-q", "-p", "-N", "", "-m", "PEM", "-f", &pem.display().to_string()]);
+    run_checked("ssh-keygen", &["-q", "-p", "-N", "", "-m", "PEM", "-f", &pem.display().to_string()]);
     assert!(std::fs::read_to_string(&pem).expect("key").contains("BEGIN RSA PRIVATE KEY"));
-    assert_eq!(whoami(with(&[pem])).await.expect("PKCS#1"), server.user);
+    assert_eq!(whoami(options_with(&[pem])).await.expect("PKCS#1"), server.user);
 
-    let wrong = generate(server.dir.path(), "wrong", "ed25519", "");
-    let locked = generate(server.dir.path(), "locked", "ed25519", "open sesame");
-    let open = generate(server.dir.path(), "open", "ed25519", "");
+    let wrong = generate_key(server.dir.path(), "wrong", "ed25519", "");
+    let locked = generate_key(server.dir.path(), "locked", "ed25519", "open sesame");
+    let open = generate_key(server.dir.path(), "open", "ed25519", "");
     std::fs::set_permissions(&open, std::fs::Permissions::from_mode(0o644)).expect("mode");
     let files = [wrong, locked, open, server.path("none")];
-    let error = whoami(with(&files)).await.expect_err("no key fits");
+    let error = whoami(options_with(&files)).await.expect_err("no key fits");
     assert_eq!(error.kind, FailureKind::Unauthorized);
-    let words = error.to_string();
+    let message = error.to_string();
     for part in
         ["wrong: refused", "locked: needs a passphrase", "open: others may read it", "none: No such file"]
     {
-        assert!(words.contains(part), "{part}: {words}");
+        assert!(message.contains(part), "{part}: {message}");
     }
-    let order = [&files[..1], &[server.path("good")]].concat();
-    assert_eq!(whoami(with(&order)).await.expect("the second key"), server.user);
+    let identity_files = [&files[..1], &[server.path("good")]].concat();
+    assert_eq!(whoami(options_with(&identity_files)).await.expect("the second key"), server.user);
 }
 
 #[tokio::test]
-async fn an_agent_logs_in_and_holds_the_key_of_a_locked_file() {
+async fn authenticates_with_agent_for_encrypted_key_file() {
     let server = Server::start("");
     let agent = Agent::start(server.dir.path());
     let options = |files: Vec<PathBuf>| SshOptions {
         identity_files: files,
-        agent: true,
+        use_agent: true,
         agent_socket: Some(agent.socket.clone()),
         ..server.options()
     };
@@ -88,25 +88,26 @@ async fn an_agent_logs_in_and_holds_the_key_of_a_locked_file() {
 
     // Load more keys than the server allows attempts, with the right one last. The public key file identifies it.
     for number in 0..8 {
-        agent.add(&generate(server.dir.path(), &format!("other{number}"), "ed25519", ""));
+        agent.add(&generate_key(server.dir.path(), &format!("other{number}"), "ed25519", ""));
     }
-    let key = generate(server.dir.path(), "agent_rsa", "rsa", "");
+    let key = generate_key(server.dir.path(), "agent_rsa", "rsa", "");
     agent.add(&key);
     server.authorize(&key);
-    must("ssh-keygen", &["-q", "-p", "-N", "open sesame", "-f", &key.display().to_string()]);
+    run_checked("ssh-keygen", &["-q", "-p", "-N", "open sesame", "-f", &key.display().to_string()]);
     assert_eq!(whoami(options(vec![key])).await.expect("by the agent"), server.user);
 
-    let gone = SshOptions { agent_socket: Some(server.path("gone")), agent: true, ..server.options() };
-    assert_eq!(whoami(gone).await.expect("the file does without the agent"), server.user);
+    let missing_agent =
+        SshOptions { agent_socket: Some(server.path("gone")), use_agent: true, ..server.options() };
+    assert_eq!(whoami(missing_agent).await.expect("the file does without the agent"), server.user);
 }
 
 #[tokio::test]
-async fn hosts_are_trusted_as_openssh_trusts_them() {
+async fn host_key_verification_matches_openssh() {
     let server = Server::with_host_keys(&["ed25519", "rsa"], "");
     let port = server.port;
     let name = format!("[127.0.0.1]:{port}");
-    let [ed, rsa, other] = ["host_ed25519", "host_rsa", "good"].map(|key| public(&server.path(key)));
-    let other_rsa = public(&generate(server.dir.path(), "foreign_rsa", "rsa", ""));
+    let [ed, rsa, other] = ["host_ed25519", "host_rsa", "good"].map(|key| read_public_key(&server.path(key)));
+    let other_rsa = read_public_key(&generate_key(server.dir.path(), "foreign_rsa", "rsa", ""));
     let trusted = [
         format!("{name} {ed}\n"),
         format!("# comment\n\n{name} {ed} comment\n"),
@@ -133,57 +134,61 @@ async fn hosts_are_trusted_as_openssh_trusts_them() {
     ];
     // A host must be reported as unknown exactly when `ssh-keygen -F` does not find it.
     let file = server.path("known_hosts").display().to_string();
-    let is_found = || run("ssh-keygen", &["-F", &name, "-f", &file]).status.success();
+    let is_found = || run_program("ssh-keygen", &["-F", &name, "-f", &file]).status.success();
     for text in &trusted {
-        server.know(text);
-        assert!(server.does_ssh_trust(), "OpenSSH itself: {text}");
+        server.set_known_hosts(text);
+        assert!(server.is_trusted_by_openssh(), "OpenSSH itself: {text}");
         // An entry without a port applies to every port, provided that its key matches.
         assert!(is_found() || text.starts_with("127.0.0.1 "), "ssh-keygen -F: {text}");
         assert_eq!(whoami(server.options()).await.expect(text), server.user);
     }
-    for (text, words) in &refused {
-        server.know(text);
-        assert_eq!(is_found(), *words != "unknown", "ssh-keygen -F: {text}");
-        assert!(!server.does_ssh_trust(), "OpenSSH itself: {text}");
+    for (text, expected) in &refused {
+        server.set_known_hosts(text);
+        assert_eq!(is_found(), *expected != "unknown", "ssh-keygen -F: {text}");
+        assert!(!server.is_trusted_by_openssh(), "OpenSSH itself: {text}");
         let error = whoami(server.options()).await.expect_err(text);
         assert_eq!(error.kind, FailureKind::Identity, "{error}");
-        assert!(error.to_string().contains(words), "{words}: {error}");
+        assert!(error.to_string().contains(expected), "{expected}: {error}");
     }
     // Both clients trust an entry that ssh-keygen has hashed.
-    server.know(&format!("{name} {ed}\n"));
-    must("ssh-keygen", &["-q", "-H", "-f", &file]);
+    server.set_known_hosts(&format!("{name} {ed}\n"));
+    run_checked("ssh-keygen", &["-q", "-H", "-f", &file]);
     assert!(std::fs::read_to_string(&file).expect("file").starts_with("|1|") && is_found());
-    assert!(server.does_ssh_trust());
+    assert!(server.is_trusted_by_openssh());
     assert_eq!(whoami(server.options()).await.expect("hashed"), server.user);
     // Stricter than OpenSSH: a malformed entry for the host rejects it.
-    server.know(&format!("{name} ssh-ed25519 AAAA\n{name} {ed}\n"));
+    server.set_known_hosts(&format!("{name} ssh-ed25519 AAAA\n{name} {ed}\n"));
     let error = whoami(server.options()).await.expect_err("broken line");
     assert!(error.to_string().contains("known_hosts:1 cannot be read"), "{error}");
 }
 
 #[tokio::test]
-async fn an_unknown_host_is_reached_once_it_was_logged_in_to() {
+async fn unknown_host_is_trusted_once_in_known_hosts() {
     let server = Server::start("");
-    server.know("");
+    server.set_known_hosts("");
     let error = whoami(server.options()).await.expect_err("unknown");
     assert!(error.to_string().contains("host key unknown"), "{error}");
     assert!(error.hint.as_deref().is_some_and(|hint| hint.contains("log in once with ssh")), "{error}");
-    server.know(&format!("[127.0.0.1]:{} {}\n", server.port, public(&server.path("host_ed25519"))));
-    assert!(server.does_ssh_trust());
+    server.set_known_hosts(&format!(
+        "[127.0.0.1]:{} {}\n",
+        server.port,
+        read_public_key(&server.path("host_ed25519"))
+    ));
+    assert!(server.is_trusted_by_openssh());
     assert_eq!(whoami(server.options()).await.expect("added"), server.user);
 }
 
 #[tokio::test]
-async fn commands_keep_their_words_their_streams_and_their_status() {
+async fn preserves_arguments_output_and_exit_status() {
     let server = Server::start("");
-    let (hosts, node) = (server.hosts(), node());
+    let (hosts, node) = (server.hosts(), test_node());
     let script = "printf out; printf err >&2; exit 7";
     let output = hosts.run(&node, &["sh", "-c", script]).await.expect("ran");
     assert_eq!((output.stdout.as_str(), output.stderr.as_str(), output.status), ("out", "err", Some(7)));
-    let odd = ["a b", "$(id)", "it's", "*", "", "\n", ";"];
-    let argv = [&["printf", "%s|"], &odd[..]].concat();
+    let special_args = ["a b", "$(id)", "it's", "*", "", "\n", ";"];
+    let argv = [&["printf", "%s|"], &special_args[..]].concat();
     let output = hosts.run(&node, &argv).await.expect("ran");
-    assert_eq!(output.stdout, odd.map(|word| format!("{word}|")).concat());
+    assert_eq!(output.stdout, special_args.map(|arg| format!("{arg}|")).concat());
     let output = hosts.run(&node, &["no-such-program"]).await.expect("ran");
     assert_eq!(output.status, Some(127));
     let output = hosts.run(&node, &["sh", "-c", "kill -TERM $$"]).await.expect("ran");
@@ -193,125 +198,125 @@ async fn commands_keep_their_words_their_streams_and_their_status() {
 }
 
 /// Returns a dialer, its connection count, and a token that closes its most recent connection.
-fn counting() -> (Dialer, Arc<AtomicUsize>, Arc<std::sync::Mutex<CancellationToken>>) {
+fn counting_dialer() -> (Dialer, Arc<AtomicUsize>, Arc<std::sync::Mutex<CancellationToken>>) {
     let count = Arc::new(AtomicUsize::new(0));
-    let cut: Arc<std::sync::Mutex<CancellationToken>> = Arc::default();
-    let (counted, cutting) = (Arc::clone(&count), Arc::clone(&cut));
+    let disconnect: Arc<std::sync::Mutex<CancellationToken>> = Arc::default();
+    let (counter, disconnector) = (Arc::clone(&count), Arc::clone(&disconnect));
     let dialer = Dialer::new(move |address| {
-        counted.fetch_add(1, Ordering::SeqCst);
+        counter.fetch_add(1, Ordering::SeqCst);
         let token = CancellationToken::new();
-        *cutting.lock().expect("lock") = token.clone();
+        *disconnector.lock().expect("lock") = token.clone();
         Box::pin(async move {
             let mut outer = tokio::net::TcpStream::connect(address).await?;
-            let (mut inner, ours) = tokio::io::duplex(64 * 1024);
+            let (mut inner, client) = tokio::io::duplex(64 * 1024);
             tokio::spawn(async move {
                 token.run_until_cancelled(tokio::io::copy_bidirectional(&mut inner, &mut outer)).await;
             });
-            Ok(Box::new(ours) as Stream)
+            Ok(Box::new(client) as Stream)
         })
     });
-    (dialer, count, cut)
+    (dialer, count, disconnect)
 }
 
 #[tokio::test]
-async fn one_connection_is_kept_and_replaced_when_lost() {
+async fn reuses_connection_and_reconnects_after_loss() {
     let server = Server::start("");
-    let (dialer, count, cut) = counting();
-    let (hosts, node) = (Hosts::new(server.options(), dialer), node());
+    let (dialer, count, disconnect) = counting_dialer();
+    let (hosts, node) = (Hosts::new(server.options(), dialer), test_node());
     for _ in 0..3 {
         hosts.run(&node, &["true"]).await.expect("ran");
     }
-    let same = hosts.clone();
-    let (one, two) = tokio::join!(hosts.run(&node, &["true"]), same.run(&node, &["true"]));
-    assert!(one.is_ok() && two.is_ok());
+    let cloned = hosts.clone();
+    let (first, second) = tokio::join!(hosts.run(&node, &["true"]), cloned.run(&node, &["true"]));
+    assert!(first.is_ok() && second.is_ok());
     assert_eq!(count.load(Ordering::SeqCst), 1);
-    cut.lock().expect("lock").cancel();
+    disconnect.lock().expect("lock").cancel();
     assert_eq!(hosts.run(&node, &["true"]).await.expect("on a new connection").status, Some(0));
     assert_eq!(count.load(Ordering::SeqCst), 2);
     // If the connection drops mid-command, there is no exit status and the command is not rerun.
-    let marks = server.path("marks");
-    let script = format!("echo x >> {}; sleep 30", marks.display());
+    let marker_file = server.path("marks");
+    let script = format!("echo x >> {}; sleep 30", marker_file.display());
     let argv = ["sh", "-c", &script];
     let running = hosts.run(&node, &argv);
-    let cutting = async {
-        while !marks.exists() {
+    let disconnector = async {
+        while !marker_file.exists() {
             tokio::task::yield_now().await;
         }
-        cut.lock().expect("lock").cancel();
+        disconnect.lock().expect("lock").cancel();
     };
-    let (output, ()) = tokio::join!(running, cutting);
+    let (output, ()) = tokio::join!(running, disconnector);
     let output = output.expect("an answer without a status");
     assert_eq!((output.status, output.signal), (None, None));
-    assert_eq!(std::fs::read_to_string(marks).expect("marks"), "x\n");
+    assert_eq!(std::fs::read_to_string(marker_file).expect("marks"), "x\n");
 }
 
 #[tokio::test]
-async fn of_hosts_that_were_only_looked_at_the_last_few_stay_connected() {
+async fn keeps_only_recently_viewed_hosts_connected() {
     let server = Server::start("");
-    let (dialer, count, _) = counting();
+    let (dialer, count, _) = counting_dialer();
     let hosts = Hosts::new(server.options(), dialer);
     let nodes: Vec<NodeRow> =
         (0..11).map(|number| rows::node(&format!("worker-{number}"), "127.0.0.1")).collect();
     for row in &nodes {
         hosts.boot_id(row).await.expect("a boot");
-        hosts.was_shown(&row.name);
+        hosts.mark_displayed(&row.name);
         hosts.run(&nodes[1], &["true"]).await.expect("somebody works there");
     }
     let opened = count.load(Ordering::SeqCst);
-    for (number, more) in [(10, 0), (3, 0), (1, 0), (0, 1), (2, 2)] {
+    for (number, reconnects) in [(10, 0), (3, 0), (1, 0), (0, 1), (2, 2)] {
         hosts.boot_id(&nodes[number]).await.expect("a boot");
-        assert_eq!(count.load(Ordering::SeqCst), opened + more, "worker-{number}");
+        assert_eq!(count.load(Ordering::SeqCst), opened + reconnects, "worker-{number}");
     }
 }
 
 #[tokio::test]
-async fn a_host_that_falls_silent_is_noticed_while_a_command_runs() {
+async fn detects_unresponsive_host_during_command() {
     let mut server = Server::start("");
-    let limit = Some(std::time::Duration::from_secs(10));
-    let hosts = Hosts::new(SshOptions { connect_timeout: limit, ..server.options() }, Dialer::tcp());
-    let node = node();
+    let timeout = Some(std::time::Duration::from_secs(10));
+    let hosts = Hosts::new(SshOptions { connect_timeout: timeout, ..server.options() }, Dialer::tcp());
+    let node = test_node();
     hosts.run(&node, &["true"]).await.expect("ran");
     server.signal_all("-STOP");
-    let begun = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     let error = hosts.run(&node, &["true"]).await.expect_err("nobody there");
-    assert!(error.kind.is_passing(), "{error}");
+    assert!(error.kind.is_transient(), "{error}");
     // Unanswered keepalives abort a running command before its own timeout.
     server.signal_all("-CONT");
     hosts.run(&node, &["true"]).await.expect("ran again");
-    let marks = server.path("marks");
-    let script = format!("echo x > {}; sleep 60", marks.display());
+    let marker_file = server.path("marks");
+    let script = format!("echo x > {}; sleep 60", marker_file.display());
     let argv = ["sh", "-c", &script];
     let freezing = async {
-        while !marks.exists() {
+        while !marker_file.exists() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
         server.signal_all("-STOP");
     };
     let (output, ()) = tokio::join!(hosts.run(&node, &argv), freezing);
     let output = output.expect("an answer without a status");
-    assert_eq!((output.status, output.signal), (None, None), "after {:?}", begun.elapsed());
+    assert_eq!((output.status, output.signal), (None, None), "after {:?}", start.elapsed());
     server.stop();
 }
 
 #[tokio::test]
-async fn facts_are_this_machines_own() {
+async fn host_facts_match_local_machine() {
     let server = Server::start("");
-    let (hosts, node) = (server.hosts(), node());
+    let (hosts, node) = (server.hosts(), test_node());
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
-    let facts = hosts.facts(&node).await.expect("facts");
+    let facts = hosts.fetch_facts(&node).await.expect("facts");
     assert_eq!(facts.boot_id, read("/proc/sys/kernel/random/boot_id"));
     assert_eq!(hosts.boot_id(&node).await.expect("boot id"), facts.boot_id);
     assert_eq!(facts.machine_id, read("/etc/machine-id"));
-    assert_eq!(facts.kernel, must("uname", &["-r"]).trim());
+    assert_eq!(facts.kernel, run_checked("uname", &["-r"]).trim());
     assert!(!facts.os.is_empty() && facts.uptime.as_secs() > 0, "{facts:?}");
-    let readiness = hosts.readiness(&node).await.expect("readiness");
+    let readiness = hosts.check_readiness(&node).await.expect("readiness");
     if server.user == "root" {
         assert_eq!(readiness.privilege, Privilege::Root);
     }
 }
 
 #[tokio::test]
-async fn tunnels_carry_bytes_and_their_refusals_are_told_apart() {
+async fn tunnel_forwards_bytes_and_classifies_errors() {
     let server = Server::start("");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listener");
     let address = listener.local_addr().expect("address").to_string();
@@ -320,52 +325,59 @@ async fn tunnels_carry_bytes_and_their_refusals_are_told_apart() {
         let (mut read, mut write) = stream.split();
         tokio::io::copy(&mut read, &mut write).await.expect("copy");
     };
-    let (hosts, node) = (server.hosts(), node());
-    let asking = async {
+    let (hosts, node) = (server.hosts(), test_node());
+    let client = async {
         let mut stream = hosts.tunnel(&node, &address).await.expect("tunnel");
         stream.write_all(b"ping").await.expect("write");
-        let mut back = [0; 4];
-        stream.read_exact(&mut back).await.expect("read");
-        assert_eq!(&back, b"ping");
+        let mut reply = [0; 4];
+        stream.read_exact(&mut reply).await.expect("read");
+        assert_eq!(&reply, b"ping");
         stream.shutdown().await.expect("end");
     };
-    tokio::join!(echo, asking);
+    tokio::join!(echo, client);
     let closed = format!("127.0.0.1:{}", crate::ports::free_port());
     let error = hosts.tunnel(&node, &closed).await.err().expect("closed port");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
-    let shut = Server::start("AllowTcpForwarding no");
-    let error = shut.hosts().tunnel(&node, &address).await.err().expect("forbidden");
+    let no_forwarding = Server::start("AllowTcpForwarding no");
+    let error = no_forwarding.hosts().tunnel(&node, &address).await.err().expect("forbidden");
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
     assert!(error.hint.is_some_and(|hint| hint.contains("AllowTcpForwarding")));
 }
 
 #[tokio::test]
-async fn archives_are_whole_private_and_described() {
+async fn archive_is_complete_private_and_has_metadata() {
     // Strip the sudo prefix so that the test does not need sudo.
     let server = Server::start("ForceCommand eval \"${SSH_ORIGINAL_COMMAND#sudo -n }\"");
     let source = server.path("kubernetes");
     std::fs::create_dir_all(source.join("pki")).expect("dirs");
     std::fs::write(source.join("pki/ca.key"), "KEY").expect("write");
     std::fs::write(source.join("big"), vec![7_u8; 300_000]).expect("write");
-    let wanted = source.display().to_string();
-    let (hosts, node, permit) = (server.hosts(), node(), rows::permit(Kind::Reboot, &["cp-1"]));
+    let source_path = source.display().to_string();
+    let (hosts, node, permit) = (server.hosts(), test_node(), rows::permit(Kind::Reboot, &["cp-1"]));
     let (dir, cancel) = (server.path("backups"), CancellationToken::new());
     let last = AtomicUsize::new(0);
     let progress = |bytes: u64| last.store(usize::try_from(bytes).expect("small"), Ordering::SeqCst);
     let file = hosts
-        .archive(&node, &Contents::of(&[wanted.trim_start_matches('/')]), &dir, progress, &cancel, &permit)
+        .archive(
+            &node,
+            &ArchiveContents::from_paths(&[source_path.trim_start_matches('/')]),
+            &dir,
+            progress,
+            &cancel,
+            &permit,
+        )
         .await
         .expect("archive");
     assert_eq!(last.load(Ordering::SeqCst) as u64, file.meta.size);
     assert_eq!((file.meta.entries, file.meta.node.as_str()), (4, "cp-1"));
     assert_eq!(file.path.metadata().expect("file").permissions().mode() & 0o777, 0o600);
-    let sum = must("sha256sum", &[&file.path.display().to_string()]);
+    let sum = run_checked("sha256sum", &[&file.path.display().to_string()]);
     assert!(sum.starts_with(&file.meta.sha256), "{sum}");
-    let listed = must("tar", &["-tf", &file.path.display().to_string()]);
+    let listed = run_checked("tar", &["-tf", &file.path.display().to_string()]);
     assert!(listed.contains("pki/ca.key") && listed.lines().count() == 4, "{listed}");
 
     let error = hosts
-        .archive(&node, &Contents::of(&["no/such/dir"]), &dir, |_| {}, &cancel, &permit)
+        .archive(&node, &ArchiveContents::from_paths(&["no/such/dir"]), &dir, |_| {}, &cancel, &permit)
         .await
         .expect_err("missing");
     assert!(error.to_string().contains("tar: "), "{error}");
@@ -373,23 +385,23 @@ async fn archives_are_whole_private_and_described() {
     assert_eq!(names, 2, "the archive and its sidecar, nothing of the failed one");
     let denied = rows::permit(Kind::Drain, &["cp-1"]);
     let error = hosts
-        .archive(&node, &Contents::of(&["etc"]), &dir, |_| {}, &cancel, &denied)
+        .archive(&node, &ArchiveContents::from_paths(&["etc"]), &dir, |_| {}, &cancel, &denied)
         .await
         .expect_err("denied");
     assert_eq!(error.kind, FailureKind::Denied);
 }
 
-const BOOT: &str = "11111111-2222-3333-4444-555555555555";
+const BOOT_ID: &str = "11111111-2222-3333-4444-555555555555";
 
 /// Starts a server that runs a stub script for every command. `on_reboot` is the shell code that handles a reboot
 /// request.
-fn rebooting(reboot: &str) -> Server {
+fn reboot_stub_server(on_reboot: &str) -> Server {
     let dir = tempfile::tempdir().expect("dir").keep();
     let script = dir.join("answer");
     let text = format!(
         "#!/bin/sh\necho \"$SSH_ORIGINAL_COMMAND\" >> {}/asked\ncase \"$SSH_ORIGINAL_COMMAND\" in\n\
-         'id -u') echo 1000 ;;\n'cat /proc/sys/kernel/random/boot_id') echo {BOOT} ;;\n\
-         'sudo -n /usr/bin/systemctl reboot') {reboot} ;;\n*) exit 127 ;;\nesac\n",
+         'id -u') echo 1000 ;;\n'cat /proc/sys/kernel/random/boot_id') echo {BOOT_ID} ;;\n\
+         'sudo -n /usr/bin/systemctl reboot') {on_reboot} ;;\n*) exit 127 ;;\nesac\n",
         dir.display()
     );
     std::fs::write(&script, text).expect("write");
@@ -397,87 +409,88 @@ fn rebooting(reboot: &str) -> Server {
     Server::start(&format!("ForceCommand {}", script.display()))
 }
 
-async fn ask(reboot: &str, boot_id: &str) -> (Result<RebootAnswer, Error>, Vec<String>) {
-    let server = rebooting(reboot);
-    let mut node = node();
+async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootResponse, Error>, Vec<String>) {
+    let server = reboot_stub_server(on_reboot);
+    let mut node = test_node();
     boot_id.clone_into(&mut node.boot_id);
-    let answer = server.hosts().reboot(&node, &rows::permit(Kind::Reboot, &["cp-1"]), async { Ok(()) }).await;
+    let result = server.hosts().reboot(&node, &rows::permit(Kind::Reboot, &["cp-1"]), async { Ok(()) }).await;
     let config = std::fs::read_to_string(server.path("sshd_config")).expect("config");
     let script =
         config.lines().find_map(|line| line.strip_prefix("ForceCommand ")).expect("script").to_owned();
-    let asked = std::fs::read_to_string(PathBuf::from(&script).with_file_name("asked")).unwrap_or_default();
+    let commands =
+        std::fs::read_to_string(PathBuf::from(&script).with_file_name("asked")).unwrap_or_default();
     std::fs::remove_dir_all(PathBuf::from(script).parent().expect("dir")).expect("remove");
-    let asked = asked.lines().filter(|line| line.contains("systemctl")).map(str::to_owned).collect();
-    (answer, asked)
+    let commands = commands.lines().filter(|line| line.contains("systemctl")).map(str::to_owned).collect();
+    (result, commands)
 }
 
 #[tokio::test]
-async fn a_reboot_is_asked_for_once_and_answered_honestly() {
-    let asked_once = vec!["sudo -n /usr/bin/systemctl reboot".to_owned()];
-    let (answer, asked) = ask("exit 0", BOOT).await;
-    assert_eq!(answer.expect("requested"), RebootAnswer::Requested { status: Some(0) });
-    assert_eq!(asked, asked_once);
+async fn requests_reboot_once_and_reports_result() {
+    let single_request = vec!["sudo -n /usr/bin/systemctl reboot".to_owned()];
+    let (result, commands) = request_reboot("exit 0", BOOT_ID).await;
+    assert_eq!(result.expect("requested"), RebootResponse::Requested { status: Some(0) });
+    assert_eq!(commands, single_request);
 
-    let (answer, asked) = ask("kill -9 $PPID; sleep 5", "").await;
-    assert_eq!(answer.expect("cut without a status"), RebootAnswer::Requested { status: None });
-    assert_eq!(asked, asked_once);
+    let (result, commands) = request_reboot("kill -9 $PPID; sleep 5", "").await;
+    assert_eq!(result.expect("cut without a status"), RebootResponse::Requested { status: None });
+    assert_eq!(commands, single_request);
 
-    let (answer, asked) = ask("echo 'sudo: a password is required' >&2; exit 1", BOOT).await;
-    let error = answer.expect_err("refused");
+    let (result, commands) = request_reboot("echo 'sudo: a password is required' >&2; exit 1", BOOT_ID).await;
+    let error = result.expect_err("refused");
     assert_eq!((error.kind, error.code), (FailureKind::Refused, Some(1)));
     assert!(error.to_string().contains("sudo: a password is required"), "{error}");
-    assert_eq!(asked, asked_once);
+    assert_eq!(commands, single_request);
 
-    let (answer, asked) = ask("exit 0", "99999999-2222-3333-4444-555555555555").await;
-    assert_eq!(answer.expect_err("another host").kind, FailureKind::Identity);
-    assert_eq!(asked, Vec::<String>::new(), "the wrong host was asked to reboot");
+    let (result, commands) = request_reboot("exit 0", "99999999-2222-3333-4444-555555555555").await;
+    assert_eq!(result.expect_err("another host").kind, FailureKind::Identity);
+    assert_eq!(commands, Vec::<String>::new(), "the wrong host was asked to reboot");
 
-    let server = rebooting("exit 0");
+    let server = reboot_stub_server("exit 0");
     let denied =
-        server.hosts().reboot(&node(), &rows::permit(Kind::Reboot, &["cp-2"]), async { Ok(()) }).await;
+        server.hosts().reboot(&test_node(), &rows::permit(Kind::Reboot, &["cp-2"]), async { Ok(()) }).await;
     assert_eq!(denied.expect_err("not covered").kind, FailureKind::Denied);
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable_and_silence_times_out() {
+async fn classifies_closed_port_and_unresponsive_peer() {
     let server = Server::start("");
     let options = SshOptions { port: Some(crate::ports::free_port()), ..server.options() };
     let error = whoami(options).await.expect_err("nobody");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
-    let mut homeless = node();
-    homeless.address = None;
-    let error = server.hosts().boot_id(&homeless).await.expect_err("no address");
+    let mut no_address = test_node();
+    no_address.address = None;
+    let error = server.hosts().boot_id(&no_address).await.expect_err("no address");
     assert!(error.to_string().contains("ssh.addresses"), "{error}");
     // A peer that accepts the connection but never responds.
     tokio::time::pause();
-    let silent = Dialer::new(|_| {
+    let unresponsive = Dialer::new(|_| {
         Box::pin(async {
-            let (ours, theirs) = tokio::io::duplex(1024);
+            let (client, peer) = tokio::io::duplex(1024);
             tokio::spawn(async move {
-                let _held = theirs;
+                let _held = peer;
                 std::future::pending::<()>().await;
             });
-            Ok(Box::new(ours) as Stream)
+            Ok(Box::new(client) as Stream)
         })
     });
-    let error = Hosts::new(server.options(), silent).boot_id(&node()).await.expect_err("silent");
+    let error = Hosts::new(server.options(), unresponsive).boot_id(&test_node()).await.expect_err("silent");
     assert_eq!(error.kind, FailureKind::Timeout, "{error}");
 }
 
 #[tokio::test]
-async fn a_machine_that_gives_no_login_is_not_taken_for_one_without_power() {
-    let said = async |address, answer: fn() -> std::io::Result<Stream>| {
-        let dialer = Dialer::new(move |_| Box::pin(async move { answer() }));
+async fn refused_or_accepted_connection_shows_machine_is_powered() {
+    let probe = async |address, connect: fn() -> std::io::Result<Stream>| {
+        let dialer = Dialer::new(move |_| Box::pin(async move { connect() }));
         let hosts = Hosts::new(SshOptions::default(), dialer);
         let node = rows::node("cp-1", address);
         let failure = Error::new(FailureKind::Unreachable, "connect to", "cp-1", "no answer");
-        hosts.may_run(&node, &failure).await
+        hosts.evidence_of_running(&node, &failure).await
     };
     let refuses = || Err(std::io::ErrorKind::ConnectionRefused.into());
-    assert!(said("10.0.0.11", refuses).await.expect("it runs").contains("refuses"));
+    assert!(probe("10.0.0.11", refuses).await.expect("it runs").contains("refuses"));
     let accepts = || Ok(Box::new(tokio::io::duplex(1).0) as Stream);
-    assert!(said("10.0.0.11", accepts).await.expect("it runs").contains("accepts"));
-    assert_eq!(said("10.0.0.11", || Err(std::io::ErrorKind::HostUnreachable.into())).await, None);
+    assert!(probe("10.0.0.11", accepts).await.expect("it runs").contains("accepts"));
+    assert_eq!(probe("10.0.0.11", || Err(std::io::ErrorKind::HostUnreachable.into())).await, None);
     // A refusal on a forwarded local port does not come from the machine itself.
-    assert_eq!(said("127.0.0.1", refuses).await, None);
+    assert_eq!(probe("127.0.0.1", refuses).await, None);
 }

@@ -1,6 +1,6 @@
 //! Compares the drain prediction for a run with the actual outcome.
 
-use super::Stage;
+use super::TestEnv;
 use pitstop::domain::forecast::DrainVerdict;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
@@ -8,26 +8,31 @@ use pitstop::domain::run::{Outcome, RunView, StepState};
 use pitstop::engine::forecast::{DrainForecast, forecast};
 
 /// Returns the prediction for a drain or reboot request, and asserts that computing it writes nothing.
-pub async fn before(stage: &Stage, request: &Request) -> Option<DrainForecast> {
+pub async fn predict(env: &TestEnv, request: &Request) -> Option<DrainForecast> {
     if !matches!(request.kind, Kind::Drain | Kind::Reboot) {
         return None;
     }
-    let written = writes(stage);
-    let told = forecast(&stage.backends.cluster, &request.nodes, &request.drain).await;
-    assert_eq!(writes(stage), written, "a forecast wrote something");
-    told.ok()
+    let writes_before = write_count(env);
+    let prediction = forecast(&env.backends.cluster, &request.nodes, &request.drain).await;
+    assert_eq!(write_count(env), writes_before, "a forecast wrote something");
+    prediction.ok()
 }
 
 /// Returns the number of write requests so far.
-fn writes(stage: &Stage) -> usize {
+fn write_count(env: &TestEnv) -> usize {
     let is_read = |verb: &str| matches!(verb.to_ascii_lowercase().as_str(), "get" | "list" | "watch");
-    stage.sim.store().history().iter().filter(|line| !is_read(&line.verb)).count()
+    env.sim.store().audit_log().iter().filter(|entry| !is_read(&entry.verb)).count()
 }
 
 /// Asserts that the run's drains match the prediction. If faults were injected, only a successful drain is compared.
-pub fn after(name: &str, told: Option<&DrainForecast>, view: &RunView, was_disturbed: bool) {
-    let Some(told) = told else { return };
-    let verdict = told.verdict();
+pub fn assert_matches_run(
+    name: &str,
+    prediction: Option<&DrainForecast>,
+    view: &RunView,
+    was_disturbed: bool,
+) {
+    let Some(prediction) = prediction else { return };
+    let verdict = prediction.verdict();
     let drains: Vec<&StepState> = view
         .steps
         .iter()
@@ -38,11 +43,11 @@ pub fn after(name: &str, told: Option<&DrainForecast>, view: &RunView, was_distu
         matches!(state, StepState::Ended(Outcome::Done(_) | Outcome::Warned(_) | Outcome::Skipped(_), _))
     };
     let failed = drains.iter().find_map(|state| match state {
-        StepState::Ended(Outcome::Failed(report), _) => Some(report.line()),
+        StepState::Ended(Outcome::Failed(failure), _) => Some(failure.to_line()),
         _ => None,
     });
     if drains.iter().all(is_done) {
-        assert!(!verdict.is_blocked(), "{name}: drained, but foretold: {}", verdict.words());
+        assert!(!verdict.is_blocked(), "{name}: drained, but foretold: {}", verdict.describe());
         return;
     }
     if was_disturbed {
@@ -54,10 +59,10 @@ pub fn after(name: &str, told: Option<&DrainForecast>, view: &RunView, was_distu
     if refused {
         let is_refusal =
             matches!(&verdict, DrainVerdict::Blocked { by } if by.iter().any(|block| block.refused));
-        assert!(is_refusal, "{name}: refused, but foretold: {}", verdict.words());
-    } else if let Some(words) = failed {
+        assert!(is_refusal, "{name}: refused, but foretold: {}", verdict.describe());
+    } else if let Some(message) = failed {
         // Rejections by a webhook or by RBAC cannot be predicted from the cluster's objects.
-        let is_foreseeable = words.contains("took longer than") && !words.contains("webhook");
+        let is_foreseeable = message.contains("took longer than") && !message.contains("webhook");
         if !is_foreseeable {
             return;
         }
@@ -65,12 +70,12 @@ pub fn after(name: &str, told: Option<&DrainForecast>, view: &RunView, was_distu
             assert!(
                 matches!(verdict, DrainVerdict::Unclear { .. }),
                 "{name}: blocked, but foretold: {}",
-                verdict.words()
+                verdict.describe()
             );
             return;
         };
         for budget in by.iter().filter_map(|block| block.budget.as_ref()) {
-            assert!(words.contains(budget.name.as_str()), "{name}: {budget} is not in {words:?}");
+            assert!(message.contains(budget.name.as_str()), "{name}: {budget} is not in {message:?}");
         }
     }
 }

@@ -8,6 +8,6 @@ use pitstop::domain::plan::Kind;
 /// Returns a permit for a run on `nodes`, as `--yes` would grant it.
 pub fn permit(kind: Kind, nodes: &[&str]) -> Permit {
     let request = Request::new(kind, nodes.iter().map(|name| NodeName::from(*name)).collect());
-    let world = GuardInput::default();
-    grant(&Policy::default(), &request, world, Confirmation::Flag { context: None }).expect("granted")
+    let guard_input = GuardInput::default();
+    grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None }).expect("granted")
 }

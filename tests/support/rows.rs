@@ -14,6 +14,6 @@ pub fn node(name: &str, address: &str) -> NodeRow {
         roles: vec!["control-plane".to_owned()],
         readiness: Readiness::Ready,
         address: Some(address.to_owned()),
-        ..NodeRow::named(NodeName::from(name))
+        ..NodeRow::placeholder(NodeName::from(name))
     }
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// A simulated cluster in a child process, which is killed on drop.
-pub struct Served {
+pub struct ServedCluster {
     child: Child,
     dir: tempfile::TempDir,
 }
 
-impl Drop for Served {
+impl Drop for ServedCluster {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.child.kill();
@@ -18,7 +18,7 @@ impl Drop for Served {
     }
 }
 
-impl Served {
+impl ServedCluster {
     /// Starts the scenario at 50 times real speed and waits until it is ready.
     pub fn start(scenario: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
@@ -40,15 +40,15 @@ impl Served {
     }
 
     /// Returns the directory with the simulated cluster's kubeconfig and credentials.
-    pub fn sim(&self) -> PathBuf {
+    pub fn sim_dir(&self) -> PathBuf {
         self.home().join("sim")
     }
 
     /// Returns a pitstop command that is configured for this cluster.
     pub fn command(&self) -> Command {
         let mut command = pitstop(self.home());
-        command.arg("--kubeconfig").arg(self.sim().join("kubeconfig"));
-        command.arg("--config").arg(self.sim().join("config.toml"));
+        command.arg("--kubeconfig").arg(self.sim_dir().join("kubeconfig"));
+        command.arg("--config").arg(self.sim_dir().join("config.toml"));
         command
     }
 }

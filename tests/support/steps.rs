@@ -1,7 +1,7 @@
 //! The steps of a control-plane reboot that wait for the user, by their display labels.
 
 /// The label of each step that waits, in order, and whether it makes changes and therefore needs confirmation.
-pub const STEPS: [(&str, bool); 14] = [
+pub const REBOOT_STEPS: [(&str, bool); 14] = [
     ("preflight", false),
     ("lock", true),
     ("backup", true),

@@ -9,12 +9,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// How long to wait for the screen to reach an expected state.
-const LIMIT: Duration = Duration::from_mins(2);
+const SCREEN_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long to wait for the program to exit before treating it as hung.
-const END: Duration = Duration::from_mins(5);
+const EXIT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The terminal's contents, updated by the reader thread.
-struct Shown {
+struct ScreenState {
     parser: Mutex<vt100::Parser>,
     bytes: Mutex<Vec<u8>>,
     is_closed: AtomicBool,
@@ -23,34 +23,34 @@ struct Shown {
 
 /// A pitstop process attached to a pseudoterminal. It is killed on drop.
 pub struct Terminal {
-    shown: Arc<Shown>,
+    state: Arc<ScreenState>,
     master: Box<dyn MasterPty + Send>,
-    keys: Box<dyn Write + Send>,
+    writer: Box<dyn Write + Send>,
     child: Box<dyn Child + Send + Sync>,
     reader: Option<JoinHandle<()>>,
 }
 
-fn size(columns: u16, lines: u16) -> PtySize {
-    PtySize { rows: lines, cols: columns, pixel_width: 0, pixel_height: 0 }
+fn pty_size(columns: u16, rows: u16) -> PtySize {
+    PtySize { rows: rows, cols: columns, pixel_width: 0, pixel_height: 0 }
 }
 
 impl Terminal {
     /// Starts the program with `home` as its home directory and the parent of its state directory.
-    pub fn start(home: &Path, columns: u16, lines: u16, arguments: &[&str]) -> Self {
-        Self::start_with(home, columns, lines, arguments, &[])
+    pub fn start(home: &Path, columns: u16, rows: u16, args: &[&str]) -> Self {
+        Self::start_with(home, columns, rows, args, &[])
     }
 
     /// Starts the program like `start`, with extra environment variables.
     pub fn start_with(
         home: &Path,
         columns: u16,
-        lines: u16,
-        arguments: &[&str],
+        rows: u16,
+        args: &[&str],
         environment: &[(String, String)],
     ) -> Self {
-        let pair = native_pty_system().openpty(size(columns, lines)).expect("a pty");
+        let pair = native_pty_system().openpty(pty_size(columns, rows)).expect("a pty");
         let mut command = CommandBuilder::new(env!("CARGO_BIN_EXE_pitstop"));
-        command.args(arguments);
+        command.args(args);
         command.env_clear();
         for (name, value) in [("TERM", "xterm-256color"), ("LANG", "C.UTF-8"), ("PATH", "/usr/bin:/bin")] {
             command.env(name, value);
@@ -63,66 +63,70 @@ impl Terminal {
         command.cwd(home);
         let child = pair.slave.spawn_command(command).expect("the program starts");
         drop(pair.slave);
-        let shown = Arc::new(Shown {
-            parser: Mutex::new(vt100::Parser::new(lines, columns, 0)),
+        let state = Arc::new(ScreenState {
+            parser: Mutex::new(vt100::Parser::new(rows, columns, 0)),
             bytes: Mutex::default(),
             is_closed: AtomicBool::new(false),
             changed: Condvar::new(),
         });
         let reader = pair.master.try_clone_reader().expect("a reader");
         let reader = std::thread::spawn({
-            let shown = shown.clone();
-            move || follow(reader, &shown)
+            let state = state.clone();
+            move || read_output(reader, &state)
         });
-        let keys = pair.master.take_writer().expect("a writer");
-        Self { shown, master: pair.master, keys, child, reader: Some(reader) }
+        let writer = pair.master.take_writer().expect("a writer");
+        Self { state, master: pair.master, writer, child, reader: Some(reader) }
     }
 
     /// Writes `text` to the terminal as keyboard input.
-    pub fn keys(&mut self, text: &str) {
-        self.keys.write_all(text.as_bytes()).and_then(|()| self.keys.flush()).expect("the program listens");
+    pub fn send_keys(&mut self, text: &str) {
+        self.writer
+            .write_all(text.as_bytes())
+            .and_then(|()| self.writer.flush())
+            .expect("the program listens");
     }
 
     /// Returns everything that the program has written so far.
-    pub fn bytes(&self) -> Vec<u8> {
-        self.shown.bytes.lock().expect("the bytes").clone()
+    pub fn raw_output(&self) -> Vec<u8> {
+        self.state.bytes.lock().expect("the bytes").clone()
     }
 
     /// Returns whether the alternate screen is active.
-    pub fn is_alternate(&self) -> bool {
-        self.shown.parser.lock().expect("the screen").screen().alternate_screen()
+    pub fn is_alternate_screen(&self) -> bool {
+        self.state.parser.lock().expect("the screen").screen().alternate_screen()
     }
 
     /// Blocks until `predicate` holds for the screen's text. Panics with `description` on timeout.
-    pub fn until(&self, what: &str, is_so: impl Fn(&str) -> bool) {
-        let parser = self.shown.parser.lock().expect("the screen");
-        let waits = |parser: &mut vt100::Parser| !is_so(&parser.screen().contents());
-        let (parser, _) = self.shown.changed.wait_timeout_while(parser, LIMIT, waits).expect("the screen");
+    pub fn wait_until(&self, description: &str, predicate: impl Fn(&str) -> bool) {
+        let parser = self.state.parser.lock().expect("the screen");
+        let is_pending = |parser: &mut vt100::Parser| !predicate(&parser.screen().contents());
+        let (parser, _) =
+            self.state.changed.wait_timeout_while(parser, SCREEN_TIMEOUT, is_pending).expect("the screen");
         let text = parser.screen().contents();
-        assert!(is_so(&text), "never: {what}\n{text}");
+        assert!(predicate(&text), "never: {description}\n{text}");
     }
 
     /// Waits until `text` is on the screen.
-    pub fn see(&self, text: &str) {
-        self.until(&format!("{text:?} is shown"), |screen| screen.contains(text));
+    pub fn wait_for_text(&self, text: &str) {
+        self.wait_until(&format!("{text:?} is shown"), |screen| screen.contains(text));
     }
 
     /// Waits until `text` is no longer on the screen.
-    pub fn gone(&self, text: &str) {
-        self.until(&format!("{text:?} is gone"), |screen| !screen.contains(text));
+    pub fn wait_until_gone(&self, text: &str) {
+        self.wait_until(&format!("{text:?} is gone"), |screen| !screen.contains(text));
     }
 
     /// Waits until a dialog that contains `text` accepts confirmation.
-    pub fn see_armed(&self, text: &str) {
-        self.until(&format!("{text:?} is armed"), |screen| {
+    pub fn wait_for_armed_dialog(&self, text: &str) {
+        self.wait_until(&format!("{text:?} is armed"), |screen| {
             screen.contains(text) && !screen.contains("in a moment")
         });
     }
 
     /// Resizes the terminal.
-    pub fn resize(&self, columns: u16, lines: u16) {
-        self.shown.parser.lock().expect("the screen").screen_mut().set_size(lines, columns);
-        self.master.resize(size(columns, lines)).expect("another size");
+    pub fn resize(&self, columns: u16, rows: u16) {
+        self.state.parser.lock().expect("the screen").screen_mut().set_size(rows, columns);
+        self.master.resize(pty_size(columns, rows)).expect("another size");
     }
 
     /// Sends the named signal to the program.
@@ -133,11 +137,11 @@ impl Terminal {
     }
 
     /// Waits for the program to exit and its output to be read, and returns the exit code.
-    pub fn end(&mut self) -> u32 {
-        let parser = self.shown.parser.lock().expect("the screen");
-        let goes_on = |_: &mut vt100::Parser| !self.shown.is_closed.load(Ordering::SeqCst);
+    pub fn wait_for_exit(&mut self) -> u32 {
+        let parser = self.state.parser.lock().expect("the screen");
+        let is_running = |_: &mut vt100::Parser| !self.state.is_closed.load(Ordering::SeqCst);
         let (parser, waited) =
-            self.shown.changed.wait_timeout_while(parser, END, goes_on).expect("the screen");
+            self.state.changed.wait_timeout_while(parser, EXIT_TIMEOUT, is_running).expect("the screen");
         assert!(!waited.timed_out(), "the program does not end:\n{}", parser.screen().contents());
         drop(parser);
         let status = self.child.wait().expect("the program ends");
@@ -155,31 +159,31 @@ impl Drop for Terminal {
 }
 
 /// The prefix of the synchronized update sequences around a frame. Line-oriented commands never write it.
-const FRAME: &[u8] = b"\x1b[?2026";
+const SYNC_PREFIX: &[u8] = b"\x1b[?2026";
 /// The sequence that ends a synchronized update. Frames are applied only when complete.
-const FRAME_END: &[u8] = b"\x1b[?2026l";
+const SYNC_END: &[u8] = b"\x1b[?2026l";
 
 /// Feeds output to the screen one frame at a time, until the program closes its side.
-fn follow(mut from: Box<dyn Read + Send>, shown: &Shown) {
-    let (mut buffer, mut waiting) = ([0; 8192], Vec::new());
-    while let Ok(count @ 1..) = from.read(&mut buffer) {
-        shown.bytes.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&buffer[..count]);
-        waiting.extend_from_slice(&buffer[..count]);
-        let end = waiting.windows(FRAME_END.len()).rposition(|bytes| bytes == FRAME_END);
-        let end = end.map(|end| end + FRAME_END.len());
-        let is_text = !waiting.windows(FRAME.len()).any(|bytes| bytes == FRAME);
-        if let Some(end) = end.or(is_text.then_some(waiting.len())) {
-            show(shown, &waiting[..end]);
-            waiting.drain(..end);
+fn read_output(mut reader: Box<dyn Read + Send>, state: &ScreenState) {
+    let (mut buffer, mut pending) = ([0; 8192], Vec::new());
+    while let Ok(count @ 1..) = reader.read(&mut buffer) {
+        state.bytes.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&buffer[..count]);
+        pending.extend_from_slice(&buffer[..count]);
+        let end = pending.windows(SYNC_END.len()).rposition(|bytes| bytes == SYNC_END);
+        let end = end.map(|end| end + SYNC_END.len());
+        let is_text = !pending.windows(SYNC_PREFIX.len()).any(|bytes| bytes == SYNC_PREFIX);
+        if let Some(end) = end.or(is_text.then_some(pending.len())) {
+            update_screen(state, &pending[..end]);
+            pending.drain(..end);
         }
     }
-    shown.is_closed.store(true, Ordering::SeqCst);
-    show(shown, &waiting);
+    state.is_closed.store(true, Ordering::SeqCst);
+    update_screen(state, &pending);
 }
 
-fn show(shown: &Shown, bytes: &[u8]) {
+fn update_screen(state: &ScreenState, bytes: &[u8]) {
     // A failed test poisons the lock. Keep reading, so that the program does not block on a full pipe.
-    let mut parser = shown.parser.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut parser = state.parser.lock().unwrap_or_else(PoisonError::into_inner);
     parser.process(bytes);
-    shown.changed.notify_all();
+    state.changed.notify_all();
 }

@@ -1,13 +1,13 @@
 //! RBAC permissions that each kind of run requires, and detection of missing ones.
 
+use super::failure::{Failure, FailureKind};
 use super::kinds::{Kind, LockUse};
 use super::lock::LockChoice;
-use super::report::{FailureKind, Report};
 use serde::{Deserialize, Serialize};
 
 /// Permission to perform one verb on one API resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Right {
+pub struct Permission {
     /// The API verb, such as `get`, `list` or `patch`.
     pub verb: String,
     /// The API group. Empty for the core group.
@@ -19,7 +19,7 @@ pub struct Right {
     pub in_namespace: bool,
 }
 
-impl Right {
+impl Permission {
     fn new(verb: &str, group: &str, resource: &str) -> Self {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
         Self {
@@ -32,7 +32,7 @@ impl Right {
     }
 
     /// Returns `true` if the permission applies to Leases.
-    pub fn is_of_lease(&self) -> bool {
+    pub fn is_for_lease(&self) -> bool {
         self.resource == "leases"
     }
 
@@ -40,12 +40,12 @@ impl Right {
     ///
     /// This covers the reads for the forecast and the cordon, which is the first change. For these, the response to the
     /// real request is as good as an access review.
-    pub fn is_tried_first(&self) -> bool {
-        self.subresource != "eviction" && !self.is_of_lease()
+    pub fn is_used_before_changes(&self) -> bool {
+        self.subresource != "eviction" && !self.is_for_lease()
     }
 
     /// Formats the permission as an RBAC rule: `apiGroups: [""], resources: ["pods/eviction"], verbs: ["create"]`.
-    pub fn rule(&self) -> String {
+    pub fn to_rbac_rule(&self) -> String {
         let slash = if self.subresource.is_empty() { "" } else { "/" };
         format!(
             "apiGroups: [\"{}\"], resources: [\"{}{slash}{}\"], verbs: [\"{}\"]",
@@ -54,7 +54,7 @@ impl Right {
     }
 
     /// Formats the permission as verb and resource, such as `create pods/eviction`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let slash = if self.subresource.is_empty() { "" } else { "/" };
         format!("{} {}{slash}{}", self.verb, self.resource, self.subresource)
     }
@@ -62,7 +62,7 @@ impl Right {
 
 /// A permission and the result of its access review: `None` if it is allowed, otherwise a description of the missing
 /// rule.
-pub type AccessReview = (Right, Option<String>);
+pub type AccessReview = (Permission, Option<String>);
 
 /// A verb, an API group (empty for the core group) and a resource.
 pub type AccessRule = (&'static str, &'static str, &'static str);
@@ -94,16 +94,17 @@ const LOCK: &[AccessRule] = &[
 ];
 
 /// Returns the permissions that a run of `kind` requires, including those for the maintenance lock if the run takes it.
-pub fn needed(kind: Kind, lock: LockChoice) -> Vec<Right> {
+pub fn required(kind: Kind, lock: LockChoice) -> Vec<Permission> {
     let rules = kind.rules();
     let is_locked = rules.lock == LockUse::Takes && lock != LockChoice::Without;
-    let rights = rules.rights.iter().copied().chain(is_locked.then_some(LOCK)).flatten();
-    rights.map(|(verb, group, resource)| Right::new(verb, group, resource)).collect()
+    let access_rules = rules.access_rules.iter().copied().chain(is_locked.then_some(LOCK)).flatten();
+    access_rules.map(|(verb, group, resource)| Permission::new(verb, group, resource)).collect()
 }
 
 /// Returns every permission that any kind of run requires, sorted and deduplicated.
-pub fn all() -> Vec<Right> {
-    let mut all: Vec<Right> = Kind::ALL.iter().flat_map(|kind| needed(*kind, LockChoice::Take)).collect();
+pub fn all() -> Vec<Permission> {
+    let mut all: Vec<Permission> =
+        Kind::ALL.iter().flat_map(|kind| required(*kind, LockChoice::Take)).collect();
     all.sort();
     all.dedup();
     all
@@ -112,30 +113,30 @@ pub fn all() -> Vec<Right> {
 /// Describes the first denied permission that `kind` requires, or returns `None` if no review denies one.
 ///
 /// Permissions for the maintenance Lease are ignored, because the user may choose to run without the lock.
-pub fn missing(answers: &[AccessReview], kind: Kind) -> Option<String> {
-    first_missing(answers, kind).map(|(_, why)| why.to_owned())
+pub fn denial_reason(reviews: &[AccessReview], kind: Kind) -> Option<String> {
+    first_denied(reviews, kind).map(|(_, reason)| reason.to_owned())
 }
 
 /// Returns a `Forbidden` failure with the RBAC rule to add, or `None` if no review denies a permission that `kind`
 /// requires.
-pub fn refusal(answers: &[AccessReview], kind: Kind) -> Option<Report> {
-    let (right, why) = first_missing(answers, kind)?;
-    let report = Report::new(FailureKind::Forbidden, format!("{kind} is not allowed here: {why}"));
-    Some(report.hint(format!(
+pub fn denial_failure(reviews: &[AccessReview], kind: Kind) -> Option<Failure> {
+    let (permission, reason) = first_denied(reviews, kind)?;
+    let failure = Failure::new(FailureKind::Forbidden, format!("{kind} is not allowed here: {reason}"));
+    Some(failure.with_hint(format!(
         "a role bound to this user must allow it: {}; the role pitstop-operator (rbac.yaml) has all that is needed",
-        right.rule()
+        permission.to_rbac_rule()
     )))
 }
 
-fn first_missing(answers: &[AccessReview], kind: Kind) -> Option<(&Right, &str)> {
-    let wanted = needed(kind, LockChoice::Without);
-    let mut asked = answers.iter().filter(|(right, _)| wanted.contains(right));
-    asked.find_map(|(right, answer)| Some((right, answer.as_deref()?)))
+fn first_denied(reviews: &[AccessReview], kind: Kind) -> Option<(&Permission, &str)> {
+    let permissions = required(kind, LockChoice::Without);
+    let mut relevant = reviews.iter().filter(|(permission, _)| permissions.contains(permission));
+    relevant.find_map(|(permission, denial)| Some((permission, denial.as_deref()?)))
 }
 
 /// Describes the first denied permission for the maintenance lock, if there is one.
-pub fn missing_lock(answers: &[AccessReview]) -> Option<String> {
-    answers.iter().filter(|(right, _)| right.is_of_lease()).find_map(|(_, answer)| answer.clone())
+pub fn lock_denial_reason(reviews: &[AccessReview]) -> Option<String> {
+    reviews.iter().filter(|(permission, _)| permission.is_for_lease()).find_map(|(_, denial)| denial.clone())
 }
 
 #[cfg(test)]
@@ -143,28 +144,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named_and_the_lock_is_a_matter_of_its_own() {
-        let with = |denied: &str| -> Vec<AccessReview> {
+    fn reports_denied_permissions_separately_from_lock() {
+        let reviews_denying = |denied: &str| -> Vec<AccessReview> {
             all()
                 .into_iter()
-                .map(|right| {
-                    let answer = (right.words() == denied).then(|| format!("may not {denied}"));
-                    (right, answer)
+                .map(|permission| {
+                    let denial = (permission.describe() == denied).then(|| format!("may not {denied}"));
+                    (permission, denial)
                 })
                 .collect()
         };
-        assert_eq!(missing(&[], Kind::Reboot), None, "what was not asked is not missing");
-        let answers = with("create pods/eviction");
-        assert_eq!(missing(&answers, Kind::Drain).as_deref(), Some("may not create pods/eviction"));
-        assert!(missing(&answers, Kind::Reboot).is_some());
-        let report = refusal(&answers, Kind::Drain).expect("a refusal");
-        assert_eq!(report.kind, FailureKind::Forbidden);
+        assert_eq!(denial_reason(&[], Kind::Reboot), None, "what was not asked is not missing");
+        let reviews = reviews_denying("create pods/eviction");
+        assert_eq!(denial_reason(&reviews, Kind::Drain).as_deref(), Some("may not create pods/eviction"));
+        assert!(denial_reason(&reviews, Kind::Reboot).is_some());
+        let failure = denial_failure(&reviews, Kind::Drain).expect("a refusal");
+        assert_eq!(failure.kind, FailureKind::Forbidden);
         let rule = "apiGroups: [\"\"], resources: [\"pods/eviction\"], verbs: [\"create\"]";
-        assert!(report.hint.is_some_and(|hint| hint.contains(rule)));
-        assert_eq!((missing(&answers, Kind::Cordon), missing_lock(&answers)), (None, None));
-        assert_eq!(missing(&answers, Kind::PowerCycle), None, "a cut of the power evicts nothing");
-        let answers = with("create leases");
-        assert_eq!(missing(&answers, Kind::Reboot), None);
-        assert!(missing_lock(&answers).is_some());
+        assert!(failure.hint.is_some_and(|hint| hint.contains(rule)));
+        assert_eq!((denial_reason(&reviews, Kind::Cordon), lock_denial_reason(&reviews)), (None, None));
+        assert_eq!(denial_reason(&reviews, Kind::PowerCycle), None, "a cut of the power evicts nothing");
+        let reviews = reviews_denying("create leases");
+        assert_eq!(denial_reason(&reviews, Kind::Reboot), None);
+        assert!(lock_denial_reason(&reviews).is_some());
     }
 }

@@ -19,7 +19,7 @@ pub struct Application {
 
 impl Application {
     /// Returns the workload that manages `pod`, or `None` for bare pods, Job pods and static pods.
-    pub fn of(pod: &PodRow) -> Option<Self> {
+    pub fn from_pod(pod: &PodRow) -> Option<Self> {
         let owner = pod.owner.as_ref().filter(|owner| !matches!(owner.kind.as_str(), "Job" | "Node"))?;
         let name = pod.workload()?;
         let kind = match owner.kind.as_str() {
@@ -39,13 +39,13 @@ impl fmt::Display for Application {
 
 /// The longest plausible startup time. A pod that became Ready later than this after its creation is assumed to have
 /// been Ready before, and is not measured.
-pub const LONGEST_START: Duration = Duration::from_mins(15);
+pub const MAX_STARTUP_TIME: Duration = Duration::from_mins(15);
 
 /// The desired replica count of an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppSize {
     pub app: Application,
-    pub wants: usize,
+    pub desired: usize,
     /// The reason why its pods cannot be created, if any.
     pub failure: Option<String>,
 }
@@ -54,17 +54,17 @@ pub struct AppSize {
 #[derive(Debug, Clone, Default)]
 pub struct AppPods<'a> {
     pub ready: Vec<&'a PodRow>,
-    pub others: Vec<&'a PodRow>,
+    pub unready: Vec<&'a PodRow>,
 }
 
 impl AppPods<'_> {
     /// Estimates how long a pod takes from creation to Ready, or returns zero if no pod can be measured.
     ///
     /// Uses the fastest pod, because one that restarted or whose node was down became Ready a second time.
-    pub fn starts_in(&self) -> Duration {
-        let first = self.ready.iter().filter(|pod| pod.restarts == 0);
-        let spans = first.filter_map(|pod| Some(pod.ready_changed?.since(pod.created?)));
-        spans.filter(|span| *span <= LONGEST_START).min().unwrap_or_default()
+    pub fn startup_time(&self) -> Duration {
+        let never_restarted = self.ready.iter().filter(|pod| pod.restarts == 0);
+        let spans = never_restarted.filter_map(|pod| Some(pod.ready_changed?.since(pod.created?)));
+        spans.filter(|span| *span <= MAX_STARTUP_TIME).min().unwrap_or_default()
     }
 }
 
@@ -81,42 +81,49 @@ pub struct AppBefore {
 /// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an application from
 /// the journal once they had reported it as under-replicated.
 pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
-    let known: BTreeSet<&Application> = baseline.iter().map(|one| &one.app).collect();
-    let missing: Vec<AppBefore> = earlier.iter().filter(|one| !known.contains(&one.app)).cloned().collect();
+    let app_pods: BTreeSet<&Application> = baseline.iter().map(|one| &one.app).collect();
+    let missing: Vec<AppBefore> =
+        earlier.iter().filter(|one| !app_pods.contains(&one.app)).cloned().collect();
     baseline.extend(missing);
 }
 
 /// Groups pods by application, skipping finished and terminating pods.
-pub fn by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
+pub fn group_by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
     let mut apps: BTreeMap<Application, AppPods<'_>> = BTreeMap::new();
     for pod in pods.into_iter().filter(|pod| !pod.is_finished() && pod.deleting.is_none()) {
-        if let Some(app) = Application::of(pod) {
-            let known = apps.entry(app).or_default();
-            if pod.ready { known.ready.push(pod) } else { known.others.push(pod) }
+        if let Some(app) = Application::from_pod(pod) {
+            let app_pods = apps.entry(app).or_default();
+            if pod.ready { app_pods.ready.push(pod) } else { app_pods.unready.push(pod) }
         }
     }
     apps
 }
 
 /// Builds the offender for an application that has fewer than `desired` Ready pods, with the likely cause and a hint.
-pub fn short(app: &Application, pods: &AppPods<'_>, needs: usize, failure: Option<&str>) -> Offender {
-    let has = format!("has {} of {needs} pods Ready", pods.ready.len());
-    let offender = |what: String| Offender::new(&app.kind, app.name.as_str(), what).within(&app.namespace);
+pub fn under_replicated(
+    app: &Application,
+    pods: &AppPods<'_>,
+    desired: usize,
+    failure: Option<&str>,
+) -> Offender {
+    let ready_summary = format!("has {} of {desired} pods Ready", pods.ready.len());
+    let offender =
+        |message: String| Offender::new(&app.kind, app.name.as_str(), message).in_namespace(&app.namespace);
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
-    let Some(pod) = pods.others.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
-        let why = failure.map_or_else(|| "the others were not created".to_owned(), str::to_owned);
-        return offender(format!("{has}: {why}")).hint(crate::cmd!(
+    let Some(pod) = pods.unready.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
+        let reason = failure.map_or_else(|| "the others were not created".to_owned(), str::to_owned);
+        return offender(format!("{ready_summary}: {reason}")).hint(crate::cmd!(
             "kubectl -n {} describe {} {}",
             namespace,
             app.kind.to_lowercase(),
             app.name
         ));
     };
-    let unsaid = if pod.phase == PodPhase::Pending { "does not start" } else { "is not Ready" };
-    let why = pod.waiting.as_deref().unwrap_or(unsaid);
+    let default_reason = if pod.phase == PodPhase::Pending { "does not start" } else { "is not Ready" };
+    let reason = pod.waiting.as_deref().unwrap_or(default_reason);
     let name = &pod.key.name;
-    let hint = match why.split([':', ' ']).next().unwrap_or_default() {
+    let hint = match reason.split([':', ' ']).next().unwrap_or_default() {
         "Unschedulable" => {
             format!(
                 "make room on a node, or uncordon one: {}",
@@ -135,15 +142,15 @@ pub fn short(app: &Application, pods: &AppPods<'_>, needs: usize, failure: Optio
             crate::cmd!("kubectl -n {} describe pod {}", namespace, name)
         ),
     };
-    let since = pods.others.iter().filter_map(|pod| since(pod)).min();
-    Offender { pod: Some(name.to_string()), ..offender(format!("{has}: {why} ({name})")) }
+    let since = pods.unready.iter().filter_map(|pod| unready_since(pod)).min();
+    Offender { pod: Some(name.to_string()), ..offender(format!("{ready_summary}: {reason} ({name})")) }
         .since(since)
-        .on(pod.node.as_ref())
+        .on_node(pod.node.as_ref())
         .hint(hint)
 }
 
 /// Returns the time since which an unready pod has not been Ready.
-pub fn since(pod: &PodRow) -> Option<Stamp> {
+pub fn unready_since(pod: &PodRow) -> Option<Stamp> {
     pod.ready_changed.or(pod.created)
 }
 
@@ -153,9 +160,12 @@ mod tests {
     use crate::pod::{Owner, sample};
 
     #[test]
-    fn pods_belong_to_the_workload_that_people_know() {
+    fn resolves_top_level_workload_of_pod() {
         let mut pod = sample("shop", "web-5d9-a");
-        assert_eq!(Application::of(&pod).map(|app| app.to_string()).as_deref(), Some("ReplicaSet shop/web"));
+        assert_eq!(
+            Application::from_pod(&pod).map(|app| app.to_string()).as_deref(),
+            Some("ReplicaSet shop/web")
+        );
         let owned = |kind: &str, name: &str| Owner {
             api_version: "apps/v1".into(),
             kind: kind.into(),
@@ -164,24 +174,27 @@ mod tests {
         };
         pod.owner = Some(owned("ReplicaSet", "web-5d9").into());
         pod.labels.insert("pod-template-hash".into(), "5d9".into());
-        assert_eq!(Application::of(&pod).map(|app| app.to_string()).as_deref(), Some("Deployment shop/web"));
+        assert_eq!(
+            Application::from_pod(&pod).map(|app| app.to_string()).as_deref(),
+            Some("Deployment shop/web")
+        );
         pod.owner = Some(owned("Job", "migrate").into());
-        assert_eq!(Application::of(&pod), None);
+        assert_eq!(Application::from_pod(&pod), None);
     }
 
     #[test]
-    fn what_is_short_names_its_workload_and_the_reason_of_a_pod() {
-        let waits = |name: &str, why: Option<&str>| PodRow {
+    fn under_replicated_reports_workload_and_waiting_reason() {
+        let waiting_pod = |name: &str, reason: Option<&str>| PodRow {
             ready: false,
-            waiting: why.map(str::to_owned),
+            waiting: reason.map(str::to_owned),
             ..sample("shop", name)
         };
-        let pods = [sample("shop", "a"), waits("b", None), waits("c", Some("ImagePullBackOff"))];
-        let apps = by_app(&pods);
+        let pods = [sample("shop", "a"), waiting_pod("b", None), waiting_pod("c", Some("ImagePullBackOff"))];
+        let apps = group_by_app(&pods);
         let (app, pods) = apps.first_key_value().expect("an application");
-        let told = short(app, pods, 3, None);
-        assert_eq!(told.words(), "shop/web has 1 of 3 pods Ready: ImagePullBackOff (c)");
-        assert!(told.hint.is_some_and(|hint| hint.contains("registry")));
+        let offender = under_replicated(app, pods, 3, None);
+        assert_eq!(offender.describe(), "shop/web has 1 of 3 pods Ready: ImagePullBackOff (c)");
+        assert!(offender.hint.is_some_and(|hint| hint.contains("registry")));
         let ready = |secs: i64, restarts| PodRow {
             created: Some(Stamp(0)),
             ready_changed: Some(Stamp(secs * 1000)),
@@ -189,9 +202,9 @@ mod tests {
             ..sample("shop", "d")
         };
         let (late, quick, restarted) = (ready(600, 0), ready(20, 0), ready(5, 1));
-        let known = AppPods { ready: vec![&late, &quick, &restarted], others: Vec::new() };
-        assert_eq!(known.starts_in(), Duration::from_secs(20));
-        let told = short(app, &AppPods::default(), 2, Some("exceeded quota: pods"));
-        assert_eq!(told.words(), "shop/web has 0 of 2 pods Ready: exceeded quota: pods");
+        let app_pods = AppPods { ready: vec![&late, &quick, &restarted], unready: Vec::new() };
+        assert_eq!(app_pods.startup_time(), Duration::from_secs(20));
+        let offender = under_replicated(app, &AppPods::default(), 2, Some("exceeded quota: pods"));
+        assert_eq!(offender.describe(), "shop/web has 0 of 2 pods Ready: exceeded quota: pods");
     }
 }

@@ -1,7 +1,7 @@
 //! Problems that existed before a run started. They are reported up front and not attributed to the run.
 
 use super::ids::NodeName;
-use super::text::count;
+use super::text::pluralize;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +40,8 @@ enum StoredBaseline {
 }
 
 impl From<StoredBaseline> for Baseline {
-    fn from(written: StoredBaseline) -> Self {
-        match written {
+    fn from(stored: StoredBaseline) -> Self {
+        match stored {
             StoredBaseline::Owners(owners) => Self { owners, ..Self::default() },
             StoredBaseline::Apart { pods, nodes, unsteady, cordoned, stops, owners } => {
                 Self { pods, nodes, unsteady, cordoned, stops, owners }
@@ -52,21 +52,22 @@ impl From<StoredBaseline> for Baseline {
 
 impl Baseline {
     /// Returns how many of a node's `total` NotReady events occurred after the baseline was taken.
-    pub fn stops_since(&self, node: &NodeName, total: u32) -> u32 {
+    pub fn flaps_since(&self, node: &NodeName, total: u32) -> u32 {
         // Events expire after an hour, so if the count has dropped, all remaining events are new.
         total.checked_sub(self.stops.get(node).copied().unwrap_or(0)).unwrap_or(total)
     }
 
     /// Describes each pre-existing problem, ignoring cordons. Returns an empty list if there were none.
-    pub fn words(&self) -> Vec<String> {
-        let mut words: Vec<String> = self.nodes.iter().map(|node| format!("{node} is not Ready")).collect();
+    pub fn describe(&self) -> Vec<String> {
+        let mut problems: Vec<String> =
+            self.nodes.iter().map(|node| format!("{node} is not Ready")).collect();
         let unsteady = self.unsteady.iter().filter(|node| !self.nodes.contains(*node));
-        words.extend(unsteady.map(|node| format!("{node} is unstable")));
-        words.extend(self.pods.iter().map(|(whose, names)| match names.len() {
-            1 => format!("{whose} is not Ready"),
-            many => format!("{whose}: {} not Ready", count(many, "pod")),
+        problems.extend(unsteady.map(|node| format!("{node} is unstable")));
+        problems.extend(self.pods.iter().map(|(workload, names)| match names.len() {
+            1 => format!("{workload} is not Ready"),
+            total => format!("{workload}: {} not Ready", pluralize(total, "pod")),
         }));
-        words.extend(self.owners.iter().map(|whose| format!("{whose} is not Ready")));
-        words
+        problems.extend(self.owners.iter().map(|workload| format!("{workload} is not Ready")));
+        problems
     }
 }

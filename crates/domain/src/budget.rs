@@ -20,12 +20,12 @@ pub enum Amount {
 impl Amount {
     /// Returns the number of pods out of `total`. Percentages round up, as the disruption controller does for both
     /// fields.
-    pub fn of(self, total: i32) -> i32 {
+    pub fn resolve(self, total: i32) -> i32 {
         match self {
             Self::Pods(count) => count,
-            Self::Percent(share) => {
-                (i64::from(share) * i64::from(total)).div_euclid(100).try_into().unwrap_or(i32::MAX)
-                    + i32::from((i64::from(share) * i64::from(total)).rem_euclid(100) != 0)
+            Self::Percent(percent) => {
+                (i64::from(percent) * i64::from(total)).div_euclid(100).try_into().unwrap_or(i32::MAX)
+                    + i32::from((i64::from(percent) * i64::from(total)).rem_euclid(100) != 0)
             }
         }
     }
@@ -35,7 +35,7 @@ impl fmt::Display for Amount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pods(count) => write!(f, "{count}"),
-            Self::Percent(share) => write!(f, "{share}%"),
+            Self::Percent(percent) => write!(f, "{percent}%"),
         }
     }
 }
@@ -43,7 +43,7 @@ impl fmt::Display for Amount {
 /// The availability constraint in the spec of a PDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Demand {
+pub enum BudgetConstraint {
     /// `minAvailable`.
     MinAvailable(Amount),
     /// `maxUnavailable`.
@@ -52,7 +52,7 @@ pub enum Demand {
     Nothing,
 }
 
-impl fmt::Display for Demand {
+impl fmt::Display for BudgetConstraint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::MinAvailable(amount) => write!(f, "minAvailable {amount}"),
@@ -78,7 +78,7 @@ pub struct BudgetRow {
     pub key: BudgetKey,
     /// `metadata.uid`.
     pub uid: String,
-    pub demand: Demand,
+    pub demand: BudgetConstraint,
     pub selector: Shared<Selector>,
     /// `unhealthyPodEvictionPolicy`.
     pub unhealthy: UnhealthyPolicy,
@@ -109,7 +109,7 @@ impl Row for BudgetRow {
 
 impl BudgetRow {
     /// Returns `true` if the status is valid and allows at least one disruption.
-    pub fn has_room(&self) -> bool {
+    pub fn allows_disruption(&self) -> bool {
         self.allowed > 0 && self.is_current() && self.sync_failed.is_none()
     }
 
@@ -119,12 +119,12 @@ impl BudgetRow {
     }
 
     /// Returns `true` if the status was computed successfully for the current spec.
-    pub fn is_counted(&self) -> bool {
+    pub fn has_valid_status(&self) -> bool {
         self.is_current() && self.sync_failed.is_none()
     }
 
     /// Returns `true` if `pod` counts toward `status.currentHealthy`.
-    pub fn counts(&self, pod: &PodRow) -> bool {
+    pub fn counts_as_healthy(&self, pod: &PodRow) -> bool {
         self.covers(pod)
             && pod.ready
             && pod.deleting.is_none()
@@ -138,16 +138,18 @@ impl BudgetRow {
     ///
     /// Follows the disruption controller (`disruption.go`), which allows nothing while `desiredHealthy` is at least
     /// `expectedPods`, while `expectedPods` is 0, or after `SyncFailed`.
-    pub fn never_allows(&self) -> Option<String> {
+    pub fn permanent_block_reason(&self) -> Option<String> {
         if let Some(error) = &self.sync_failed {
             return Some(format!("cannot be computed: {error}"));
         }
         match self.demand {
-            Demand::Nothing => return Some("sets neither minAvailable nor maxUnavailable".to_owned()),
-            Demand::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
+            BudgetConstraint::Nothing => {
+                return Some("sets neither minAvailable nor maxUnavailable".to_owned());
+            }
+            BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
                 return Some(format!("{} allows no disruption", self.demand));
             }
-            Demand::MinAvailable(Amount::Percent(100..)) => {
+            BudgetConstraint::MinAvailable(Amount::Percent(100..)) => {
                 return Some("minAvailable 100% needs every pod".to_owned());
             }
             _ => {}
@@ -180,38 +182,38 @@ pub struct Overlap {
 /// Finds pods that more than one PDB covers, grouped by the full set of covering PDBs.
 ///
 /// Finished pods are ignored, because evicting them bypasses PDBs.
-pub fn overlaps<'a>(
+pub fn find_overlaps<'a>(
     pods: impl IntoIterator<Item = &'a PodRow>,
     budgets: impl IntoIterator<Item = &'a BudgetRow>,
 ) -> Vec<Overlap> {
-    let mut here: BTreeMap<&str, Vec<&BudgetRow>> = BTreeMap::new();
+    let mut by_namespace: BTreeMap<&str, Vec<&BudgetRow>> = BTreeMap::new();
     for budget in budgets {
-        here.entry(&budget.key.namespace).or_default().push(budget);
+        by_namespace.entry(&budget.key.namespace).or_default().push(budget);
     }
-    let mut found: BTreeMap<BTreeSet<BudgetKey>, Vec<PodKey>> = BTreeMap::new();
+    let mut groups: BTreeMap<BTreeSet<BudgetKey>, Vec<PodKey>> = BTreeMap::new();
     for pod in pods {
-        let Some(budgets) = here.get(pod.key.namespace.as_str()) else { continue };
+        let Some(budgets) = by_namespace.get(pod.key.namespace.as_str()) else { continue };
         if budgets.len() < 2 || pod.is_finished() {
             continue;
         }
         let covering: BTreeSet<_> =
             budgets.iter().filter(|budget| budget.covers(pod)).map(|budget| budget.key.clone()).collect();
         if covering.len() > 1 {
-            found.entry(covering).or_default().push(pod.key.clone());
+            groups.entry(covering).or_default().push(pod.key.clone());
         }
     }
-    found.into_iter().map(|(budgets, pods)| Overlap { budgets, pods }).collect()
+    groups.into_iter().map(|(budgets, pods)| Overlap { budgets, pods }).collect()
 }
 
 /// Builds a test PDB that covers pods labeled `app=web` in the `shop` namespace.
 #[cfg(any(test, feature = "samples"))]
-pub fn sample(demand: Demand, healthy: i32, desired: i32, expected: i32) -> BudgetRow {
+pub fn sample(demand: BudgetConstraint, healthy: i32, desired: i32, expected: i32) -> BudgetRow {
     sample_of("shop", "web", demand, [healthy, desired, expected])
 }
 
 /// Builds a test PDB that covers pods labeled `app=NAME`. `pods` holds the healthy, desired and expected counts.
 #[cfg(any(test, feature = "samples"))]
-pub fn sample_of(namespace: &str, name: &str, demand: Demand, pods: [i32; 3]) -> BudgetRow {
+pub fn sample_of(namespace: &str, name: &str, demand: BudgetConstraint, pods: [i32; 3]) -> BudgetRow {
     let [healthy, desired, expected] = pods;
     let labels = BTreeMap::from([("app".into(), name.into())]);
     BudgetRow {
@@ -237,58 +239,58 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_percentages_round_up() {
-        assert_eq!(Amount::Percent(30).of(7), 3);
-        assert_eq!(Amount::Percent(50).of(3), 2);
-        assert_eq!(Amount::Percent(80).of(3), 3);
-        assert_eq!(Amount::Percent(100).of(4), 4);
-        assert_eq!(Amount::Percent(0).of(4), 0);
+    fn percentages_round_up() {
+        assert_eq!(Amount::Percent(30).resolve(7), 3);
+        assert_eq!(Amount::Percent(50).resolve(3), 2);
+        assert_eq!(Amount::Percent(80).resolve(3), 3);
+        assert_eq!(Amount::Percent(100).resolve(4), 4);
+        assert_eq!(Amount::Percent(0).resolve(4), 0);
     }
 
     #[test]
-    fn says_what_can_never_allow() {
+    fn detects_budgets_that_never_allow_eviction() {
         use Amount::{Percent, Pods};
-        use Demand::{MaxUnavailable, MinAvailable, Nothing};
-        let never = |demand, healthy, desired, expected| {
-            budget(demand, healthy, desired, expected).never_allows().is_some()
+        use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
+        let is_blocked = |demand, healthy, desired, expected| {
+            budget(demand, healthy, desired, expected).permanent_block_reason().is_some()
         };
-        assert!(never(MaxUnavailable(Pods(0)), 3, 3, 3));
-        assert!(never(MaxUnavailable(Percent(0)), 3, 3, 3));
-        assert!(!never(MaxUnavailable(Pods(1)), 3, 2, 3));
-        assert!(!never(MaxUnavailable(Percent(10)), 3, 2, 3), "a share of the unavailable rounds up");
-        assert!(never(MinAvailable(Percent(100)), 5, 5, 5));
-        assert!(never(MinAvailable(Percent(80)), 3, 3, 3), "80% of 3 rounds up to 3");
-        assert!(never(MinAvailable(Pods(1)), 1, 1, 1));
-        assert!(never(MinAvailable(Pods(3)), 2, 3, 3), "even when the third is healthy again");
-        assert!(!never(MinAvailable(Pods(2)), 2, 2, 3), "the third may come back");
-        assert!(never(Nothing, 3, 0, 0));
-        assert!(never(MaxUnavailable(Pods(1)), 2, 0, 0), "bare pods are not counted");
-        assert!(!never(MinAvailable(Pods(1)), 0, 1, 0), "no pods at all: nothing is blocked");
+        assert!(is_blocked(MaxUnavailable(Pods(0)), 3, 3, 3));
+        assert!(is_blocked(MaxUnavailable(Percent(0)), 3, 3, 3));
+        assert!(!is_blocked(MaxUnavailable(Pods(1)), 3, 2, 3));
+        assert!(!is_blocked(MaxUnavailable(Percent(10)), 3, 2, 3), "a share of the unavailable rounds up");
+        assert!(is_blocked(MinAvailable(Percent(100)), 5, 5, 5));
+        assert!(is_blocked(MinAvailable(Percent(80)), 3, 3, 3), "80% of 3 rounds up to 3");
+        assert!(is_blocked(MinAvailable(Pods(1)), 1, 1, 1));
+        assert!(is_blocked(MinAvailable(Pods(3)), 2, 3, 3), "even when the third is healthy again");
+        assert!(!is_blocked(MinAvailable(Pods(2)), 2, 2, 3), "the third may come back");
+        assert!(is_blocked(Nothing, 3, 0, 0));
+        assert!(is_blocked(MaxUnavailable(Pods(1)), 2, 0, 0), "bare pods are not counted");
+        assert!(!is_blocked(MinAvailable(Pods(1)), 0, 1, 0), "no pods at all: nothing is blocked");
     }
 
     #[test]
-    fn does_not_judge_by_an_old_status() {
-        let mut row = budget(Demand::MinAvailable(Amount::Pods(1)), 1, 1, 1);
+    fn stale_status_is_not_a_permanent_block() {
+        let mut row = budget(BudgetConstraint::MinAvailable(Amount::Pods(1)), 1, 1, 1);
         row.generation = 2;
-        assert_eq!(row.never_allows(), None);
-        let mut row = budget(Demand::MinAvailable(Amount::Pods(1)), 1, 1, 1);
+        assert_eq!(row.permanent_block_reason(), None);
+        let mut row = budget(BudgetConstraint::MinAvailable(Amount::Pods(1)), 1, 1, 1);
         row.disrupted.push("web-1".into());
-        assert_eq!(row.never_allows(), None);
+        assert_eq!(row.permanent_block_reason(), None);
         row.sync_failed = Some("no scale".into());
-        assert_eq!(row.never_allows().as_deref(), Some("cannot be computed: no scale"));
+        assert_eq!(row.permanent_block_reason().as_deref(), Some("cannot be computed: no scale"));
     }
 
     #[test]
-    fn finds_pods_under_two_budgets() {
+    fn finds_pods_covered_by_two_budgets() {
         let pod = |name: &str, app: &str, namespace: &str| {
             let mut pod = crate::pod::sample(namespace, name);
             pod.labels.insert("app".into(), app.into());
             pod
         };
-        let mut all = budget(Demand::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
+        let mut all = budget(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
         all.key.name = "all".into();
         all.selector = Selector::default().into();
-        let web = budget(Demand::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
+        let web = budget(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
         let pods = [
             pod("a", "web", "shop"),
             pod("b", "db", "shop"),
@@ -296,7 +298,7 @@ mod tests {
             pod("d", "web", "shop"),
         ];
         let budgets = [all, web];
-        let found = overlaps(&pods, &budgets);
+        let found = find_overlaps(&pods, &budgets);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].pods.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["a", "d"]);
         assert_eq!(found[0].budgets.len(), 2);

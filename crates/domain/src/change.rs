@@ -2,13 +2,13 @@
 //!
 //! Permits, the journal, undo and leftover reporting all share the `Change` type.
 
-mod borrowed;
 mod patch;
 mod recorded;
+mod temporary;
 
-pub use borrowed::{BudgetSpec, MARK, ObjectKey, TemporaryChange};
 pub use patch::{PatchHistory, PatchState};
 pub use recorded::RecordedChanges;
+pub use temporary::{BudgetSpec, ObjectKey, SCHEDULED_TAINT, TemporaryChange};
 
 /// The key of the taint that marks a node as out of service.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -81,7 +81,7 @@ pub enum Change {
 
 impl Change {
     /// Describes the change as a command, such as `cordon worker-1`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Cordon(node) => format!("cordon {node}"),
             Self::Uncordon(node) => format!("uncordon {node}"),
@@ -103,10 +103,12 @@ impl Change {
             Self::TakeLock => "take the maintenance lock".to_owned(),
             Self::ReturnLock => "give the maintenance lock back".to_owned(),
             Self::ClearLock => "clear the maintenance lock".to_owned(),
-            Self::Borrow(what) => what.asks(),
-            Self::Return(what) => what.asks_back(),
+            Self::Borrow(temporary) => temporary.describe_apply(),
+            Self::Return(temporary) => temporary.describe_revert(),
             Self::Restart(owner) => format!("restart the rollout of {owner}"),
-            Self::Defragment(words) | Self::File(words) | Self::Earlier(words) => words.clone(),
+            Self::Defragment(description) | Self::File(description) | Self::Earlier(description) => {
+                description.clone()
+            }
         }
     }
 
@@ -127,7 +129,7 @@ impl Change {
     }
 
     /// Returns `true` if the change targets one of `nodes` or is not specific to a node.
-    pub fn is_on(&self, nodes: &[NodeName]) -> bool {
+    pub fn is_within(&self, nodes: &[NodeName]) -> bool {
         match self {
             Self::Cordon(node)
             | Self::Uncordon(node)
@@ -154,7 +156,7 @@ impl Change {
     ///
     /// Evictions are excluded. They rely on fresh node state and must not be delayed, and the pod's UID prevents them
     /// from being repeated.
-    pub fn is_for_good(&self) -> bool {
+    pub fn is_irreversible(&self) -> bool {
         matches!(
             self,
             Self::Patch { .. }

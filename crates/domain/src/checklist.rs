@@ -79,7 +79,7 @@ impl ExpectedComponent {
     }
 
     /// Returns `true` if the component is complete or has at least as many Ready pods as before.
-    pub fn is_fine(&self) -> bool {
+    pub fn is_acceptable(&self) -> bool {
         self.is_complete()
             || !self.is_unknown && self.before.is_some_and(|before| self.now.ready >= before.ready)
     }
@@ -90,7 +90,7 @@ impl ExpectedComponent {
     }
 
     /// Formats the counts, such as `kube-proxy 12 of 12, before 12 of 12`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let Count { ready, expected } = self.now;
         match self.before {
             _ if self.is_unknown => format!("{} not counted (not configured on this machine)", self.name),
@@ -103,141 +103,155 @@ impl ExpectedComponent {
 }
 
 /// Counts the pods of the detected components, sorted by name, followed by those in `specs`.
-pub fn count(
+pub fn count_components(
     specs: &[ComponentSpec],
     nodes: &Table<NodeRow>,
     pods: &[&PodRow],
     daemons: &[DaemonRow],
 ) -> Vec<ExpectedComponent> {
-    let masters = nodes.values().filter(|row| row.is_control_plane()).count();
-    let mut list = static_pods(nodes, pods, masters);
-    list.extend(daemon_sets(pods, daemons, nodes.len()));
-    for component in &mut list {
+    let control_planes = nodes.values().filter(|row| row.is_control_plane()).count();
+    let mut components = count_static_pods(nodes, pods, control_planes);
+    components.extend(count_daemon_sets(pods, daemons, nodes.len()));
+    for component in &mut components {
         component.is_built_in = true;
     }
-    list.extend(others(pods));
-    list.sort_by(|a, b| a.name.cmp(&b.name));
-    list.extend(specs.iter().map(|spec| {
-        let ready = pods.iter().filter(|pod| is_there(pod) && pod.ready && is_of(spec, pod)).count();
+    components.extend(count_system_workloads(pods));
+    components.sort_by(|a, b| a.name.cmp(&b.name));
+    components.extend(specs.iter().map(|spec| {
+        let ready = pods.iter().filter(|pod| is_active(pod) && pod.ready && matches_spec(spec, pod)).count();
         let expected = match spec.expected {
             ExpectedCount::Nodes => nodes.len(),
-            ExpectedCount::ControlPlanes => masters,
+            ExpectedCount::ControlPlanes => control_planes,
             ExpectedCount::Count(count) => count,
         };
         ExpectedComponent::new(spec.name.clone(), ready, expected)
     }));
-    list
+    components
 }
 
-fn is_of(spec: &ComponentSpec, pod: &PodRow) -> bool {
+fn matches_spec(spec: &ComponentSpec, pod: &PodRow) -> bool {
     pod.key.namespace == spec.namespace && spec.selector.matches(&pod.labels)
 }
 
-fn is_there(pod: &PodRow) -> bool {
+fn is_active(pod: &PodRow) -> bool {
     !pod.is_finished() && pod.deleting.is_none()
 }
 
 /// Returns `namespace/name`, or only the name in `kube-system`.
-fn named(namespace: &str, name: &str) -> String {
+fn qualified_name(namespace: &str, name: &str) -> String {
     if namespace == "kube-system" { name.to_owned() } else { format!("{namespace}/{name}") }
 }
 
 /// Counts static pods, grouped by name without the node suffix. A pod that runs on most control-plane nodes is expected
 /// on all of them.
-fn static_pods(nodes: &Table<NodeRow>, pods: &[&PodRow], masters: usize) -> Vec<ExpectedComponent> {
-    let mut found: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for pod in pods.iter().filter(|pod| pod.mirror && is_there(pod)) {
+fn count_static_pods(
+    nodes: &Table<NodeRow>,
+    pods: &[&PodRow],
+    control_planes: usize,
+) -> Vec<ExpectedComponent> {
+    let mut by_name: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+    for pod in pods.iter().filter(|pod| pod.mirror && is_active(pod)) {
         let Some(row) = pod.node.as_ref().and_then(|node| nodes.get(node)) else { continue };
-        let end = format!("-{}", row.name);
-        let Some(name) = pod.key.name.strip_suffix(&end) else { continue };
-        let known = found.entry(named(&pod.key.namespace, name)).or_default();
-        known.0 += usize::from(pod.ready);
-        known.1 += 1;
+        let suffix = format!("-{}", row.name);
+        let Some(name) = pod.key.name.strip_suffix(&suffix) else { continue };
+        let counts = by_name.entry(qualified_name(&pod.key.namespace, name)).or_default();
+        counts.0 += usize::from(pod.ready);
+        counts.1 += 1;
     }
-    let expected = |there: usize| if there * 2 > masters { there.max(masters) } else { there };
-    found
+    let expected =
+        |existing: usize| if existing * 2 > control_planes { existing.max(control_planes) } else { existing };
+    by_name
         .into_iter()
-        .map(|(name, (ready, there))| ExpectedComponent::new(name, ready, expected(there)))
+        .map(|(name, (ready, existing))| ExpectedComponent::new(name, ready, expected(existing)))
         .collect()
 }
 
 /// Counts the pods of essential DaemonSets, taking the expected count from the DaemonSet's status.
-fn daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> Vec<ExpectedComponent> {
+fn count_daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> Vec<ExpectedComponent> {
     daemons
         .iter()
-        .filter(|daemon| daemon.priority_class.starts_with("system-") || is_known(&daemon.name))
+        .filter(|daemon| daemon.priority_class.starts_with("system-") || is_network_daemon(&daemon.name))
         .map(|daemon| {
-            let own = |pod: &&PodRow| {
+            let owned = |pod: &&PodRow| {
                 pod.is_daemon()
-                    && is_there(pod)
+                    && is_active(pod)
                     && pod.key.namespace == daemon.namespace
                     && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
             };
-            let own: Vec<&PodRow> = pods.iter().copied().filter(own).collect();
-            let (there, ready) = (own.len(), own.iter().filter(|pod| pod.ready).count());
+            let owned: Vec<&PodRow> = pods.iter().copied().filter(owned).collect();
+            let (existing, ready) = (owned.len(), owned.iter().filter(|pod| pod.ready).count());
             // The status of a new DaemonSet briefly lags behind its pods.
-            let expected = daemon.desired.map_or(there, |desired| desired.max(there)).min(nodes.max(there));
-            let component = ExpectedComponent::new(named(&daemon.namespace, &daemon.name), ready, expected);
-            ExpectedComponent { template: newest(&own), ..component }
+            let expected =
+                daemon.desired.map_or(existing, |desired| desired.max(existing)).min(nodes.max(existing));
+            let component =
+                ExpectedComponent::new(qualified_name(&daemon.namespace, &daemon.name), ready, expected);
+            ExpectedComponent { template: newest_template(&owned), ..component }
         })
         .collect()
 }
 
-fn newest(pods: &[&PodRow]) -> String {
+fn newest_template(pods: &[&PodRow]) -> String {
     let newest = pods.iter().max_by_key(|pod| pod.created);
-    newest.and_then(|pod| pod.template()).unwrap_or_default().to_owned()
+    newest.and_then(|pod| pod.template_hash()).unwrap_or_default().to_owned()
 }
 
-fn is_known(name: &str) -> bool {
+fn is_network_daemon(name: &str) -> bool {
     ["kube-proxy", "kube-flannel", "calico-node", "cilium", "canal", "weave-net", "kube-router", "kindnet"]
         .iter()
-        .any(|known| name.starts_with(known))
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// Counts the remaining workloads that provide DNS or have a system priority class.
-fn others(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
-    let mut found: BTreeMap<String, Vec<&PodRow>> = BTreeMap::new();
+fn count_system_workloads(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
+    let mut by_workload: BTreeMap<String, Vec<&PodRow>> = BTreeMap::new();
     let is_needed = |pod: &&PodRow| {
         let is_dns = pod.labels.get("k8s-app").is_some_and(|app| app == "kube-dns");
         !pod.mirror
             && !pod.is_daemon()
-            && is_there(pod)
+            && is_active(pod)
             && (is_dns || pod.priority_class.starts_with("system-"))
     };
     for pod in pods.iter().copied().filter(is_needed) {
         if let Some(name) = pod.workload() {
-            found.entry(named(&pod.key.namespace, name)).or_default().push(pod);
+            by_workload.entry(qualified_name(&pod.key.namespace, name)).or_default().push(pod);
         }
     }
-    let one = |(name, pods): (String, Vec<&PodRow>)| {
+    let to_component = |(name, pods): (String, Vec<&PodRow>)| {
         let ready = pods.iter().filter(|pod| pod.ready).count();
         let component = ExpectedComponent::new(name, ready, pods.len());
-        ExpectedComponent { is_counted: true, template: newest(&pods), ..component }
+        ExpectedComponent { is_counted: true, template: newest_template(&pods), ..component }
     };
-    found.into_iter().map(one).collect()
+    by_workload.into_iter().map(to_component).collect()
 }
 
 /// Annotates the current counts with those from `before`. Components that have disappeared stay in the list with no
 /// Ready pods.
 pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) -> Vec<ExpectedComponent> {
     for component in &mut now {
-        let known = before.iter().find(|known| known.name == component.name);
-        component.before = known.map(|known| known.now);
-        component.is_changed = known.is_some_and(|known| {
-            !known.template.is_empty()
+        let previous = before.iter().find(|previous| previous.name == component.name);
+        component.before = previous.map(|previous| previous.now);
+        component.is_changed = previous.is_some_and(|previous| {
+            !previous.template.is_empty()
                 && !component.template.is_empty()
-                && known.template != component.template
+                && previous.template != component.template
         });
-        if let Some(known) = known.filter(|_| component.is_counted) {
-            component.now.expected = component.now.expected.max(known.now.expected);
+        if let Some(previous) = previous.filter(|_| component.is_counted) {
+            component.now.expected = component.now.expected.max(previous.now.expected);
         }
     }
-    for gone in before {
-        if !now.iter().any(|component| component.name == gone.name) {
-            let count = Count { ready: 0, expected: gone.now.expected };
+    for previous_component in before {
+        if !now.iter().any(|component| component.name == previous_component.name) {
+            let count = Count { ready: 0, expected: previous_component.now.expected };
             // A configured component is listed even without pods, so a missing one is no longer configured.
-            let is_unknown = !gone.is_built_in && !gone.is_counted && gone.template.is_empty();
-            now.push(ExpectedComponent { now: count, before: Some(gone.now), is_unknown, ..gone.clone() });
+            let is_unknown = !previous_component.is_built_in
+                && !previous_component.is_counted
+                && previous_component.template.is_empty();
+            now.push(ExpectedComponent {
+                now: count,
+                before: Some(previous_component.now),
+                is_unknown,
+                ..previous_component.clone()
+            });
         }
     }
     now
@@ -245,24 +259,35 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
 
 /// Summarizes the checklist in one line: the number of complete components, the incomplete ones, and those whose
 /// template changed.
-pub fn summary(list: &[ExpectedComponent]) -> String {
-    let short: Vec<String> =
-        list.iter().filter(|one| !one.is_complete()).map(ExpectedComponent::words).collect();
-    let complete = super::text::count(list.len() - short.len(), "component");
-    let mut words = format!("{complete} complete");
-    for one in short {
-        let _ = write!(words, "; {one}");
+pub fn summary(components: &[ExpectedComponent]) -> String {
+    let incomplete: Vec<String> = components
+        .iter()
+        .filter(|component| !component.is_complete())
+        .map(ExpectedComponent::describe)
+        .collect();
+    let complete = super::text::pluralize(components.len() - incomplete.len(), "component");
+    let mut text = format!("{complete} complete");
+    for component in incomplete {
+        let _ = write!(text, "; {component}");
     }
-    let changed: Vec<&str> = list.iter().filter(|one| one.is_changed).map(|one| one.name.as_str()).collect();
+    let changed: Vec<&str> = components
+        .iter()
+        .filter(|component| component.is_changed)
+        .map(|component| component.name.as_str())
+        .collect();
     if !changed.is_empty() {
-        let _ = write!(words, "; changed meanwhile: {}", changed.join(", "));
+        let _ = write!(text, "; changed meanwhile: {}", changed.join(", "));
     }
-    words
+    text
 }
 
 /// Describes each component that is incomplete and has fewer Ready pods than before, or has no earlier count.
-pub fn worse(list: &[ExpectedComponent]) -> Vec<String> {
-    list.iter().filter(|one| !one.is_fine() && !one.is_unknown).map(ExpectedComponent::words).collect()
+pub fn regressions(components: &[ExpectedComponent]) -> Vec<String> {
+    components
+        .iter()
+        .filter(|component| !component.is_acceptable() && !component.is_unknown)
+        .map(ExpectedComponent::describe)
+        .collect()
 }
 
 #[cfg(test)]
@@ -271,22 +296,23 @@ mod tests {
     use crate::pod::{Owner, sample};
 
     fn nodes() -> Table<NodeRow> {
-        let master = |name: &str| NodeRow {
+        let control_plane = |name: &str| NodeRow {
             name: name.into(),
             roles: vec!["control-plane".into()],
             ..crate::node::sample()
         };
-        let rows = [master("cp-1"), master("cp-2"), master("cp-3"), crate::node::sample()];
+        let rows =
+            [control_plane("cp-1"), control_plane("cp-2"), control_plane("cp-3"), crate::node::sample()];
         rows.into_iter().collect()
     }
 
-    fn pod(name: &str, on: &str, kind: &str, owner: &str) -> PodRow {
+    fn pod(name: &str, node_name: &str, kind: &str, owner: &str) -> PodRow {
         let owner =
             Owner { api_version: "apps/v1".into(), kind: kind.into(), name: owner.into(), uid: "u".into() };
         let hash = name.split('-').nth(1).filter(|_| kind == "ReplicaSet");
         let labels = hash.map(|hash| ("pod-template-hash".to_owned(), hash.to_owned()));
         PodRow {
-            node: Some(on.into()),
+            node: Some(node_name.into()),
             labels: labels.into_iter().collect::<BTreeMap<_, _>>().into(),
             owner: Some(owner.into()),
             mirror: kind == "Node",
@@ -326,15 +352,15 @@ mod tests {
         pods: &[PodRow],
         daemons: &[DaemonRow],
     ) -> Vec<ExpectedComponent> {
-        count(specs, nodes, &pods.iter().collect::<Vec<_>>(), daemons)
+        count_components(specs, nodes, &pods.iter().collect::<Vec<_>>(), daemons)
     }
 
-    fn words(list: &[ExpectedComponent]) -> Vec<String> {
-        list.iter().map(ExpectedComponent::words).collect()
+    fn describe_all(components: &[ExpectedComponent]) -> Vec<String> {
+        components.iter().map(ExpectedComponent::describe).collect()
     }
 
     #[test]
-    fn what_a_cluster_needs_is_counted_before_and_after() {
+    fn counts_essential_components_before_and_after() {
         let gateway = ComponentSpec {
             name: "gateway".into(),
             namespace: "kube-system".into(),
@@ -343,13 +369,16 @@ mod tests {
         };
         let specs = std::slice::from_ref(&gateway);
         let before = tally(specs, &nodes(), &pods(), &[daemon("kube-proxy", 4)]);
-        assert_eq!(words(&before), ["coredns 2 of 2", "etcd 3 of 3", "kube-proxy 4 of 4", "gateway 0 of 2"]);
+        assert_eq!(
+            describe_all(&before),
+            ["coredns 2 of 2", "etcd 3 of 3", "kube-proxy 4 of 4", "gateway 0 of 2"]
+        );
         let mut later = pods();
         later.retain(|pod| pod.key.name != "coredns-6f-b" && pod.key.name != "etcd-cp-3");
         later.iter_mut().filter(|pod| pod.key.name == "proxy-w").for_each(|pod| pod.ready = false);
         let after = compare(&before, tally(specs, &nodes(), &later, &[daemon("kube-proxy", 4)]));
         assert_eq!(
-            worse(&after),
+            regressions(&after),
             [
                 "coredns 1 of 2, before 2 of 2",
                 "etcd 2 of 3, before 3 of 3",
@@ -361,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_changed_meanwhile_is_named() {
+    fn summary_lists_components_with_changed_template() {
         let before = tally(&[], &nodes(), &pods(), &[]);
         let mut later = pods();
         later.retain(|pod| !pod.key.name.starts_with("coredns"));
@@ -369,7 +398,7 @@ mod tests {
         later.push(pod("coredns-7c-b", "cp-2", "ReplicaSet", "coredns-7c"));
         let after = compare(&before, tally(&[], &nodes(), &later, &[]));
         assert_eq!(summary(&after), "2 components complete; changed meanwhile: coredns");
-        assert!(worse(&after).is_empty());
+        assert!(regressions(&after).is_empty());
     }
 
     #[test]
@@ -382,17 +411,17 @@ mod tests {
         };
         let before = tally(&[spec], &nodes(), &pods(), &[]);
         let after = compare(&before, tally(&[], &nodes(), &pods(), &[]));
-        assert_eq!(worse(&after), [""; 0]);
+        assert_eq!(regressions(&after), [""; 0]);
         assert!(summary(&after).ends_with("; frontend not counted (not configured on this machine)"));
     }
 
     #[test]
-    fn what_is_gone_is_still_named_and_what_grew_with_the_cluster_is_fine() {
+    fn reports_removed_components_and_accepts_cluster_growth() {
         let before = tally(&[], &nodes(), &pods(), &[daemon("kube-proxy", 4)]);
         let mut later = pods();
         later.retain(|pod| pod.mirror);
         assert_eq!(
-            worse(&compare(&before, tally(&[], &nodes(), &later, &[]))),
+            regressions(&compare(&before, tally(&[], &nodes(), &later, &[]))),
             ["coredns 0 of 2, before 2 of 2", "kube-proxy 0 of 4, before 4 of 4"]
         );
         let mut more = nodes();
@@ -400,6 +429,6 @@ mod tests {
         let mut grown = pods();
         grown.push(pod("proxy-w2", "worker-2", "DaemonSet", "kube-proxy"));
         let after = compare(&before, tally(&[], &more, &grown, &[daemon("kube-proxy", 5)]));
-        assert!(worse(&after).is_empty(), "{after:?}");
+        assert!(regressions(&after).is_empty(), "{after:?}");
     }
 }

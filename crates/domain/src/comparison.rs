@@ -25,7 +25,7 @@ pub enum Area {
 
 impl Area {
     /// Returns the display name of the category.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::ControlPlane => "control plane",
             Self::Definition => "custom resource",
@@ -73,20 +73,20 @@ pub struct Difference {
 
 /// Returns the differences between two inventories, most important first.
 pub fn compare(a: &Inventory, b: &Inventory) -> Vec<Difference> {
-    let all: BTreeSet<&(Area, String)> = a.keys().chain(b.keys()).collect();
-    let one = |key: &(Area, String)| {
+    let keys: BTreeSet<&(Area, String)> = a.keys().chain(b.keys()).collect();
+    let diff_item = |key: &(Area, String)| {
         let (in_a, in_b) = (a.get(key), b.get(key));
-        let fields = in_a.zip(in_b).map(|(a, b)| fields(a, b)).unwrap_or_default();
+        let fields = in_a.zip(in_b).map(|(a, b)| diff_fields(a, b)).unwrap_or_default();
         let (in_a, in_b) = (in_a.is_some(), in_b.is_some());
         let difference = Difference { area: key.0, name: key.1.clone(), in_a, in_b, fields };
         (!(in_a && in_b && difference.fields.is_empty())).then_some(difference)
     };
-    all.into_iter().filter_map(one).collect()
+    keys.into_iter().filter_map(diff_item).collect()
 }
 
-fn fields(a: &Fields, b: &Fields) -> Vec<Field> {
-    let all: BTreeSet<&&'static str> = a.keys().chain(b.keys()).collect();
-    let differ = all.into_iter().filter(|field| a.get(**field) != b.get(**field));
+fn diff_fields(a: &Fields, b: &Fields) -> Vec<Field> {
+    let keys: BTreeSet<&&'static str> = a.keys().chain(b.keys()).collect();
+    let differ = keys.into_iter().filter(|field| a.get(**field) != b.get(**field));
     differ.map(|field| Field { field, a: a.get(field).cloned(), b: b.get(field).cloned() }).collect()
 }
 
@@ -95,19 +95,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_equal_is_not_named_and_what_matters_comes_first() {
-        let thing = |area, name: &str, size: &str| {
+    fn omits_equal_items_and_sorts_by_importance() {
+        let item = |area, name: &str, size: &str| {
             ((area, name.to_owned()), Fields::from([("size", size.to_owned())]))
         };
         let a = Inventory::from([
-            thing(Area::Budget, "x", "1"),
-            thing(Area::Workload, "same", "1"),
-            thing(Area::Workload, "only", "1"),
+            item(Area::Budget, "x", "1"),
+            item(Area::Workload, "same", "1"),
+            item(Area::Workload, "only", "1"),
         ]);
-        let b = Inventory::from([thing(Area::Budget, "x", "2"), thing(Area::Workload, "same", "1")]);
-        let found = compare(&a, &b);
-        let names: Vec<(&str, bool, usize)> =
-            found.iter().map(|one| (one.name.as_str(), one.in_b, one.fields.len())).collect();
+        let b = Inventory::from([item(Area::Budget, "x", "2"), item(Area::Workload, "same", "1")]);
+        let differences = compare(&a, &b);
+        let names: Vec<(&str, bool, usize)> = differences
+            .iter()
+            .map(|difference| (difference.name.as_str(), difference.in_b, difference.fields.len()))
+            .collect();
         assert_eq!(names, [("only", false, 0), ("x", true, 1)]);
         assert_eq!(compare(&a, &a), []);
     }

@@ -81,7 +81,7 @@ impl DrainOptions {
             text.push_str(&format!(" --timeout={}s", self.timeout.as_secs()));
         }
         if !self.pod_selector.is_empty() {
-            text.push_str(&format!(" --pod-selector={}", super::shell::word(&self.pod_selector)));
+            text.push_str(&format!(" --pod-selector={}", super::shell::quote(&self.pod_selector)));
         }
         if !self.skip_wait_for_delete.is_zero() {
             text.push_str(&format!(

@@ -6,36 +6,36 @@
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0x1f, 0x8b, ..] => Err("it is compressed: unpack it first (gunzip)".to_owned()),
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         // Text never contains NUL, so a zero byte must be half of a UTF-16 code unit.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
-        _ => utf8(bytes),
+        [first, 0, ..] if *first != 0 => decode_utf16(bytes, u16::from_le_bytes),
+        [0, second, ..] if *second != 0 => decode_utf16(bytes, u16::from_be_bytes),
+        _ => decode_utf8(bytes),
     }?;
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
 /// Describes a code fence, curly quote or invisible character that was pasted into a line of TOML or YAML. Quoted text
 /// and comments are ignored.
-pub fn stray(line: &str) -> Option<String> {
+pub fn diagnose_paste_artifact(line: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
         return Some(
             "``` marks a quotation and is no part of the file: copy it without the lines of ```".to_owned(),
         );
     }
     let mut quote = None;
-    for letter in line.chars() {
+    for ch in line.chars() {
         if let Some(open) = quote {
-            quote = Some(open).filter(|open| *open != letter);
+            quote = Some(open).filter(|open| *open != ch);
             continue;
         }
-        match letter {
+        match ch {
             '#' => return None,
-            '"' | '\'' => quote = Some(letter),
+            '"' | '\'' => quote = Some(ch),
             '“' | '”' | '„' | '‟' | '«' | '»' | '‘' | '’' | '‚' => {
-                return Some(format!("{letter} is a curly quote: write a straight one, \""));
+                return Some(format!("{ch} is a curly quote: write a straight one, \""));
             }
             '\u{a0}' | '\u{202f}' | '\u{2007}' => {
                 return Some("a no-break space stands outside of the quotes: type a blank".to_owned());
@@ -51,14 +51,14 @@ pub fn stray(line: &str) -> Option<String> {
     None
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, String> {
+fn decode_utf8(bytes: &[u8]) -> Result<String, String> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
         let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
         format!("it is not UTF-8, from line {line} on: save it as UTF-8")
     })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect::<Vec<u16>>();
     String::from_utf16(&units).map_err(|_| "it is neither UTF-8 nor UTF-16: save it as UTF-8".to_owned())
 }
@@ -68,17 +68,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_windows_saves_is_read() {
+    fn decodes_utf8_and_utf16_with_or_without_bom() {
         let text = "theme = \"dark\" # Übung\r\n";
         let units = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        let marked = |mark: &[u8], bytes: Vec<u8>| [mark, &bytes].concat();
+        let with_bom = |bom: &[u8], bytes: Vec<u8>| [bom, &bytes].concat();
         for bytes in [
             text.as_bytes().to_vec(),
-            marked(&[0xef, 0xbb, 0xbf], text.into()),
+            with_bom(&[0xef, 0xbb, 0xbf], text.into()),
             units(u16::to_le_bytes),
             units(u16::to_be_bytes),
-            marked(&[0xff, 0xfe], units(u16::to_le_bytes)),
-            marked(&[0xfe, 0xff], units(u16::to_be_bytes)),
+            with_bom(&[0xff, 0xfe], units(u16::to_le_bytes)),
+            with_bom(&[0xfe, 0xff], units(u16::to_be_bytes)),
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn another_encoding_is_named_with_its_line() {
+    fn reports_line_of_invalid_utf8() {
         let error = decode(b"a = 1\nb = 2 # \xdcbung\n").expect_err("a code page");
         assert!(error.contains("line 2"), "{error}");
     }

@@ -43,8 +43,8 @@ pub struct PodDetail {
 
 impl PodDetail {
     /// Returns the container after `name`, wrapping around, or the first one if `name` is not found.
-    pub fn next(&self, name: &str) -> Option<&ContainerDetails> {
-        let at = self.containers.iter().position(|container| container.name == name);
-        self.containers.get(at.map_or(0, |at| (at + 1) % self.containers.len()))
+    pub fn next_container(&self, name: &str) -> Option<&ContainerDetails> {
+        let index = self.containers.iter().position(|container| container.name == name);
+        self.containers.get(index.map_or(0, |index| (index + 1) % self.containers.len()))
     }
 }

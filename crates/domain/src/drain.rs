@@ -3,7 +3,7 @@
 use super::config::DrainOptions;
 use super::pod::PodRow;
 use super::selector;
-use super::time::{Stamp, brief};
+use super::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 
 /// How a drain treats a pod on the node.
@@ -36,40 +36,40 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
         }
         Ok(_) => {}
     }
-    let mut stays = Vec::new();
+    let mut skip_reasons = Vec::new();
     if let Some(deleting) = pod.deleting
         && !options.skip_wait_for_delete.is_zero()
         && now.since(deleting) > options.skip_wait_for_delete
     {
-        stays.push(format!(
+        skip_reasons.push(format!(
             "deleted {} ago, not waited for (--skip-wait-for-delete-timeout)",
-            brief(now.since(deleting))
+            format_duration(now.since(deleting))
         ));
     }
     let is_daemon = pod.is_daemon() && !pod.is_finished();
     if is_daemon && daemonset_exists {
-        if !options.ignore_daemonsets && stays.is_empty() {
+        if !options.ignore_daemonsets && skip_reasons.is_empty() {
             return PodClass::Refuse(vec![
                 "managed by a DaemonSet (--ignore-daemonsets leaves it where it is)".into(),
             ]);
         }
-        stays.push("managed by a DaemonSet".into());
+        skip_reasons.push("managed by a DaemonSet".into());
     }
-    if is_daemon && !daemonset_exists && !options.force && stays.is_empty() {
+    if is_daemon && !daemonset_exists && !options.force && skip_reasons.is_empty() {
         let mut refused = vec!["its DaemonSet does not exist any more (--force moves it)".to_owned()];
         // A static pod would stay even with `--force`.
         if !pod.mirror {
-            refused.extend(refusals(pod, options));
+            refused.extend(refusal_reasons(pod, options));
         }
         return PodClass::Refuse(refused);
     }
-    if pod.mirror && (stays.is_empty() || !is_daemon) {
-        stays.push("static pod of the node (mirror)".into());
+    if pod.mirror && (skip_reasons.is_empty() || !is_daemon) {
+        skip_reasons.push("static pod of the node (mirror)".into());
     }
-    if !stays.is_empty() {
-        return PodClass::Skip(stays);
+    if !skip_reasons.is_empty() {
+        return PodClass::Skip(skip_reasons);
     }
-    let refused = refusals(pod, options);
+    let refused = refusal_reasons(pod, options);
     if !refused.is_empty() {
         return PodClass::Refuse(refused);
     }
@@ -81,7 +81,7 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
 }
 
 /// Applies the local storage and no-controller filters. Each reason includes the flag that overrides it.
-fn refusals(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
+fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
     let mut refused = Vec::new();
     if pod.is_finished() {
         return refused;

@@ -22,14 +22,14 @@ fn daemon() -> PodRow {
 }
 
 #[test]
-fn filter_chain_as_kubectl() {
+fn classifies_pods_like_kubectl() {
     let strict = DrainOptions { ignore_daemonsets: false, ..DrainOptions::default() };
-    let usual = DrainOptions::default();
+    let defaults = DrainOptions::default();
     let forced = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..sample("shop", "bare") };
     let local = PodRow { empty_dirs: vec!["cache".into()], ..sample("shop", "local") };
     let finished = |pod: &PodRow| PodRow { phase: PodPhase::Succeeded, ..pod.clone() };
-    let dying = |pod: &PodRow| PodRow { deleting: Some(Stamp(9_000_000)), ..pod.clone() };
+    let terminating = |pod: &PodRow| PodRow { deleting: Some(Stamp(9_000_000)), ..pod.clone() };
     let mirror = PodRow { mirror: true, ..bare.clone() };
     let kruise = PodRow {
         owner: daemon().owner.map(|owner| {
@@ -39,33 +39,33 @@ fn filter_chain_as_kubectl() {
     };
     let evict = "evict";
     let cases: Vec<(&str, PodRow, &DrainOptions, bool, &str)> = vec![
-        ("plain", sample("shop", "a"), &usual, true, evict),
-        ("daemon, flag", daemon(), &usual, true, "skip"),
+        ("plain", sample("shop", "a"), &defaults, true, evict),
+        ("daemon, flag", daemon(), &defaults, true, "skip"),
         ("daemon, no flag", daemon(), &strict, true, "refuse"),
         ("daemon finished, no flag", finished(&daemon()), &strict, true, "finished"),
-        ("daemon orphaned", daemon(), &usual, false, "refuse"),
+        ("daemon orphaned", daemon(), &defaults, false, "refuse"),
         ("daemon orphaned, force", daemon(), &forced, false, evict),
         ("daemon of another group", kruise, &strict, true, evict),
-        ("mirror", mirror.clone(), &usual, true, "skip"),
-        ("mirror, finished", finished(&mirror), &usual, true, "skip"),
-        ("emptyDir", local.clone(), &usual, true, "refuse"),
+        ("mirror", mirror.clone(), &defaults, true, "skip"),
+        ("mirror, finished", finished(&mirror), &defaults, true, "skip"),
+        ("emptyDir", local.clone(), &defaults, true, "refuse"),
         ("emptyDir, flag", local.clone(), &forced, true, evict),
-        ("emptyDir, finished", finished(&local), &usual, true, "finished"),
-        ("bare", bare.clone(), &usual, true, "refuse"),
+        ("emptyDir, finished", finished(&local), &defaults, true, "finished"),
+        ("bare", bare.clone(), &defaults, true, "refuse"),
         ("bare, force", bare.clone(), &forced, true, evict),
-        ("bare, finished", finished(&bare), &usual, true, "finished"),
-        ("terminating", dying(&sample("shop", "a")), &usual, true, "terminating"),
-        ("terminating and finished", dying(&finished(&bare)), &usual, true, "terminating"),
-        ("terminating and bare", dying(&bare), &usual, true, "refuse"),
-        ("daemon terminating", dying(&daemon()), &usual, true, "skip"),
+        ("bare, finished", finished(&bare), &defaults, true, "finished"),
+        ("terminating", terminating(&sample("shop", "a")), &defaults, true, "terminating"),
+        ("terminating and finished", terminating(&finished(&bare)), &defaults, true, "terminating"),
+        ("terminating and bare", terminating(&bare), &defaults, true, "refuse"),
+        ("daemon terminating", terminating(&daemon()), &defaults, true, "skip"),
     ];
-    for (what, pod, options, exists, expected) in cases {
-        assert_eq!(word(&classify(&pod, options, exists, NOW)), expected, "{what}");
+    for (case, pod, options, exists, expected) in cases {
+        assert_eq!(class_name(&classify(&pod, options, exists, NOW)), expected, "{case}");
     }
 }
 
 #[test]
-fn all_reasons_are_kept() {
+fn keeps_all_refusal_reasons() {
     let pod = PodRow { owner: None, empty_dirs: vec!["a".into(), "b".into()], ..sample("shop", "bare") };
     let PodClass::Refuse(reasons) = classify(&pod, &DrainOptions::default(), true, NOW) else {
         panic!("not refused")
@@ -75,15 +75,16 @@ fn all_reasons_are_kept() {
 }
 
 #[test]
-fn long_deleted_pods_are_skipped_only_past_the_limit() {
+fn skips_terminating_pods_only_after_timeout() {
     let options = DrainOptions { skip_wait_for_delete: Duration::from_mins(1), ..DrainOptions::default() };
-    let dying = |since| PodRow { deleting: Some(Stamp(NOW.0 - since)), owner: None, ..sample("shop", "a") };
-    assert!(matches!(classify(&dying(60_001), &options, true, NOW), PodClass::Skip(_)));
-    assert!(matches!(classify(&dying(60_000), &options, true, NOW), PodClass::Refuse(_)));
+    let terminating =
+        |since| PodRow { deleting: Some(Stamp(NOW.0 - since)), owner: None, ..sample("shop", "a") };
+    assert!(matches!(classify(&terminating(60_001), &options, true, NOW), PodClass::Skip(_)));
+    assert!(matches!(classify(&terminating(60_000), &options, true, NOW), PodClass::Refuse(_)));
 }
 
 #[test]
-fn a_selector_hides_the_other_pods() {
+fn skips_pods_not_matching_selector() {
     let options = DrainOptions { pod_selector: "app=web".into(), ..DrainOptions::default() };
     assert_eq!(classify(&pod("a", "web"), &options, true, NOW), PodClass::Evict);
     assert!(matches!(classify(&pod("b", "db"), &options, true, NOW), PodClass::Skip(_)));
@@ -97,7 +98,7 @@ fn a_selector_hides_the_other_pods() {
     clippy::fn_params_excessive_bools,
     reason = "one for each thing that the rules ask about"
 )]
-fn table(
+fn expected_class(
     selected: bool,
     long_deleted: bool,
     deleting: bool,
@@ -108,13 +109,13 @@ fn table(
     local: bool,
     options: &DrainOptions,
 ) -> &'static str {
-    let set = owner == "apps/v1 DaemonSet" && !finished;
+    let is_daemon = owner == "apps/v1 DaemonSet" && !finished;
     let rows = [
         (!selected, "skip"),
         (long_deleted, "skip"),
-        (set && !set_exists && !options.force, "refuse"),
-        (set && set_exists && !options.ignore_daemonsets, "refuse"),
-        (set && set_exists, "skip"),
+        (is_daemon && !set_exists && !options.force, "refuse"),
+        (is_daemon && set_exists && !options.ignore_daemonsets, "refuse"),
+        (is_daemon && set_exists, "skip"),
         (mirror, "skip"),
         (local && !finished && !options.delete_emptydir_data, "refuse"),
         (owner.is_empty() && !finished && !options.force, "refuse"),
@@ -122,10 +123,10 @@ fn table(
         (finished, "finished"),
         (true, "evict"),
     ];
-    rows.into_iter().find(|(holds, _)| *holds).expect("the last row").1
+    rows.into_iter().find(|(applies, _)| *applies).expect("the last row").1
 }
 
-fn word(class: &PodClass) -> &'static str {
+fn class_name(class: &PodClass) -> &'static str {
     match class {
         PodClass::Evict => "evict",
         PodClass::Skip(_) => "skip",
@@ -162,10 +163,10 @@ proptest! {
         };
         let class = classify(&pod, &options, set_exists, NOW);
         let long_deleted = skips && deleted_ago.is_some_and(|ago| ago > 50);
-        let expected = table(
+        let expected = expected_class(
             selected, long_deleted, deleted_ago.is_some(), finished, owner, set_exists, mirror, local, &options,
         );
-        prop_assert_eq!(word(&class), expected);
+        prop_assert_eq!(class_name(&class), expected);
 
         // The flags listed in the reasons are sufficient, and each one is necessary.
         let PodClass::Refuse(reasons) = class else { return Ok(()) };
@@ -177,7 +178,7 @@ proptest! {
                 allowed.force |= reason.contains("--force");
                 prop_assert!(reason.contains("--"), "{}: {}", at, reason);
             }
-            Ok(word(&classify(&pod, &allowed, set_exists, NOW)))
+            Ok(class_name(&classify(&pod, &allowed, set_exists, NOW)))
         };
         prop_assert_ne!(with(None)?, "refuse");
         for at in 0..reasons.len() {

@@ -1,20 +1,20 @@
 //! The state of etcd clusters and their members, and quorum calculations.
 
 pub mod alarm;
+pub mod discovery;
 mod hash;
-pub mod place;
 mod quorum;
 pub mod scheduled;
 pub mod space;
 pub mod stored;
 
-pub use alarm::{Alarm, Trouble};
+pub use alarm::{Alarm, AlarmKind};
 pub use hash::{HashReading, KeyspaceHash};
 pub use quorum::Quorum;
 
+use super::failure::Failure;
 use super::feed::Liveness;
 use super::ids::NodeName;
-use super::report::Report;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub enum MemberHealth {
     /// The member responded but has these problems, such as alarms or no leader.
     Unhealthy(Vec<String>),
     /// The member did not respond in time. It always counts as unhealthy.
-    Silent(Report),
+    Silent(Failure),
     /// The member was added but never started. It counts as an unhealthy voter.
     Unstarted,
 }
@@ -87,17 +87,17 @@ pub const LAG_LIMIT: u64 = 1000;
 impl MemberRow {
     /// Returns `true` if the member responded to the last poll and reported itself as leader.
     pub fn is_leader(&self) -> bool {
-        self.speaks() && self.status.as_ref().is_some_and(|status| status.leader == self.id)
+        self.is_responsive() && self.status.as_ref().is_some_and(|status| status.leader == self.id)
     }
 
     /// Returns `true` if the member responded to the last poll. An unresponsive member keeps its previous status.
-    pub fn speaks(&self) -> bool {
+    pub fn is_responsive(&self) -> bool {
         matches!(self.health, MemberHealth::Healthy | MemberHealth::Unhealthy(_))
     }
 
     /// Returns `true` if the member responds and has a leader, regardless of other problems.
-    pub fn serves(&self) -> bool {
-        self.speaks() && self.status.as_ref().is_some_and(|status| status.leader != 0)
+    pub fn is_serving(&self) -> bool {
+        self.is_responsive() && self.status.as_ref().is_some_and(|status| status.leader != 0)
     }
 
     /// Returns the member's name, or its ID in hex if it has no name yet.
@@ -106,13 +106,13 @@ impl MemberRow {
     }
 
     /// Returns `true` if the member is at least `LAG_LIMIT` entries behind.
-    pub fn is_behind(&self) -> bool {
+    pub fn is_lagging(&self) -> bool {
         self.lag.is_some_and(|lag| lag >= LAG_LIMIT)
     }
 
     /// Returns the database size as a percentage of the quota, and whether the default quota was assumed. Servers
     /// before 3.6 do not report their quota.
-    pub fn fill(&self) -> Option<(u64, bool)> {
+    pub fn quota_usage(&self) -> Option<(u64, bool)> {
         let status = self.status.as_ref()?;
         let quota = status.quota.unwrap_or(DEFAULT_QUOTA).max(1);
         Some((status.db_size.saturating_mul(100) / quota, status.quota.is_none()))
@@ -122,8 +122,8 @@ impl MemberRow {
     pub fn concerns(&self) -> Vec<String> {
         let mut concerns = match &self.health {
             MemberHealth::Healthy => Vec::new(),
-            MemberHealth::Unhealthy(why) => why.clone(),
-            MemberHealth::Silent(report) => vec![format!("does not answer: {}", report.line())],
+            MemberHealth::Unhealthy(reasons) => reasons.clone(),
+            MemberHealth::Silent(failure) => vec![format!("does not answer: {}", failure.to_line())],
             MemberHealth::Unstarted => vec!["added, but never started; it counts as a voter".to_owned()],
         };
         if self.learner {
@@ -132,7 +132,9 @@ impl MemberRow {
         if let Some(lag) = self.lag.filter(|lag| *lag >= LAG_LIMIT) {
             concerns.push(format!("is {lag} entries behind"));
         }
-        if let Some((percent, _)) = self.fill().filter(|(percent, guessed)| *percent >= 80 && !guessed) {
+        if let Some((percent, _)) =
+            self.quota_usage().filter(|(percent, is_assumed)| *percent >= 80 && !is_assumed)
+        {
             concerns.push(format!("database file takes {percent}% of its quota"));
         }
         if self.status.as_ref().is_some_and(|status| status.downgrading) {
@@ -142,15 +144,15 @@ impl MemberRow {
     }
 
     /// Suggests how to fix the member's most pressing problem, if a fix is known.
-    pub fn cure(&self) -> Option<String> {
+    pub fn remedy(&self) -> Option<String> {
         let id = self.id;
-        let errors = self.status.iter().filter(|_| self.speaks()).flat_map(|status| &status.errors);
-        let alarm = errors.filter_map(|error| Alarm::parse(error)).find_map(|alarm| alarm.trouble.cure());
-        let is_loose = |status: &MemberStatus| status.db_in_use < status.db_size / 5 * 4;
-        let is_filling = self.fill().is_some_and(|(percent, _)| percent >= 80)
-            && self.status.as_ref().is_some_and(is_loose);
+        let errors = self.status.iter().filter(|_| self.is_responsive()).flat_map(|status| &status.errors);
+        let alarm = errors.filter_map(|error| Alarm::parse(error)).find_map(|alarm| alarm.kind.remedy());
+        let is_fragmented = |status: &MemberStatus| status.db_in_use < status.db_size / 5 * 4;
+        let needs_defrag = self.quota_usage().is_some_and(|(percent, _)| percent >= 80)
+            && self.status.as_ref().is_some_and(is_fragmented);
         alarm.or_else(|| match &self.health {
-            _ if is_filling => Some(format!("free unused space with {}", crate::cmd!("pitstop defrag"))),
+            _ if needs_defrag => Some(format!("free unused space with {}", crate::cmd!("pitstop defrag"))),
             MemberHealth::Unstarted => {
                 Some(format!("start it, or remove it with etcdctl member remove {id:x}"))
             }
@@ -176,13 +178,15 @@ impl MemberRow {
     }
 
     /// Returns warnings about the member that do not block a run.
-    pub fn advice(&self) -> Vec<String> {
+    pub fn advisories(&self) -> Vec<String> {
         let version = self.status.as_ref().and_then(|status| parse_version(&status.version));
         let mut advice = Vec::new();
         if matches!(version, Some((3, 5, 0..=2))) {
             advice.push("versions 3.5.0 to 3.5.2 may corrupt data when they crash: upgrade".to_owned());
         }
-        if let Some((percent, _)) = self.fill().filter(|(percent, guessed)| *percent >= 80 && *guessed) {
+        if let Some((percent, _)) =
+            self.quota_usage().filter(|(percent, is_assumed)| *percent >= 80 && *is_assumed)
+        {
             advice.push(format!(
                 "the quota is unknown, and the database file takes {percent}% of the default of 2 GiB: compare \
                  with the metric etcd_server_quota_backend_bytes"
@@ -203,7 +207,7 @@ pub fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
 }
 
 /// The hint shown when etcd has lost quorum.
-pub const RESTORE: crate::command::LazyText = crate::command::LazyText(|| {
+pub const RESTORE_HINT: crate::command::LazyText = crate::command::LazyText(|| {
     format!("are the others lost for good: {}; else bring them back", crate::cmd!("pitstop plan restore"))
 });
 
@@ -239,49 +243,49 @@ impl EtcdView {
     }
 
     /// Returns the first remedy for any member of this cluster.
-    pub fn cure(&self) -> Option<String> {
-        self.members.iter().find_map(MemberRow::cure)
+    pub fn remedy(&self) -> Option<String> {
+        self.members.iter().find_map(MemberRow::remedy)
     }
 
     /// Checks that `member` may be blocked for a while, as during defragmentation.
     ///
     /// Returns a quorum summary, or the reason why not. If all voters are serving but there are too few to spare one,
     /// blocking is still allowed and clients wait.
-    pub fn spares(&self, member: &MemberRow) -> Result<String, String> {
-        if !member.serves() {
+    pub fn check_can_block(&self, member: &MemberRow) -> Result<String, String> {
+        if !member.is_serving() {
             return Err(format!("{} does not serve now", member.label()));
         }
         if let Some(row) = self.members.iter().find(|row| row.lag.is_some_and(|lag| lag >= LAG_LIMIT)) {
             return Err(format!("{} has to catch up first", row.label()));
         }
-        if let Some(alarm) = self.alarms().iter().find(|alarm| alarm.trouble != Trouble::NoSpace) {
-            return Err(alarm.words(&self.name_of(alarm.member)));
+        if let Some(alarm) = self.alarms().iter().find(|alarm| alarm.kind != AlarmKind::NoSpace) {
+            return Err(alarm.describe(&self.member_name(alarm.member)));
         }
-        let quorum = self.serving();
-        let left = quorum.healthy - usize::from(!member.learner);
-        let words = quorum.serving_words();
-        if quorum.healthy == quorum.voters || left >= quorum.needed() {
-            return Ok(words);
+        let quorum = self.serving_quorum();
+        let remaining = quorum.healthy - usize::from(!member.learner);
+        let summary = quorum.describe_serving();
+        if quorum.healthy == quorum.voters || remaining >= quorum.needed() {
+            return Ok(summary);
         }
-        Err(format!("{words}: none may be busy until all serve"))
+        Err(format!("{summary}: none may be busy until all serve"))
     }
 
     /// Counts the voters, treating every one that has a leader as healthy.
-    fn serving(&self) -> Quorum {
+    fn serving_quorum(&self) -> Quorum {
         let voters = || self.members.iter().filter(|row| !row.learner);
-        Quorum { voters: voters().count(), healthy: voters().filter(|row| row.serves()).count() }
+        Quorum { voters: voters().count(), healthy: voters().filter(|row| row.is_serving()).count() }
     }
 
     /// Returns the reason why no voter may be blocked, and the names of the voters that are not serving.
     ///
     /// Returns `None` if a voter may be blocked or the state is unknown.
-    pub fn spares_none(&self) -> Option<(String, Vec<&str>)> {
-        let quorum = self.serving();
+    pub fn blocking_denial(&self) -> Option<(String, Vec<&str>)> {
+        let quorum = self.serving_quorum();
         let is_known = self.unseen.is_none() && quorum.healthy > 0;
-        let is_short = quorum.healthy < quorum.voters && quorum.healthy <= quorum.needed();
-        let missed = self.members.iter().filter(|row| !row.learner && !row.serves());
-        let names = missed.map(|row| row.node.as_ref().map_or(row.name.as_str(), NodeName::as_str));
-        (is_known && is_short).then(|| (quorum.serving_words(), names.collect()))
+        let lacks_margin = quorum.healthy < quorum.voters && quorum.healthy <= quorum.needed();
+        let not_serving = self.members.iter().filter(|row| !row.learner && !row.is_serving());
+        let names = not_serving.map(|row| row.node.as_ref().map_or(row.name.as_str(), NodeName::as_str));
+        (is_known && lacks_margin).then(|| (quorum.describe_serving(), names.collect()))
     }
 
     /// Iterates over the members of all clusters.
@@ -290,8 +294,8 @@ impl EtcdView {
     }
 
     /// Returns `true` if any of the clusters has a member on `node`.
-    pub fn is_host(&self, node: &NodeName) -> bool {
-        self.clusters().any(|cluster| cluster.on_node(node).is_some())
+    pub fn has_member_on(&self, node: &NodeName) -> bool {
+        self.clusters().any(|cluster| cluster.member_on(node).is_some())
     }
 
     /// Returns the display name, such as `etcd` or `etcd events`.
@@ -300,7 +304,7 @@ impl EtcdView {
     }
 
     /// Returns this cluster's member on `node`.
-    pub fn on_node(&self, node: &NodeName) -> Option<&MemberRow> {
+    pub fn member_on(&self, node: &NodeName) -> Option<&MemberRow> {
         self.members.iter().find(|member| member.node.as_ref() == Some(node))
     }
 
@@ -308,37 +312,37 @@ impl EtcdView {
     ///
     /// A partitioned leader keeps reporting itself for up to an election timeout, but in an older term.
     pub fn leader(&self) -> Option<&MemberRow> {
-        let speaking = |member: &&MemberRow| !member.learner && member.speaks();
-        let words = || self.members.iter().filter(speaking).filter_map(|member| member.status.as_ref());
-        let term = words().map(|status| status.term).max()?;
+        let responsive = |member: &&MemberRow| !member.learner && member.is_responsive();
+        let statuses = || self.members.iter().filter(responsive).filter_map(|member| member.status.as_ref());
+        let term = statuses().map(|status| status.term).max()?;
         let needed = self.quorum()?.needed();
         self.members.iter().filter(|member| !member.learner).find(|member| {
-            words().filter(|status| status.term == term && status.leader == member.id).count() >= needed
+            statuses().filter(|status| status.term == term && status.leader == member.id).count() >= needed
         })
     }
 
     /// Returns `true` if a majority reports `member` as leader, or if it reports itself while the member list is
     /// incomplete.
     pub fn is_led_by(&self, member: &MemberRow) -> bool {
-        let by_itself = self.unseen.is_some() && member.is_leader();
-        by_itself || self.leader().is_some_and(|leader| leader.id == member.id)
+        let claims_leadership = self.unseen.is_some() && member.is_leader();
+        claims_leadership || self.leader().is_some_and(|leader| leader.id == member.id)
     }
 
     /// Describes each problem or noteworthy condition of the cluster and its members.
     pub fn concerns(&self) -> Vec<String> {
         let mut concerns: Vec<String> = self.disagreement.iter().cloned().collect();
-        concerns.extend(self.alarms().iter().map(|alarm| alarm.words(&self.name_of(alarm.member))));
+        concerns.extend(self.alarms().iter().map(|alarm| alarm.describe(&self.member_name(alarm.member))));
         for member in &self.members {
             concerns.extend(member.concerns().into_iter().map(|text| format!("{}: {text}", member.label())));
         }
         concerns.extend(self.unseen.iter().cloned());
         match self.leader() {
             Some(leader) => {
-                let strays = self.strays(leader).into_iter();
-                concerns.extend(strays.map(|(member, text)| format!("{}: {text}", member.label())));
+                let divergent = self.divergent_voters(leader).into_iter();
+                concerns.extend(divergent.map(|(member, text)| format!("{}: {text}", member.label())));
             }
-            None if self.unseen.is_none() && !self.is_silent() && !self.members.is_empty() => {
-                concerns.push(self.leaderless());
+            None if self.unseen.is_none() && !self.is_unreachable() && !self.members.is_empty() => {
+                concerns.push(self.describe_no_leader());
             }
             None => {}
         }
@@ -346,25 +350,28 @@ impl EtcdView {
     }
 
     /// Explains why the cluster has no leader.
-    pub fn leaderless(&self) -> String {
+    pub fn describe_no_leader(&self) -> String {
         if self.has_lost_quorum() {
-            return format!("no quorum: {RESTORE}");
+            return format!("no quorum: {RESTORE_HINT}");
         }
         "no leader that most voters agree on".to_owned()
     }
 
     /// Returns the responsive voters whose leader or term differs from the majority's, each with a description.
-    pub fn strays(&self, leader: &MemberRow) -> Vec<(&MemberRow, String)> {
-        let said = |member: &MemberRow| member.status.as_ref().map(|status| (status.leader, status.term));
-        let term = said(leader).map(|(_, term)| term);
-        let voters = self.members.iter().filter(|member| !member.learner && member.speaks());
+    pub fn divergent_voters(&self, leader: &MemberRow) -> Vec<(&MemberRow, String)> {
+        let leader_and_term =
+            |member: &MemberRow| member.status.as_ref().map(|status| (status.leader, status.term));
+        let term = leader_and_term(leader).map(|(_, term)| term);
+        let voters = self.members.iter().filter(|member| !member.learner && member.is_responsive());
         voters
             .filter_map(|member| {
-                let (follows, counts) = said(member).filter(|(follows, _)| *follows != 0)?;
-                let is_stray = follows != leader.id || (leader.speaks() && Some(counts) != term);
-                is_stray.then(|| {
-                    let whom = self.name_of(Some(follows));
-                    (member, format!("follows {whom} in term {counts}, unlike the majority"))
+                let (leader_id, member_term) =
+                    leader_and_term(member).filter(|(leader_id, _)| *leader_id != 0)?;
+                let diverges =
+                    leader_id != leader.id || (leader.is_responsive() && Some(member_term) != term);
+                diverges.then(|| {
+                    let leader_name = self.member_name(Some(leader_id));
+                    (member, format!("follows {leader_name} in term {member_term}, unlike the majority"))
                 })
             })
             .collect()
@@ -372,8 +379,8 @@ impl EtcdView {
 
     /// Returns the active alarms that responsive members report, deduplicated and most severe first.
     pub fn alarms(&self) -> Vec<Alarm> {
-        let speaking = self.members.iter().filter(|member| member.speaks());
-        let errors = speaking.filter_map(|member| member.status.as_ref()).flat_map(|status| &status.errors);
+        let responsive = self.members.iter().filter(|member| member.is_responsive());
+        let errors = responsive.filter_map(|member| member.status.as_ref()).flat_map(|status| &status.errors);
         let mut alarms: Vec<Alarm> = errors.filter_map(|error| Alarm::parse(error)).collect();
         alarms.sort();
         alarms.dedup();
@@ -382,36 +389,36 @@ impl EtcdView {
 
     /// Returns the name of the member with `id`. Falls back to the hex ID for an unnamed or unlisted member, and to a
     /// placeholder for `None`.
-    pub fn name_of(&self, id: Option<u64>) -> String {
+    pub fn member_name(&self, id: Option<u64>) -> String {
         let Some(id) = id else { return "a member that it does not name".to_owned() };
         let row = self.members.iter().find(|member| member.id == id);
         row.map_or_else(|| format!("{id:x}"), MemberRow::label)
     }
 
     /// Returns `true` if there are members but none responded to the last poll, in which case quorum is unknown.
-    pub fn is_silent(&self) -> bool {
-        !self.members.is_empty() && !self.members.iter().any(MemberRow::speaks)
+    pub fn is_unreachable(&self) -> bool {
+        !self.members.is_empty() && !self.members.iter().any(MemberRow::is_responsive)
     }
 
     /// Returns `true` if some members respond but too few to elect a leader, so that etcd can serve neither reads nor
     /// writes.
     pub fn has_lost_quorum(&self) -> bool {
-        let is_short = self.quorum().is_some_and(|quorum| quorum.margin().is_none());
-        is_short && !self.is_silent() && self.leader().is_none()
+        let lacks_margin = self.quorum().is_some_and(|quorum| quorum.margin().is_none());
+        lacks_margin && !self.is_unreachable() && self.leader().is_none()
     }
 
     /// Describes the loss of quorum, such as `etcd has no quorum: 1 of 3 voters answers, 2 are needed`.
-    pub fn without_quorum(&self) -> String {
+    pub fn describe_quorum_loss(&self) -> String {
         let voters = self.members.iter().filter(|member| !member.learner);
-        let answer = voters.clone().filter(|member| member.speaks()).count();
-        let quorum = Quorum { voters: voters.count(), healthy: answer };
-        let answers = if answer == 1 { "answers" } else { "answer" };
+        let responding = voters.clone().filter(|member| member.is_responsive()).count();
+        let quorum = Quorum { voters: voters.count(), healthy: responding };
+        let verb = if responding == 1 { "answers" } else { "answer" };
         let (label, needed) = (self.label(), quorum.needed());
-        format!("{label} has no quorum: {answer} of {} voters {answers}, {needed} are needed", quorum.voters)
+        format!("{label} has no quorum: {responding} of {} voters {verb}, {needed} are needed", quorum.voters)
     }
 
     /// Summarizes the quorum of every cluster. Reports `QUORUM LOST` only if at least one member responds.
-    pub fn words(&self) -> Option<String> {
+    pub fn describe_clusters(&self) -> Option<String> {
         self.summary(true)
     }
 
@@ -419,7 +426,7 @@ impl EtcdView {
     pub fn summary(&self, with_prefix: bool) -> Option<String> {
         let mut parts = Vec::new();
         for cluster in self.clusters() {
-            let Some((separator, state)) = cluster.quorum_words() else { continue };
+            let Some((separator, state)) = cluster.quorum_summary() else { continue };
             let label = if with_prefix || !parts.is_empty() {
                 cluster.label()
             } else {
@@ -431,16 +438,16 @@ impl EtcdView {
     }
 
     /// Returns the separator that follows the cluster's label, and the state of its quorum.
-    fn quorum_words(&self) -> Option<(&'static str, String)> {
+    fn quorum_summary(&self) -> Option<(&'static str, String)> {
         if self.unseen.is_some() {
-            let answer = self.members.iter().filter(|member| member.speaks()).count();
-            return Some(match answer {
+            let responding = self.members.iter().filter(|member| member.is_responsive()).count();
+            return Some(match responding {
                 0 => (" ", "quorum unknown".to_owned()),
-                _ => (": ", format!("{answer} answer, quorum unknown")),
+                _ => (": ", format!("{responding} answer, quorum unknown")),
             });
         }
         let quorum = self.quorum()?;
-        if self.is_silent() {
+        if self.is_unreachable() {
             return Some((": ", "no member answers".to_owned()));
         }
         if quorum.margin().is_none() && self.leader().is_some() {
@@ -466,7 +473,7 @@ impl EtcdView {
 /// An update from the etcd monitor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum EtcdNews {
+pub enum EtcdUpdate {
     Hosts(BTreeSet<NodeName>),
     View(EtcdView),
     Liveness(Liveness),

@@ -1,6 +1,7 @@
 //! Updates that watches deliver to the cluster tables, and the liveness of each data source.
 
 use super::budget::BudgetRow;
+use super::failure::Failure;
 use super::ids::NodeName;
 use super::job::JobRow;
 use super::lock::LeaseRow;
@@ -8,7 +9,6 @@ use super::log::LogLine;
 use super::node::NodeRow;
 use super::placement::{SlotRow, VolumeRow};
 use super::pod::PodRow;
-use super::report::Report;
 use super::shared::Shared;
 use super::table::Table;
 use super::time::Stamp;
@@ -62,7 +62,7 @@ pub enum Liveness {
     Failing {
         /// The time of the last response, if there was one.
         last: Option<Stamp>,
-        report: Report,
+        report: Failure,
     },
 }
 
@@ -74,7 +74,7 @@ pub const LOST_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
 /// Identifies a table that a watch keeps up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum KeptTable {
+pub enum TableKind {
     Nodes,
     Pods,
     Budgets,
@@ -111,19 +111,20 @@ pub enum Observation {
     Event(LogLine),
     /// A table cannot be read even though the API server may be reachable, for example because access is forbidden.
     /// `None` clears the failure.
-    Trouble(KeptTable, Option<Report>),
+    #[serde(rename = "trouble")]
+    TableFailure(TableKind, Option<Failure>),
     Liveness(Liveness),
     /// The API server version, such as `v1.34.2`.
     Version(String),
 }
 
 /// Stores heartbeats in the node table, ignoring any that are older than the stored one.
-pub fn beat(table: &mut Table<NodeRow>, beats: Vec<(NodeName, Stamp)>) {
-    for (name, at) in beats {
+pub fn apply_heartbeats(table: &mut Table<NodeRow>, heartbeats: Vec<(NodeName, Stamp)>) {
+    for (name, time) in heartbeats {
         if let Some(row) = table.get_mut(&name)
-            && row.heartbeat.is_none_or(|known| known < at)
+            && row.heartbeat.is_none_or(|previous| previous < time)
         {
-            row.heartbeat = Some(at);
+            row.heartbeat = Some(time);
         }
     }
 }

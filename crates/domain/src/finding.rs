@@ -2,14 +2,14 @@
 
 use super::etcd::space::{ALARM_KIND, nospace_alarm};
 use super::gate::{Gate, GateGroup, GateId, Offender, Verdict};
-use super::time::{Stamp, brief};
+use super::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The effect of a finding on a run. It is the same for every kind of run, in the console and on the command line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Weight {
+pub enum Severity {
     /// Is reported but does not stop the run.
     #[default]
     Word,
@@ -20,7 +20,7 @@ pub enum Weight {
 }
 
 /// Returns the findings that `--accept` can name.
-pub fn acceptable() -> impl Iterator<Item = GateId> {
+pub fn acceptable_names() -> impl Iterator<Item = GateId> {
     GateId::all_in(GateGroup::Finding).filter(|id| id.unacceptable(false).is_none())
 }
 
@@ -30,7 +30,7 @@ pub struct Finding {
     /// The names of the checks that reported the object.
     pub gates: Vec<GateId>,
     #[serde(default)]
-    pub weight: Weight,
+    pub weight: Severity,
     #[serde(flatten)]
     pub offender: Offender,
     /// How long the problem has existed in milliseconds, if known.
@@ -52,26 +52,26 @@ impl Finding {
 
 /// One finding per object, the gravest first. What is on a node that is away is that node's consequence, not a finding of its own.
 /// A full etcd comes first, with its symptoms as consequences.
-pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
+pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     let failed = || gates.iter().filter(|gate| gate.verdict == Verdict::Failed);
-    let all = || failed().flat_map(|gate| gate.offenders.iter().map(move |offender| (gate, offender)));
-    let is_away = |node: &str| {
-        all().any(|(gate, known)| {
+    let offenders = || failed().flat_map(|gate| gate.offenders.iter().map(move |offender| (gate, offender)));
+    let is_down = |node: &str| {
+        offenders().any(|(gate, existing)| {
             matches!(gate.name, GateId::ControlPlanes | GateId::Workers | GateId::Node)
-                && known.kind == "Node"
-                && known.name == node
+                && existing.kind == "Node"
+                && existing.name == node
         })
     };
-    let mut list: Vec<Finding> = Vec::new();
-    let mut folded: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut merged: Vec<Finding> = Vec::new();
+    let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let is_full = nospace_alarm(gates).is_some();
     let mut symptoms: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (gate, offender) in all() {
-        if let Some(node) = offender.node.as_ref().filter(|node| is_away(node.as_str())) {
-            let words = format!("{} {}", offender.kind, offender.title());
-            let known = folded.entry(node.0.clone().into()).or_default();
-            if !known.contains(&words) {
-                known.push(words);
+    for (gate, offender) in offenders() {
+        if let Some(node) = offender.node.as_ref().filter(|node| is_down(node.as_str())) {
+            let title = format!("{} {}", offender.kind, offender.title());
+            let existing = by_node.entry(node.0.clone().into()).or_default();
+            if !existing.contains(&title) {
+                existing.push(title);
             }
             continue;
         }
@@ -79,30 +79,30 @@ pub fn findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             symptoms.entry(symptom).or_default().insert(&offender.name);
             continue;
         }
-        let is_same = |known: &&mut Finding| {
-            known.offender.kind == offender.kind
-                && known.offender.namespace == offender.namespace
-                && known.offender.name == offender.name
+        let is_same = |existing: &&mut Finding| {
+            existing.offender.kind == offender.kind
+                && existing.offender.namespace == offender.namespace
+                && existing.offender.name == offender.name
         };
-        match list.iter_mut().find(is_same) {
-            Some(known) => known.join(&gate.name, offender, now),
-            None => list.push(Finding {
+        match merged.iter_mut().find(is_same) {
+            Some(existing) => existing.merge(&gate.name, offender, now),
+            None => merged.push(Finding {
                 gates: vec![gate.name.clone()],
                 weight: gate.name.weight(),
                 offender: offender.clone(),
-                age_ms: offender.since.map(|since| millis(now, since)),
+                age_ms: offender.since.map(|since| elapsed_millis(now, since)),
                 consequences: Vec::new(),
             }),
         }
     }
-    for finding in list.iter_mut().filter(|finding| finding.offender.kind == "Node") {
-        finding.consequences = folded.remove(&finding.offender.name).unwrap_or_default();
+    for finding in merged.iter_mut().filter(|finding| finding.offender.kind == "Node") {
+        finding.consequences = by_node.remove(&finding.offender.name).unwrap_or_default();
     }
-    list.sort_by_key(|finding| (finding.offender.kind != ALARM_KIND, std::cmp::Reverse(finding.weight)));
-    if let Some(alarm) = list.first_mut().filter(|_| is_full) {
+    merged.sort_by_key(|finding| (finding.offender.kind != ALARM_KIND, std::cmp::Reverse(finding.weight)));
+    if let Some(alarm) = merged.first_mut().filter(|_| is_full) {
         alarm.consequences = symptoms.iter().map(|(symptom, names)| summarize(symptom, names)).collect();
     }
-    list
+    merged
 }
 
 /// Names the symptom if rejected writes explain `offender`: leases cannot be renewed, and API servers cannot start.
@@ -126,12 +126,12 @@ fn summarize(symptom: &str, names: &BTreeSet<&str>) -> String {
     format!("{symptom} ({}{more})", first.join(", "))
 }
 
-fn millis(now: Stamp, since: Stamp) -> u64 {
+fn elapsed_millis(now: Stamp, since: Stamp) -> u64 {
     u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Finding {
-    fn join(&mut self, gate: &GateId, offender: &Offender, now: Stamp) {
+    fn merge(&mut self, gate: &GateId, offender: &Offender, now: Stamp) {
         if !self.gates.contains(gate) {
             self.gates.push(gate.clone());
             self.weight = self.weight.max(gate.weight());
@@ -146,7 +146,7 @@ impl Finding {
             what.push_str(&format!(" by {owner}"));
         }
         if let Some(since) = offender.since.filter(|_| offender.since != self.offender.since) {
-            what.push_str(&format!(" for {}", brief(now.since(since))));
+            what.push_str(&format!(" for {}", format_duration(now.since(since))));
         }
         self.offender.what.push_str("; ");
         self.offender.what.push_str(&what);
@@ -162,28 +162,33 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_one_line_and_what_is_on_a_dead_node_follows_from_it() {
+    fn merges_findings_per_object_and_folds_pods_into_down_node() {
         let now = Stamp(600_000);
         let gates = [
             gate("workers", vec![Offender::new("Node", "w", "is not Ready").since(Some(Stamp(0)))]),
             gate(
                 "cordons",
-                vec![Offender::new("Node", "w", "is cordoned").of("ann@desk").since(Some(Stamp(300_000)))],
+                vec![
+                    Offender::new("Node", "w", "is cordoned")
+                        .with_owner("ann@desk")
+                        .since(Some(Stamp(300_000))),
+                ],
             ),
             gate(
                 "critical-pods",
                 vec![
                     Offender::new("Pod", "proxy-w", "is not Ready")
-                        .within("kube-system")
-                        .on(Some(&"w".into())),
+                        .in_namespace("kube-system")
+                        .on_node(Some(&"w".into())),
                     Offender::new("Pod", "proxy-v", "is not Ready")
-                        .within("kube-system")
-                        .on(Some(&"v".into())),
+                        .in_namespace("kube-system")
+                        .on_node(Some(&"v".into())),
                 ],
             ),
             Gate::new("dns", "x", Verdict::Passed, "fine", now),
         ];
-        let lines: Vec<String> = findings(&gates, now).iter().map(|finding| finding.line(now)).collect();
+        let lines: Vec<String> =
+            collect_findings(&gates, now).iter().map(|finding| finding.line(now)).collect();
         assert_eq!(
             lines,
             [

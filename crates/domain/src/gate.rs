@@ -5,12 +5,12 @@ mod id;
 pub use id::{GateGroup, GateId, Persistence};
 
 use super::ids::NodeName;
-use super::time::{Stamp, brief};
+use super::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How long after a problem appears it may still be due to normal startup.
-const STARTING: Duration = Duration::from_secs(30);
+const STARTUP_GRACE: Duration = Duration::from_secs(30);
 
 /// The result of a check. Only `Passed`, `NotApplicable` and `Accepted` let a run continue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// Returns `true` if the run may continue past the check.
-    pub fn is_open(&self) -> bool {
+    pub fn allows_progress(&self) -> bool {
         matches!(self, Self::Passed | Self::NotApplicable | Self::Accepted(_))
     }
 }
@@ -72,14 +72,14 @@ impl Offender {
 
     /// Sets the namespace. An empty string means that the object is cluster-scoped.
     #[must_use]
-    pub fn within(mut self, namespace: &str) -> Self {
+    pub fn in_namespace(mut self, namespace: &str) -> Self {
         self.namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
         self
     }
 
     /// Sets the responsible party.
     #[must_use]
-    pub fn of(mut self, owner: impl Into<String>) -> Self {
+    pub fn with_owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = Some(owner.into());
         self
     }
@@ -100,7 +100,7 @@ impl Offender {
 
     /// Sets the node that the object is on.
     #[must_use]
-    pub fn on(mut self, node: Option<&NodeName>) -> Self {
+    pub fn on_node(mut self, node: Option<&NodeName>) -> Self {
         self.node = node.cloned();
         self
     }
@@ -114,22 +114,22 @@ impl Offender {
     }
 
     /// Formats the object and its problem, such as `worker-1 is not Ready`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("{} {}", self.title(), self.what)
     }
 
     /// Formats all details on one line, such as `Node worker-1 is not Ready | owner: … | for 5m | hint: …`.
     pub fn line(&self, now: Stamp) -> String {
-        let mut line = format!("{} {}", self.kind, self.words());
+        let mut line = format!("{} {}", self.kind, self.describe());
         if let Some(owner) = &self.owner {
             line.push_str(&format!(" | owner: {owner}"));
         }
         if let Some(since) = self.since {
-            line.push_str(&format!(" | for {}", brief(now.since(since))));
+            line.push_str(&format!(" | for {}", format_duration(now.since(since))));
         }
-        for (label, words) in [("event", &self.event), ("log", &self.log), ("hint", &self.hint)] {
-            if let Some(words) = words {
-                line.push_str(&format!(" | {label}: {words}"));
+        for (label, value) in [("event", &self.event), ("log", &self.log), ("hint", &self.hint)] {
+            if let Some(value) = value {
+                line.push_str(&format!(" | {label}: {value}"));
             }
         }
         line
@@ -142,7 +142,8 @@ pub struct Gate {
     /// The stable ID, such as `etcd-quorum`.
     pub name: GateId,
     /// The condition being checked, such as `every other control-plane node is Ready`.
-    pub asks: String,
+    #[serde(rename = "asks")]
+    pub condition: String,
     pub verdict: Verdict,
     /// The observations behind the verdict, such as counts and the names of offenders.
     pub evidence: String,
@@ -158,20 +159,20 @@ pub struct Gate {
 impl Gate {
     pub fn new(
         name: impl Into<GateId>,
-        asks: &str,
+        condition: &str,
         verdict: Verdict,
         evidence: impl Into<String>,
         at: Stamp,
     ) -> Self {
         let evidence = evidence.into();
-        let (name, asks) = (name.into(), asks.to_owned());
-        Self { name, asks, verdict, evidence, at, deadline: None, offenders: Vec::new() }
+        let (name, condition) = (name.into(), condition.to_owned());
+        Self { name, condition, verdict, evidence, at, deadline: None, offenders: Vec::new() }
     }
 
     /// Creates a failed check whose evidence lists the offenders.
-    pub fn failed(name: impl Into<GateId>, asks: &str, offenders: Vec<Offender>, at: Stamp) -> Self {
-        let words: Vec<String> = offenders.iter().map(Offender::words).collect();
-        Self { offenders, ..Self::new(name, asks, Verdict::Failed, words.join("; "), at) }
+    pub fn failed(name: impl Into<GateId>, condition: &str, offenders: Vec<Offender>, at: Stamp) -> Self {
+        let problems: Vec<String> = offenders.iter().map(Offender::describe).collect();
+        Self { offenders, ..Self::new(name, condition, Verdict::Failed, problems.join("; "), at) }
     }
 
     /// Returns `true` if waiting cannot change the failure, because etcd's databases were inspected and would break
@@ -182,14 +183,15 @@ impl Gate {
 
     /// Returns `true` if the run is waiting for this check and all its problems are recent, as with the pods of a node
     /// that has just returned.
-    pub fn may_just_start(&self) -> bool {
-        let is_new = |one: &Offender| one.since.is_some_and(|since| self.at.since(since) < STARTING);
+    pub fn may_be_starting(&self) -> bool {
+        let is_new =
+            |offender: &Offender| offender.since.is_some_and(|since| self.at.since(since) < STARTUP_GRACE);
         self.deadline.is_some() && !self.offenders.is_empty() && self.offenders.iter().all(is_new)
     }
 
     /// Sets the time at which the run stops waiting for the check.
     #[must_use]
-    pub fn until(mut self, deadline: Option<Stamp>) -> Self {
+    pub fn with_deadline(mut self, deadline: Option<Stamp>) -> Self {
         self.deadline = deadline;
         self
     }
@@ -217,7 +219,7 @@ pub enum Unacceptable {
 
 impl Unacceptable {
     /// Returns the explanation shown to the user.
-    pub fn words(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         match self {
             Self::Quorum => "etcd could lose its quorum or its data",
             Self::Identity => "it is not certain that the host is this node",

@@ -1,7 +1,7 @@
 //! Example and property tests for confirmation levels, denials and permits.
 
 use super::*;
-use crate::budget::{Amount, Demand};
+use crate::budget::{Amount, BudgetConstraint};
 use crate::change::{BudgetSpec, ObjectKey, TemporaryChange};
 use crate::etcd::{MemberHealth, MemberRow, MemberStatus};
 use crate::ids::BudgetKey;
@@ -29,7 +29,8 @@ fn evict(node: &NodeName) -> Change {
 }
 
 fn relax(budget: &BudgetKey) -> Change {
-    let spec = |count| BudgetSpec { demand: Demand::MinAvailable(Amount::Pods(count)), unhealthy: None };
+    let spec =
+        |count| BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(count)), unhealthy: None };
     let (budget, uid, why) = (budget.clone(), "u".into(), String::new());
     Change::Borrow(TemporaryChange::BudgetChanged { budget, uid, before: spec(2), ours: spec(1), why })
 }
@@ -38,8 +39,8 @@ fn nodes(rows: impl IntoIterator<Item = NodeRow>) -> Table<NodeRow> {
     rows.into_iter().collect()
 }
 
-fn known(nodes: &Table<NodeRow>, etcd: &EtcdView) -> ClusterState {
-    let mut cluster = ClusterState::of_nodes(nodes.shared_values().cloned());
+fn cluster_state(nodes: &Table<NodeRow>, etcd: &EtcdView) -> ClusterState {
+    let mut cluster = ClusterState::from_nodes(nodes.shared_values().cloned());
     cluster.etcd = Some(etcd.clone());
     cluster
 }
@@ -74,13 +75,17 @@ fn policy() -> Policy {
     Policy { context: "eu-prod".into(), ..Policy::default() }
 }
 
-fn demanded(request: &Request) -> Result<ConfirmLevel, Report> {
+fn level_on_healthy_cluster(request: &Request) -> Result<ConfirmLevel, Failure> {
     let (nodes, etcd) = cluster([true; 3]);
-    demand(&policy(), request, GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None })
+    required_level(
+        &policy(),
+        request,
+        GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None },
+    )
 }
 
 #[test]
-fn each_request_has_its_rung() {
+fn requires_expected_level_for_each_request() {
     let typed = |name: &str| ConfirmLevel::TypeName(name.into());
     let mut forced = request(Kind::Drain, &["worker-1"]);
     forced.drain.force = true;
@@ -99,32 +104,32 @@ fn each_request_has_its_rung() {
         (request(Kind::Reboot, &["cp-2"]), typed("cp-2")),
     ];
     for (request, level) in cases {
-        assert_eq!(demanded(&request), Ok(level), "{request:?}");
+        assert_eq!(level_on_healthy_cluster(&request), Ok(level), "{request:?}");
     }
 }
 
 #[test]
-fn an_unknown_world_counts_as_a_control_plane() {
-    let world = GuardInput::default();
-    let level = demand(&policy(), &request(Kind::Cordon, &["worker-1"]), world);
+fn unknown_node_is_treated_as_control_plane() {
+    let input = GuardInput::default();
+    let level = required_level(&policy(), &request(Kind::Cordon, &["worker-1"]), input);
     assert_eq!(level, Ok(ConfirmLevel::TypeName("worker-1".into())));
 }
 
 #[test]
-fn losing_quorum_is_denied_with_the_arithmetic() {
+fn denies_reboot_that_breaks_quorum() {
     let (nodes, etcd) = cluster([false, true, true]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let denied = demand(&policy(), &request(Kind::Reboot, &["cp-2"]), world).unwrap_err();
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-2"]), input).unwrap_err();
     assert_eq!(
         denied.message,
         "rebooting cp-2 is denied: 2 of 3 etcd voters are healthy; without cp-2 1 would be left, below the quorum of 2"
     );
     // The member that is down may be rebooted, since it does not count as healthy.
-    assert!(demand(&policy(), &request(Kind::Reboot, &["cp-1"]), world).is_ok());
+    assert!(required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).is_ok());
 }
 
 #[test]
-fn under_an_alarm_no_control_plane_is_rebooted() {
+fn denies_control_plane_reboot_during_alarm() {
     let (nodes, mut etcd) = cluster([true; 3]);
     for member in &mut etcd.members {
         member.health = MemberHealth::Unhealthy(vec!["alarm NOSPACE".into()]);
@@ -144,34 +149,40 @@ fn under_an_alarm_no_control_plane_is_rebooted() {
             downgrading: false,
         });
     }
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let denied = demand(&policy(), &request(Kind::Reboot, &["cp-1"]), world).unwrap_err();
-    let words =
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
+    let expected =
         "rebooting cp-1 is denied: etcd has an alarm NOSPACE on cp-3: a database has reached its quota";
-    assert!(denied.message.starts_with(words), "{denied}");
-    assert!(demand(&policy(), &request(Kind::Reboot, &["worker-1"]), world).is_err(), "a cordon is a write");
-    assert!(demand(&policy(), &request(Kind::Snapshot, &[]), world).is_ok());
+    assert!(denied.message.starts_with(expected), "{denied}");
+    assert!(
+        required_level(&policy(), &request(Kind::Reboot, &["worker-1"]), input).is_err(),
+        "a cordon is a write"
+    );
+    assert!(required_level(&policy(), &request(Kind::Snapshot, &[]), input).is_ok());
 }
 
 #[test]
-fn a_second_control_plane_node_is_not_drained_while_one_is_away() {
+fn denies_control_plane_drain_while_another_is_down() {
     let (nodes, etcd) = cluster([false, true, true]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let denied = demand(&policy(), &request(Kind::Drain, &["cp-2"]), world).unwrap_err();
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let denied = required_level(&policy(), &request(Kind::Drain, &["cp-2"]), input).unwrap_err();
     assert_eq!(
         denied.message,
         "draining cp-2 is denied: another control-plane node, cp-1, is away (not Ready)"
     );
-    assert!(demand(&policy(), &request(Kind::Drain, &["cp-1"]), world).is_ok(), "the one that is away");
-    assert!(demand(&policy(), &request(Kind::Drain, &["worker-1"]), world).is_ok());
+    assert!(
+        required_level(&policy(), &request(Kind::Drain, &["cp-1"]), input).is_ok(),
+        "the one that is away"
+    );
+    assert!(required_level(&policy(), &request(Kind::Drain, &["worker-1"]), input).is_ok());
 }
 
 #[test]
-fn one_voter_cannot_be_spared_and_the_text_says_so() {
+fn single_voter_denial_suggests_accept_outage() {
     let view = EtcdView { members: vec![member(1, "cp-1", true, false)], ..EtcdView::default() };
     let table = nodes([node("cp-1", true, true)]);
-    let world = GuardInput { cluster: Some(&known(&table, &view)), lock: None };
-    let denied = demand(&policy(), &request(Kind::Reboot, &["cp-1"]), world).unwrap_err();
+    let input = GuardInput { cluster: Some(&cluster_state(&table, &view)), lock: None };
+    let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
     assert!(
         denied.message.contains("1 of 1 etcd voters is healthy; without cp-1 0 would be left"),
         "{denied}"
@@ -180,131 +191,135 @@ fn one_voter_cannot_be_spared_and_the_text_says_so() {
 }
 
 #[test]
-fn a_second_control_plane_node_waits_for_the_first() {
+fn denies_control_plane_reboot_while_another_is_down() {
     let (mut nodes, etcd) = cluster([true; 3]);
     nodes.insert(node("cp-3", true, false));
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let denied = demand(&policy(), &request(Kind::Reboot, &["cp-1"]), world).unwrap_err();
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let denied = required_level(&policy(), &request(Kind::Reboot, &["cp-1"]), input).unwrap_err();
     assert!(denied.message.contains("cp-3, is away"), "{denied}");
-    assert!(demand(&policy(), &request(Kind::Reboot, &["worker-1"]), world).is_ok());
+    assert!(required_level(&policy(), &request(Kind::Reboot, &["worker-1"]), input).is_ok());
 }
 
 #[test]
-fn the_lock_of_another_denies_what_would_fight_with_it() {
+fn held_lock_denies_conflicting_runs() {
     let (nodes, etcd) = cluster([true; 3]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: Some("ada@ops, reboot of cp-3") };
+    let input =
+        GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: Some("ada@ops, reboot of cp-3") };
     for kind in [Kind::Drain, Kind::Reboot] {
-        let denied = demand(&policy(), &request(kind, &["worker-1"]), world).unwrap_err();
+        let denied = required_level(&policy(), &request(kind, &["worker-1"]), input).unwrap_err();
         assert!(denied.message.contains("ada@ops"), "{denied}");
     }
-    assert!(demand(&policy(), &request(Kind::Uncordon, &["worker-1"]), world).is_ok());
+    assert!(required_level(&policy(), &request(Kind::Uncordon, &["worker-1"]), input).is_ok());
 }
 
 #[test]
-fn malformed_requests_are_denied_in_words() {
+fn denies_malformed_requests() {
     let cases = [
         (request(Kind::Drain, &[]), "needs the name of a node"),
         (request(Kind::Reboot, &["cp-1", "cp-2"]), "one node at a time"),
         (request(Kind::Cordon, &["nowhere"]), "no node named nowhere"),
     ];
-    for (request, words) in cases {
-        let denied = demanded(&request).unwrap_err();
-        assert!(denied.message.contains(words), "{denied}");
+    for (request, expected) in cases {
+        let denied = level_on_healthy_cluster(&request).unwrap_err();
+        assert!(denied.message.contains(expected), "{denied}");
     }
 }
 
 #[test]
-fn read_only_still_takes_snapshots() {
+fn read_only_policy_allows_snapshots() {
     let read_only = Policy { read_only: true, ..policy() };
-    let world = GuardInput::default();
-    assert!(demand(&read_only, &request(Kind::Cordon, &["worker-1"]), world).is_err());
-    assert_eq!(demand(&read_only, &request(Kind::Snapshot, &[]), world), Ok(ConfirmLevel::Key));
-    assert!(demand(&read_only, &request(Kind::Unlock, &[]), world).is_err());
+    let input = GuardInput::default();
+    assert!(required_level(&read_only, &request(Kind::Cordon, &["worker-1"]), input).is_err());
+    assert_eq!(required_level(&read_only, &request(Kind::Snapshot, &[]), input), Ok(ConfirmLevel::Key));
+    assert!(required_level(&read_only, &request(Kind::Unlock, &[]), input).is_err());
 }
 
 #[test]
-fn a_protected_context_must_be_named_by_hand() {
+fn protected_context_requires_its_name() {
     let policy = Policy { protected: vec!["*prod*".into()], ..policy() };
     let (nodes, etcd) = cluster([true; 3]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let ask = request(Kind::Cordon, &["worker-1"]);
-    let given = |confirmation| grant(&policy, &ask, world, confirmation);
-    assert!(given(Confirmation::Flag { context: None }).is_err());
-    assert!(given(Confirmation::Flag { context: Some("eu-test".into()) }).is_err());
-    assert!(given(Confirmation::Flag { context: Some("eu-prod".into()) }).is_ok());
-    assert!(given(Confirmation::Typed("worker-1".into())).is_err());
-    assert!(given(Confirmation::Typed("eu-prod".into())).is_ok());
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let cordon = request(Kind::Cordon, &["worker-1"]);
+    let grant_with = |confirmation| grant(&policy, &cordon, input, confirmation);
+    assert!(grant_with(Confirmation::Flag { context: None }).is_err());
+    assert!(grant_with(Confirmation::Flag { context: Some("eu-test".into()) }).is_err());
+    assert!(grant_with(Confirmation::Flag { context: Some("eu-prod".into()) }).is_ok());
+    assert!(grant_with(Confirmation::Typed("worker-1".into())).is_err());
+    assert!(grant_with(Confirmation::Typed("eu-prod".into())).is_ok());
 }
 
 #[test]
-fn a_permit_covers_its_nodes_and_nothing_else() {
+fn permit_covers_only_its_nodes_and_changes() {
     let (nodes, etcd) = cluster([true; 3]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let drain = grant(&policy(), &request(Kind::Drain, &["worker-1"]), world, Confirmation::Key)
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let drain = grant(&policy(), &request(Kind::Drain, &["worker-1"]), input, Confirmation::Key)
         .expect("a drain permit");
-    let (here, there) = (NodeName::from("worker-1"), NodeName::from("cp-1"));
-    assert!(drain.covers(&Change::Cordon(here.clone())) && drain.covers(&evict(&here)));
-    assert!(drain.covers(&Change::Uncordon(here.clone())) && drain.covers(&Change::TakeLock));
-    assert!(!drain.covers(&evict(&there)) && !drain.covers(&Change::Reboot(here.clone())));
+    let (target, other_node) = (NodeName::from("worker-1"), NodeName::from("cp-1"));
+    assert!(drain.covers(&Change::Cordon(target.clone())) && drain.covers(&evict(&target)));
+    assert!(drain.covers(&Change::Uncordon(target.clone())) && drain.covers(&Change::TakeLock));
+    assert!(!drain.covers(&evict(&other_node)) && !drain.covers(&Change::Reboot(target.clone())));
     assert!(!drain.covers(&Change::File(String::new())));
-    assert_eq!(drain.check(&Change::Reboot(here.clone())).unwrap_err().kind, FailureKind::Denied);
+    assert_eq!(drain.check(&Change::Reboot(target.clone())).unwrap_err().kind, FailureKind::Denied);
 }
 
 /// Checks a request to replace `cp-1`, given the readiness of each control-plane node and its member.
-fn replacing(ready: [bool; 3]) -> Result<ConfirmLevel, Report> {
+fn replace_level(ready: [bool; 3]) -> Result<ConfirmLevel, Failure> {
     let (nodes, etcd) = cluster(ready);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    demand(&policy(), &request(Kind::Replace, &["cp-1"]), world)
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    required_level(&policy(), &request(Kind::Replace, &["cp-1"]), input)
 }
 
 #[test]
-fn only_a_node_that_is_lost_is_replaced() {
-    assert_eq!(replacing([false, true, true]), Ok(ConfirmLevel::TypeName("cp-1".into())));
-    let denied = replacing([true; 3]).unwrap_err();
+fn allows_replacing_only_a_lost_node() {
+    assert_eq!(replace_level([false, true, true]), Ok(ConfirmLevel::TypeName("cp-1".into())));
+    let denied = replace_level([true; 3]).unwrap_err();
     assert_eq!(denied.message, "replacing cp-1 is denied: it is Ready");
-    let denied = replacing([false, false, true]).unwrap_err();
+    let denied = replace_level([false, false, true]).unwrap_err();
     assert_eq!(
         denied.message,
         "replacing cp-1 is denied: etcd has no quorum: 1 of 3 voters answers, 2 are needed"
     );
     assert!(denied.hint.is_some_and(|hint| hint.contains("pitstop plan restore")));
     let (mut nodes, mut etcd) = cluster([false, true, true]);
-    let demanded = |nodes: &Table<NodeRow>, etcd: &EtcdView, lock, name: &str| {
-        demand(
+    let level_for = |nodes: &Table<NodeRow>, etcd: &EtcdView, lock, name: &str| {
+        required_level(
             &policy(),
             &request(Kind::Replace, &[name]),
-            GuardInput { cluster: Some(&known(nodes, etcd)), lock },
+            GuardInput { cluster: Some(&cluster_state(nodes, etcd)), lock },
         )
     };
-    assert!(demanded(&nodes, &etcd, Some("bob@desk"), "cp-1").unwrap_err().message.contains("bob@desk"));
-    assert!(demanded(&nodes, &etcd, None, "worker-1").unwrap_err().message.contains("it is Ready"));
+    assert!(level_for(&nodes, &etcd, Some("bob@desk"), "cp-1").unwrap_err().message.contains("bob@desk"));
+    assert!(level_for(&nodes, &etcd, None, "worker-1").unwrap_err().message.contains("it is Ready"));
     etcd.members[0].health = MemberHealth::Healthy;
-    assert!(demanded(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("etcd member is healthy"));
+    assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("etcd member is healthy"));
     etcd.members[0].health = MemberHealth::Unstarted;
     nodes.insert(node("cp-3", true, false));
-    assert!(demanded(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("cp-3, is away"));
+    assert!(level_for(&nodes, &etcd, None, "cp-1").unwrap_err().message.contains("cp-3, is away"));
 }
 
 #[test]
-fn a_half_replaced_node_may_be_gone() {
+fn resumed_replacement_tolerates_missing_node() {
     let (mut nodes, etcd) = cluster([true; 3]);
-    let ask = |permit_for, nodes: &Table<NodeRow>| {
-        let world = GuardInput { cluster: Some(&known(nodes, &etcd)), lock: None };
-        demand_for(permit_for, &policy(), &request(Kind::Replace, &["cp-1"]), world)
+    let level_for = |purpose, nodes: &Table<NodeRow>| {
+        let input = GuardInput { cluster: Some(&cluster_state(nodes, &etcd)), lock: None };
+        required_level_for(purpose, &policy(), &request(Kind::Replace, &["cp-1"]), input)
     };
     nodes.remove(&NodeName::from("cp-1"));
-    assert_eq!(ask(PermitFor::GoOn { has_asked: true }, &nodes), Ok(ConfirmLevel::TypeName("cp-1".into())));
-    assert!(ask(PermitFor::GoOn { has_asked: false }, &nodes).is_err());
+    assert_eq!(
+        level_for(PermitPurpose::Resume { request_sent: true }, &nodes),
+        Ok(ConfirmLevel::TypeName("cp-1".into()))
+    );
+    assert!(level_for(PermitPurpose::Resume { request_sent: false }, &nodes).is_err());
 }
 
 #[test]
-fn only_a_replacement_removes_anything_for_good() {
+fn only_replace_permit_covers_removals() {
     let (nodes, etcd) = cluster([false, true, true]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let (here, there) = (NodeName::from("cp-1"), NodeName::from("cp-2"));
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let (target, other_node) = (NodeName::from("cp-1"), NodeName::from("cp-2"));
     let permit = |kind| {
         let given = Confirmation::Typed("cp-1".into());
-        grant(&policy(), &request(kind, &["cp-1"]), world, given).expect("a permit")
+        grant(&policy(), &request(kind, &["cp-1"]), input, given).expect("a permit")
     };
     let changes: [fn(&NodeName) -> Change; 3] = [
         |node| Change::RemoveMember { node: node.clone(), member: 1 },
@@ -313,11 +328,12 @@ fn only_a_replacement_removes_anything_for_good() {
     ];
     for change in changes {
         assert!(
-            permit(Kind::Replace).covers(&change(&here)) && !permit(Kind::Replace).covers(&change(&there))
+            permit(Kind::Replace).covers(&change(&target))
+                && !permit(Kind::Replace).covers(&change(&other_node))
         );
-        assert!(!permit(Kind::Reboot).covers(&change(&here)));
+        assert!(!permit(Kind::Reboot).covers(&change(&target)));
     }
-    assert!(!permit(Kind::Replace).covers(&Change::Reboot(here.clone())));
+    assert!(!permit(Kind::Replace).covers(&Change::Reboot(target.clone())));
 }
 
 fn any_kind() -> impl Strategy<Value = Kind> {
@@ -330,7 +346,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
     ]
 }
 
-fn any_assent() -> impl Strategy<Value = Confirmation> {
+fn any_confirmation() -> impl Strategy<Value = Confirmation> {
     prop_oneof![
         Just(Confirmation::Key),
         "(cp-1|worker-1|eu-prod|y|)".prop_map(Confirmation::Typed),
@@ -347,17 +363,17 @@ proptest! {
         blocked in any::<bool>(),
         read_only in any::<bool>(),
         is_protected in any::<bool>(),
-        given in any_assent(),
+        given in any_confirmation(),
     ) {
         let protected = if is_protected { vec!["eu-*".to_owned()] } else { Vec::new() };
         let policy = Policy { read_only, protected, context: "eu-prod".into() };
         let (nodes, etcd) = cluster([true; 3]);
-        let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
+        let world = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
         let mut ask = request(kind, &[target]);
         ask.drain.force = force;
         ask.blocked = blocked;
         let granted = grant(&policy, &ask, world, given.clone());
-        match demand(&policy, &ask, world) {
+        match required_level(&policy, &ask, world) {
             Err(denied) => prop_assert_eq!(granted, Err(denied)),
             Ok(level) => {
                 let is_enough = match (&level, &given) {
@@ -392,43 +408,49 @@ proptest! {
             .count();
         let breaks_quorum = 2 * remaining <= voters;
         let is_second = members.iter().enumerate().any(|(at, (_, _, ready))| at != target && !ready);
-        let world = GuardInput { cluster: Some(&known(&table, &view)), lock: None };
-        let answer = demand(&policy(), &request(Kind::Reboot, &[&name(target)]), world);
+        let world = GuardInput { cluster: Some(&cluster_state(&table, &view)), lock: None };
+        let answer = required_level(&policy(), &request(Kind::Reboot, &[&name(target)]), world);
         prop_assert_eq!(answer.is_err(), breaks_quorum || is_second, "{:?}", answer);
     }
 }
 
 #[test]
-fn the_name_to_type_is_that_of_the_control_plane_among_several() {
+fn requires_control_plane_name_among_several_nodes() {
     let (nodes, etcd) = cluster([true; 3]);
-    let world = GuardInput { cluster: Some(&known(&nodes, &etcd)), lock: None };
-    let asked = |names: &[&str]| demand(&Policy::default(), &request(Kind::Cordon, names), world);
-    assert_eq!(asked(&["worker-1", "cp-1"]), Ok(ConfirmLevel::TypeName("cp-1".into())));
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &etcd)), lock: None };
+    let level_for = |names: &[&str]| required_level(&Policy::default(), &request(Kind::Cordon, names), input);
+    assert_eq!(level_for(&["worker-1", "cp-1"]), Ok(ConfirmLevel::TypeName("cp-1".into())));
     let typed = Confirmation::Typed("worker-1".into());
-    assert!(grant(&Policy::default(), &request(Kind::Cordon, &["worker-1", "cp-1"]), world, typed).is_err());
+    assert!(grant(&Policy::default(), &request(Kind::Cordon, &["worker-1", "cp-1"]), input, typed).is_err());
 }
 
 #[test]
-fn whoever_goes_on_without_the_lock_types_that_too() {
+fn run_without_lock_requires_typing_unlocked() {
     let nodes: Table<NodeRow> = [node("worker-1", false, true)].into_iter().collect();
-    let world = GuardInput { cluster: Some(&known(&nodes, &EtcdView::default())), lock: None };
+    let input = GuardInput { cluster: Some(&cluster_state(&nodes, &EtcdView::default())), lock: None };
     let request = Request { lock: LockChoice::Without, ..request(Kind::Reboot, &["worker-1"]) };
     let policy = Policy::default();
-    assert_eq!(demand(&policy, &request, world), Ok(ConfirmLevel::TypeName("worker-1 unlocked".into())));
-    assert!(grant(&policy, &request, world, Confirmation::Typed("worker-1".into())).is_err());
-    assert!(grant(&policy, &request, world, Confirmation::Typed("worker-1 unlocked".into())).is_ok());
+    assert_eq!(
+        required_level(&policy, &request, input),
+        Ok(ConfirmLevel::TypeName("worker-1 unlocked".into()))
+    );
+    assert!(grant(&policy, &request, input, Confirmation::Typed("worker-1".into())).is_err());
+    assert!(grant(&policy, &request, input, Confirmation::Typed("worker-1 unlocked".into())).is_ok());
     let protected = Policy { protected: vec!["prod".into()], context: "prod".into(), ..Policy::default() };
-    assert_eq!(demand(&protected, &request, world), Ok(ConfirmLevel::TypeContext("prod unlocked".into())));
+    assert_eq!(
+        required_level(&protected, &request, input),
+        Ok(ConfirmLevel::TypeContext("prod unlocked".into()))
+    );
     let flag = |context: &str| Confirmation::Flag { context: Some(context.into()) };
-    assert!(grant(&protected, &request, world, flag("prod")).is_ok());
-    assert!(grant(&protected, &request, world, flag("lab")).is_err());
+    assert!(grant(&protected, &request, input, flag("prod")).is_ok());
+    assert!(grant(&protected, &request, input, flag("lab")).is_err());
 }
 
 #[test]
-fn clearing_a_lock_permits_nothing_else() {
-    let world = GuardInput { cluster: None, lock: Some("ann@desk") };
+fn unlock_permit_covers_no_node_changes() {
+    let input = GuardInput { cluster: None, lock: Some("ann@desk") };
     let request = request(Kind::Unlock, &["cp-9"]);
-    let permit = grant(&Policy::default(), &request, world, Confirmation::Flag { context: None }).unwrap();
+    let permit = grant(&Policy::default(), &request, input, Confirmation::Flag { context: None }).unwrap();
     let node = NodeName::from("cp-9");
     assert!(permit.covers(&Change::TakeLock));
     for change in [
@@ -441,45 +463,46 @@ fn clearing_a_lock_permits_nothing_else() {
     }
 }
 
-fn resolving(remedy: Remedy, is_unsure: bool) -> Request {
+fn remedy_request(remedy: Remedy, is_unsure: bool) -> Request {
     let pod = crate::ids::PodKey { namespace: "shop".into(), name: "web-1".into(), uid: "u".into() };
     let target = crate::remedy::PodToMove { pod, node: "worker-1".into(), is_ready: true };
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
-    Request::resolving(Resolution { budget, remedy, targets: vec![target], is_unsure, healthy: None })
+    Request::from_resolution(Resolution { budget, remedy, targets: vec![target], is_unsure, healthy: None })
 }
 
 #[test]
-fn a_way_out_asks_for_what_it_may_break() {
+fn remedy_level_depends_on_risk() {
     let rows = nodes([node("cp-1", true, true), node("worker-1", false, true)]);
-    let world = GuardInput { cluster: Some(&known(&rows, &EtcdView::default())), lock: None };
-    let asks = |remedy, is_unsure| demand(&Policy::default(), &resolving(remedy, is_unsure), world);
+    let input = GuardInput { cluster: Some(&cluster_state(&rows, &EtcdView::default())), lock: None };
+    let level_for =
+        |remedy, is_unsure| required_level(&Policy::default(), &remedy_request(remedy, is_unsure), input);
     let typed = |name: &str| Ok(ConfirmLevel::TypeName(name.into()));
     for remedy in [Remedy::Wait, Remedy::SkipPod, Remedy::SkipNode, Remedy::Surge, Remedy::Restart] {
-        assert_eq!(asks(remedy, false), Ok(ConfirmLevel::Key), "{remedy}");
+        assert_eq!(level_for(remedy, false), Ok(ConfirmLevel::Key), "{remedy}");
     }
-    assert_eq!(asks(Remedy::Surge, true), typed("web"), "what is unknown asks for more");
-    assert_eq!(asks(Remedy::Relax, false), typed("web"));
-    assert_eq!(asks(Remedy::AllowUnhealthy, false), typed("web"));
-    assert_eq!(asks(Remedy::DeleteHealthy, false), typed("web-1"));
-    assert_eq!(asks(Remedy::DisableEviction, false), typed("worker-1"));
+    assert_eq!(level_for(Remedy::Surge, true), typed("web"), "what is unknown asks for more");
+    assert_eq!(level_for(Remedy::Relax, false), typed("web"));
+    assert_eq!(level_for(Remedy::AllowUnhealthy, false), typed("web"));
+    assert_eq!(level_for(Remedy::DeleteHealthy, false), typed("web-1"));
+    assert_eq!(level_for(Remedy::DisableEviction, false), typed("worker-1"));
     for remedy in [Remedy::DeleteBudget, Remedy::Narrow, Remedy::ForceDelete] {
-        assert!(asks(remedy, false).is_err(), "{remedy} is explained only");
+        assert!(level_for(remedy, false).is_err(), "{remedy} is explained only");
     }
     let read_only = Policy { read_only: true, ..Policy::default() };
-    assert!(demand(&read_only, &resolving(Remedy::Relax, false), world).is_err());
+    assert!(required_level(&read_only, &remedy_request(Remedy::Relax, false), input).is_err());
     let protected = Policy { protected: vec!["prod*".into()], context: "prod-1".into(), read_only: false };
-    let answer = demand(&protected, &resolving(Remedy::Relax, false), world);
-    assert_eq!(answer, Ok(ConfirmLevel::TypeContext("prod-1".into())));
-    let locked = GuardInput { lock: Some("bob@desk"), ..world };
-    assert!(demand(&Policy::default(), &resolving(Remedy::Relax, false), locked).is_err());
-    assert!(demand(&Policy::default(), &resolving(Remedy::Wait, false), locked).is_ok());
+    let result = required_level(&protected, &remedy_request(Remedy::Relax, false), input);
+    assert_eq!(result, Ok(ConfirmLevel::TypeContext("prod-1".into())));
+    let locked = GuardInput { lock: Some("bob@desk"), ..input };
+    assert!(required_level(&Policy::default(), &remedy_request(Remedy::Relax, false), locked).is_err());
+    assert!(required_level(&Policy::default(), &remedy_request(Remedy::Wait, false), locked).is_ok());
 }
 
 #[test]
-fn a_permit_for_one_way_is_none_for_another() {
-    let world = GuardInput::default();
+fn remedy_permit_covers_only_that_remedy() {
+    let input = GuardInput::default();
     let given = Confirmation::Flag { context: None };
-    let permit = grant(&Policy::default(), &resolving(Remedy::Relax, false), world, given).unwrap();
+    let permit = grant(&Policy::default(), &remedy_request(Remedy::Relax, false), input, given).unwrap();
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
     let other = BudgetKey { namespace: "shop".into(), name: "api".into() };
     assert!(permit.covers(&relax(&budget)) && !permit.covers(&relax(&other)));

@@ -21,7 +21,7 @@ pub enum Privilege {
 
 impl Privilege {
     /// Returns `true` if the user can read files with root privileges.
-    pub fn may_read_as_root(&self) -> bool {
+    pub fn can_read_as_root(&self) -> bool {
         matches!(self, Self::Root | Self::Sudo)
     }
 }
@@ -29,7 +29,7 @@ impl Privilege {
 /// The reason why an SSH login failed. Only `Silent` suggests a dead machine. The others indicate a setup problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum NoLogin {
+pub enum LoginFailure {
     /// The SSH server rejected the login, or its host key is not trusted.
     NotAccepted,
     /// The machine refused the connection, because of a firewall or because nothing listens on the port.
@@ -40,9 +40,9 @@ pub enum NoLogin {
     Silent,
 }
 
-impl NoLogin {
+impl LoginFailure {
     /// Returns `true` if the machine itself responded, which proves that it has power and a running kernel.
-    pub fn is_answer(self) -> bool {
+    pub fn is_host_alive(self) -> bool {
         matches!(self, Self::NotAccepted | Self::Refused)
     }
 }
@@ -75,7 +75,7 @@ pub struct HostFacts {
 
 impl HostFacts {
     /// Returns the time at which the host booted, derived from its uptime.
-    pub fn booted(&self) -> Stamp {
+    pub fn boot_time(&self) -> Stamp {
         Stamp(self.at.0.saturating_sub(i64::try_from(self.uptime.as_millis()).unwrap_or(i64::MAX)))
     }
 }
@@ -113,16 +113,16 @@ pub struct UnknownHost {
 /// Input that SSH needs from the user before it can continue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum HostQuestion {
+pub enum SshPrompt {
     /// The encrypted key at this path needs a passphrase, and no other key was accepted.
     Passphrase(String),
     /// The host presented an unknown key.
     HostKey(UnknownHost),
 }
 
-impl HostQuestion {
+impl SshPrompt {
     /// Returns the text shown to the user.
-    pub fn words(&self) -> String {
+    pub fn message(&self) -> String {
         match self {
             Self::Passphrase(path) => format!("the key {path} needs its passphrase"),
             Self::HostKey(host) => {
@@ -138,7 +138,7 @@ impl HostQuestion {
 /// Whether a host needs a reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Need {
+pub enum RebootRequirement {
     /// A reboot is needed, for these reasons.
     Needed(Vec<String>),
     /// There is no reboot marker, and the newest installed kernel is running.
@@ -151,5 +151,5 @@ pub enum Need {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebootNeed {
     pub at: Stamp,
-    pub need: Need,
+    pub need: RebootRequirement,
 }

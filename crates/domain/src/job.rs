@@ -48,7 +48,7 @@ impl JobRow {
     /// them.
     ///
     /// The failure policy does not treat a plain deletion as a disruption.
-    pub fn fails(&self, stopped: u32, by_eviction: bool) -> Option<String> {
+    pub fn failure_reason(&self, stopped: u32, by_eviction: bool) -> Option<String> {
         match self.on_eviction {
             OnEviction::Ignored if by_eviction => None,
             OnEviction::Fails if by_eviction => Some("its podFailurePolicy says so".to_owned()),
@@ -72,16 +72,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stopped_pod_counts_unless_the_policy_ignores_evictions() {
+    fn stopped_pod_counts_unless_policy_ignores_evictions() {
         let job = |limit, failed| JobRow { limit, failed, ..JobRow::default() };
-        assert!(job(0, 0).fails(1, true).is_some_and(|why| why.ends_with("its backoffLimit is 0")));
-        assert_eq!(job(1, 0).fails(1, true), None);
-        assert!(job(1, 0).fails(2, true).is_some(), "two of its pods are on the node");
-        assert!(job(6, 6).fails(1, true).is_some_and(|why| why.contains("6 failed before")));
+        assert!(
+            job(0, 0).failure_reason(1, true).is_some_and(|reason| reason.ends_with("its backoffLimit is 0"))
+        );
+        assert_eq!(job(1, 0).failure_reason(1, true), None);
+        assert!(job(1, 0).failure_reason(2, true).is_some(), "two of its pods are on the node");
+        assert!(job(6, 6).failure_reason(1, true).is_some_and(|reason| reason.contains("6 failed before")));
         let ignores = JobRow { on_eviction: OnEviction::Ignored, ..job(0, 0) };
-        assert_eq!(ignores.fails(1, true), None);
-        assert!(ignores.fails(1, false).is_some(), "a plain deletion is no disruption");
-        assert!(JobRow { on_eviction: OnEviction::Fails, ..job(6, 0) }.fails(1, true).is_some());
-        assert!(JobRow { limit_per_index: Some(0), ..job(u32::MAX, 0) }.fails(1, true).is_some());
+        assert_eq!(ignores.failure_reason(1, true), None);
+        assert!(ignores.failure_reason(1, false).is_some(), "a plain deletion is no disruption");
+        assert!(JobRow { on_eviction: OnEviction::Fails, ..job(6, 0) }.failure_reason(1, true).is_some());
+        assert!(JobRow { limit_per_index: Some(0), ..job(u32::MAX, 0) }.failure_reason(1, true).is_some());
     }
 }

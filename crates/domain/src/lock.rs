@@ -1,7 +1,7 @@
 //! The maintenance lock: its holder, its run and whether it is still being renewed.
 
 use super::ids::{NodeName, RunId};
-use super::time::{Stamp, age};
+use super::time::{Stamp, format_age};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -57,22 +57,22 @@ impl LeaseRow {
     /// A failed run's lock stays until someone handles it. Its own holder may take it again, but others must adopt it
     /// explicitly. An expired lock may belong to a process that is only frozen, so it must be adopted too, and the lock
     /// step first verifies that it stays unchanged.
-    pub fn in_the_way(&self, holder: &str, choice: LockChoice, now: Stamp) -> Option<String> {
+    pub fn conflict(&self, holder: &str, choice: LockChoice, now: Stamp) -> Option<String> {
         let may_begin = match choice {
             LockChoice::Take => self.failure_note.is_some() && self.holder == holder,
             LockChoice::Adopt => true,
             LockChoice::Without | LockChoice::Parent => false,
         };
-        (!may_begin).then(|| self.words(now))
+        (!may_begin).then(|| self.describe(now))
     }
 
     /// Returns `true` if `holder` holds the lock for a run on `node`.
-    pub fn is_of(&self, holder: &str, node: Option<&NodeName>) -> bool {
+    pub fn is_held_for(&self, holder: &str, node: Option<&NodeName>) -> bool {
         self.holder == holder && self.run.is_some() && node.is_some() && self.node.as_ref() == node
     }
 
     /// Returns `true` if the lock has not been renewed, marked as failed or taken over since `earlier` was read.
-    pub fn is_still(&self, earlier: &Self) -> bool {
+    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
         self.holder == earlier.holder
             && self.run == earlier.run
             && self.renewed == earlier.renewed
@@ -80,7 +80,7 @@ impl LeaseRow {
     }
 
     /// Describes the holder, run, node, step and age of the lock, and whether it is abandoned.
-    pub fn words(&self, now: Stamp) -> String {
+    pub fn describe(&self, now: Stamp) -> String {
         let mut text = self.holder.clone();
         if let Some(run) = &self.run {
             text.push_str(&format!(", run {run}"));
@@ -92,10 +92,10 @@ impl LeaseRow {
             text.push_str(&format!(", step {step}"));
         }
         if let Some(since) = self.since {
-            text.push_str(&format!(", since {}", age(now.since(since))));
+            text.push_str(&format!(", since {}", format_age(now.since(since))));
         }
-        if let Some(left) = &self.failure_note {
-            text.push_str(&format!(", left behind: {left}"));
+        if let Some(note) = &self.failure_note {
+            text.push_str(&format!(", left behind: {note}"));
         } else if self.is_stale(now) {
             text.push_str(", not renewed any more");
         }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_left_is_taken_over_only_by_an_explicit_choice() {
+    fn taking_over_foreign_lock_requires_adopt() {
         use LockChoice::{Adopt, Take, Without};
         let alive = LeaseRow {
             holder: "ann@desk".into(),
@@ -124,23 +124,23 @@ mod tests {
         let frozen = Stamp(60_000);
         for now in [Stamp(0), frozen] {
             assert!(
-                alive.in_the_way("ann@desk", Take, now).is_some(),
+                alive.conflict("ann@desk", Take, now).is_some(),
                 "a second run of the same engineer waits"
             );
-            assert!(alive.in_the_way("bob@desk", Take, now).is_some());
-            assert!(alive.in_the_way("bob@desk", Without, now).is_some());
+            assert!(alive.conflict("bob@desk", Take, now).is_some());
+            assert!(alive.conflict("bob@desk", Without, now).is_some());
         }
-        assert!(alive.in_the_way("bob@desk", Adopt, frozen).is_none());
-        let left = LeaseRow { failure_note: Some("drain failed".into()), ..alive };
-        let words = left.in_the_way("bob@desk", Take, frozen);
-        assert!(words.is_some_and(|words| words.contains("drain failed")));
-        assert!(left.in_the_way("bob@desk", Adopt, frozen).is_none());
-        assert!(left.in_the_way("ann@desk", Take, frozen).is_none());
-        assert!(left.in_the_way("ann@desk", Without, frozen).is_some());
+        assert!(alive.conflict("bob@desk", Adopt, frozen).is_none());
+        let abandoned = LeaseRow { failure_note: Some("drain failed".into()), ..alive };
+        let conflict = abandoned.conflict("bob@desk", Take, frozen);
+        assert!(conflict.is_some_and(|conflict| conflict.contains("drain failed")));
+        assert!(abandoned.conflict("bob@desk", Adopt, frozen).is_none());
+        assert!(abandoned.conflict("ann@desk", Take, frozen).is_none());
+        assert!(abandoned.conflict("ann@desk", Without, frozen).is_some());
     }
 
     #[test]
-    fn words_say_when_nobody_keeps_it_alive() {
+    fn description_mentions_expiry() {
         let row = LeaseRow {
             holder: "ann@desk".into(),
             run: Some("reboot-cp-1".into()),
@@ -153,8 +153,8 @@ mod tests {
             observed: Some(Stamp(60_000)),
         };
         assert!(!row.is_expired(Stamp(90_000)) && row.is_expired(Stamp(90_001)));
-        assert_eq!(row.words(Stamp(90_000)), "ann@desk, run reboot-cp-1 on cp-1, step drain, since 90s");
-        assert!(row.words(Stamp(100_000)).ends_with("not renewed any more"));
+        assert_eq!(row.describe(Stamp(90_000)), "ann@desk, run reboot-cp-1 on cp-1, step drain, since 90s");
+        assert!(row.describe(Stamp(100_000)).ends_with("not renewed any more"));
         let skewed = LeaseRow { renewed: Some(Stamp(-3_600_000)), ..row };
         assert!(!skewed.is_stale(Stamp(90_000)) && skewed.is_stale(Stamp(90_001)));
         assert!(!LeaseRow { observed: None, ..skewed }.is_stale(Stamp(900_000)));

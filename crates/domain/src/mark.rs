@@ -52,13 +52,13 @@ impl fmt::Display for NodeMark {
 
 impl NodeMark {
     /// Returns the command that removes the mark from `node`, if there is one.
-    pub fn clearing(&self, node: &str) -> Option<String> {
+    pub fn clear_command(&self, node: &str) -> Option<String> {
         let template = self.clear.replacen("NODE", "{}", 1);
         (!template.is_empty()).then(|| crate::command::render(&template, &[node.into()]))
     }
 
     /// Returns the mark for a node that still has pitstop's autoscaler annotations after someone else uncordoned it.
-    pub fn left_by_us() -> Self {
+    pub fn leftover_autoscaler_guard() -> Self {
         Self {
             tool: "pitstop".to_owned(),
             what: "autoscalers still ignore it".to_owned(),
@@ -72,8 +72,8 @@ impl NodeMark {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredMark {
-    Words(String),
-    Whole {
+    Legacy(String),
+    Structured {
         tool: String,
         what: String,
         meaning: Meaning,
@@ -85,18 +85,18 @@ enum StoredMark {
 impl From<StoredMark> for NodeMark {
     fn from(stored: StoredMark) -> Self {
         match stored {
-            StoredMark::Words(words) => Self::from(words.as_str()),
-            StoredMark::Whole { tool, what, meaning, clear } => Self { tool, what, meaning, clear },
+            StoredMark::Legacy(text) => Self::from(text.as_str()),
+            StoredMark::Structured { tool, what, meaning, clear } => Self { tool, what, meaning, clear },
         }
     }
 }
 
 /// Parses the legacy string form. An unrecognized mark counts as work in progress.
 impl From<&str> for NodeMark {
-    fn from(words: &str) -> Self {
-        let (tool, what) = words.split_once(": ").unwrap_or(("", words));
+    fn from(text: &str) -> Self {
+        let (tool, what) = text.split_once(": ").unwrap_or(("", text));
         match MARKS.iter().find(|known| known.0 == tool && known.1 == what) {
-            Some(known) => known.mark(),
+            Some(known) => known.to_node_mark(),
             None => {
                 Self { tool: tool.into(), what: what.into(), meaning: Meaning::AtWork, clear: String::new() }
             }
@@ -105,7 +105,7 @@ impl From<&str> for NodeMark {
 }
 
 /// The node metadata by which a mark is recognized.
-enum Sign {
+enum Indicator {
     /// A label with this key and any value other than `false`.
     Label(&'static str),
     /// An annotation with this key and any value other than `false`.
@@ -116,10 +116,10 @@ enum Sign {
 }
 
 /// The tool, description, meaning and indicator of a recognized mark.
-struct KnownMark(&'static str, &'static str, Meaning, Sign);
+struct KnownMark(&'static str, &'static str, Meaning, Indicator);
 
+use Indicator::{Annotation, Label, Taint, Value};
 use Meaning::{AtWork, Failed, Noted, Surplus, ToCome, Wanted};
-use Sign::{Annotation, Label, Taint, Value};
 
 const MARKS: &[KnownMark] = &[
     // KubeOne's proposal and code use three spellings of this label.
@@ -199,16 +199,16 @@ const MARKS: &[KnownMark] = &[
         Failed,
         Value("nvidia.com/gpu-driver-upgrade-state", &["upgrade-failed"]),
     ),
-    KnownMark(NODE_TERMINATION, GOES_SOON, AtWork, Taint("aws-node-termination-handler/spot-itn")),
+    KnownMark(NODE_TERMINATION, TERMINATION_IMMINENT, AtWork, Taint("aws-node-termination-handler/spot-itn")),
     KnownMark(
         NODE_TERMINATION,
-        GOES_SOON,
+        TERMINATION_IMMINENT,
         AtWork,
         Taint("aws-node-termination-handler/scheduled-maintenance"),
     ),
     KnownMark(
         NODE_TERMINATION,
-        GOES_SOON,
+        TERMINATION_IMMINENT,
         AtWork,
         Taint("aws-node-termination-handler/asg-lifecycle-termination"),
     ),
@@ -218,7 +218,7 @@ const MARKS: &[KnownMark] = &[
         AtWork,
         Taint("aws-node-termination-handler/rebalance-recommendation"),
     ),
-    KnownMark("GKE", GOES_SOON, AtWork, Taint("cloud.google.com/impending-node-termination")),
+    KnownMark("GKE", TERMINATION_IMMINENT, AtWork, Taint("cloud.google.com/impending-node-termination")),
     KnownMark(
         "AKS",
         "quarantined by an upgrade",
@@ -229,10 +229,10 @@ const MARKS: &[KnownMark] = &[
 ];
 
 const NODE_TERMINATION: &str = "AWS node termination handler";
-const GOES_SOON: &str = "the machine is about to be taken away";
+const TERMINATION_IMMINENT: &str = "the machine is about to be taken away";
 
 impl KnownMark {
-    fn mark(&self) -> NodeMark {
+    fn to_node_mark(&self) -> NodeMark {
         let clear = match self.3 {
             Label(key) | Value(key, _) => format!("kubectl label node NODE {key}-"),
             Annotation(key) => format!("kubectl annotate node NODE {key}-"),
@@ -245,15 +245,15 @@ impl KnownMark {
 }
 
 /// Returns the recognized marks among a node's labels, annotations and taint keys, without duplicates.
-pub fn read<'a>(
+pub fn detect_marks<'a>(
     labels: &BTreeMap<String, String>,
     annotations: &BTreeMap<String, String>,
     taints: impl IntoIterator<Item = &'a str> + Clone,
 ) -> Vec<NodeMark> {
-    let mut found: Vec<NodeMark> = Vec::new();
+    let mut marks: Vec<NodeMark> = Vec::new();
     let is_set = |value: Option<&String>| value.is_some_and(|value| value != "false");
     for known in MARKS {
-        let is_there = match &known.3 {
+        let is_present = match &known.3 {
             Label(key) => is_set(labels.get(*key)),
             Annotation(key) => is_set(annotations.get(*key)),
             Value(key, values) => {
@@ -262,18 +262,18 @@ pub fn read<'a>(
             }
             Taint(key) => taints.clone().into_iter().any(|taint| taint == *key),
         };
-        if is_there && !found.iter().any(|mark| mark.tool == known.0 && mark.what == known.1) {
-            found.push(known.mark());
+        if is_present && !marks.iter().any(|mark| mark.tool == known.0 && mark.what == known.1) {
+            marks.push(known.to_node_mark());
         }
     }
-    if let Some(wish) = annotations.get("machineconfiguration.openshift.io/desiredDrain")
-        && wish.starts_with("drain-")
-        && annotations.get("machineconfiguration.openshift.io/lastAppliedDrain") != Some(wish)
+    if let Some(desired_drain) = annotations.get("machineconfiguration.openshift.io/desiredDrain")
+        && desired_drain.starts_with("drain-")
+        && annotations.get("machineconfiguration.openshift.io/lastAppliedDrain") != Some(desired_drain)
     {
-        found.push(NodeMark::from("machine-config operator: drains"));
+        marks.push(NodeMark::from("machine-config operator: drains"));
     }
-    found.shrink_to_fit();
-    found
+    marks.shrink_to_fit();
+    marks
 }
 
 #[cfg(test)]
@@ -284,38 +284,42 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
-    fn words(marks: &[NodeMark]) -> Vec<String> {
+    fn descriptions(marks: &[NodeMark]) -> Vec<String> {
         marks.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn each_spelling_is_one_mark() {
+    fn all_kubeone_spellings_yield_one_mark() {
         for spelling in ["upgrade-in-progress", "upgrade-in-process", "upgrading-in-process"] {
             let labels = map(&[(&format!("kubeone.io/{spelling}"), "true")]);
-            let marks = read(&labels, &map(&[]), []);
-            assert_eq!(words(&marks), ["KubeOne: upgrade in progress"]);
+            let marks = detect_marks(&labels, &map(&[]), []);
+            assert_eq!(descriptions(&marks), ["KubeOne: upgrade in progress"]);
             let clear = format!("kubectl label node cp-1 kubeone.io/{spelling}-");
-            assert_eq!(marks[0].clearing("cp-1"), Some(clear));
+            assert_eq!(marks[0].clear_command("cp-1"), Some(clear));
         }
         let both =
             map(&[("kubeone.io/upgrade-in-progress", "true"), ("kubeone.io/upgrade-in-process", "true")]);
-        assert_eq!(read(&both, &map(&[]), []).len(), 1);
+        assert_eq!(detect_marks(&both, &map(&[]), []).len(), 1);
     }
 
     #[test]
-    fn drains_in_progress_and_done() {
+    fn detects_active_drains_and_ignores_finished_ones() {
         let key = |name: &str| format!("machineconfiguration.openshift.io/{name}");
-        let wish = map(&[(&key("desiredDrain"), "drain-abc"), (&key("lastAppliedDrain"), "uncordon-abc")]);
-        assert_eq!(words(&read(&map(&[]), &wish, [])), ["machine-config operator: drains"]);
+        let desired_drain =
+            map(&[(&key("desiredDrain"), "drain-abc"), (&key("lastAppliedDrain"), "uncordon-abc")]);
+        assert_eq!(
+            descriptions(&detect_marks(&map(&[]), &desired_drain, [])),
+            ["machine-config operator: drains"]
+        );
         let done = map(&[(&key("desiredDrain"), "uncordon-abc"), (&key("state"), "Done")]);
-        assert!(read(&map(&[]), &done, []).is_empty());
+        assert!(detect_marks(&map(&[]), &done, []).is_empty());
         let off = map(&[("flatcar-linux-update.v1.flatcar-linux.net/reboot-in-progress", "false")]);
-        assert!(read(&map(&[]), &off, []).is_empty());
+        assert!(detect_marks(&map(&[]), &off, []).is_empty());
     }
 
     #[test]
-    fn only_who_works_on_the_node_has_it_in_use() {
-        let by_taint = |key: &str| read(&map(&[]), &map(&[]), [key]);
+    fn only_active_marks_put_node_in_use() {
+        let by_taint = |key: &str| detect_marks(&map(&[]), &map(&[]), [key]);
         for key in [
             "ToBeDeletedByClusterAutoscaler",
             "karpenter.sh/disrupted",
@@ -331,16 +335,18 @@ mod tests {
         for key in
             ["kops.k8s.io/needs-update", "weave.works/kured-reboot-in-progress", "cluster.x-k8s.io/paused"]
         {
-            let mark = read(&map(&[]), &map(&[(key, "")]), []).remove(0);
+            let mark = detect_marks(&map(&[]), &map(&[(key, "")]), []).remove(0);
             assert!(!mark.meaning.is_in_use(), "{key}");
-            assert_eq!(mark.clearing("cp-1"), Some(format!("kubectl annotate node cp-1 {key}-")));
+            assert_eq!(mark.clear_command("cp-1"), Some(format!("kubectl annotate node cp-1 {key}-")));
         }
-        let gpu = |state: &str| read(&map(&[("nvidia.com/gpu-driver-upgrade-state", state)]), &map(&[]), []);
+        let gpu = |state: &str| {
+            detect_marks(&map(&[("nvidia.com/gpu-driver-upgrade-state", state)]), &map(&[]), [])
+        };
         assert!(gpu("upgrade-done").is_empty() && gpu("drain-required")[0].meaning.is_in_use());
     }
 
     #[test]
-    fn what_an_older_version_wrote_is_read() {
+    fn deserializes_legacy_string_marks() {
         let old: Vec<NodeMark> = serde_json::from_str(r#"["kops: needs update", "out of service"]"#).unwrap();
         assert_eq!((old[0].meaning, old[1].meaning), (Meaning::Wanted, Meaning::AtWork));
         let text = serde_json::to_string(&old).unwrap();

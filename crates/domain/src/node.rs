@@ -3,7 +3,7 @@
 use super::feed::Row;
 use super::ids::{NodeName, RunId};
 use super::mark::NodeMark;
-use super::placement::Amounts;
+use super::placement::ResourceAmounts;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ pub mod annotation {
     pub const PRIOR: &str = "pitstop.dev/prior";
     /// Annotations that make autoscalers ignore a node. Without them, a drained node could be deleted before it
     /// returns.
-    pub const GUARDS: [&str; 2] =
+    pub const AUTOSCALER_GUARDS: [&str; 2] =
         ["cluster-autoscaler.kubernetes.io/scale-down-disabled", "karpenter.sh/do-not-disrupt"];
     /// The comma-separated keys of the autoscaler annotations that pitstop added to the node.
-    pub const KEPT: &str = "pitstop.dev/kept-from-autoscalers";
+    pub const KEPT_FROM_AUTOSCALERS: &str = "pitstop.dev/kept-from-autoscalers";
 }
 
 /// The status of a node's `Ready` condition.
@@ -90,7 +90,7 @@ pub struct NodeRow {
     pub pod_capacity: Option<u32>,
     /// `status.allocatable` without the pod count, or `None` if the kubelet has not reported it.
     #[serde(default)]
-    pub allocatable: Option<Amounts>,
+    pub allocatable: Option<ResourceAmounts>,
     /// Taints as `key=value:Effect`.
     pub taints: Vec<String>,
     /// The labels, used for zones and the selectors of pending pods.
@@ -100,7 +100,7 @@ pub struct NodeRow {
     pub foreign_locks: Vec<NodeMark>,
 }
 
-const GROUPS: [(&str, &str); 4] = [
+const MANAGED_GROUP_LABELS: [(&str, &str); 4] = [
     ("eks.amazonaws.com/nodegroup", "EKS node group"),
     ("cloud.google.com/gke-nodepool", "GKE node pool"),
     ("kubernetes.azure.com/agentpool", "AKS node pool"),
@@ -110,12 +110,14 @@ const GROUPS: [(&str, &str); 4] = [
 impl NodeRow {
     /// Describes the cloud provider's node group that the node belongs to, if any.
     pub fn managed_group(&self) -> Option<String> {
-        GROUPS.iter().find_map(|(label, what)| Some(format!("{what} {}", self.labels.get(*label)?)))
+        MANAGED_GROUP_LABELS
+            .iter()
+            .find_map(|(label, group_kind)| Some(format!("{group_kind} {}", self.labels.get(*label)?)))
     }
 
     /// Returns `true` if the node is labeled as running Windows.
     pub fn is_windows(&self) -> bool {
-        self.labels.get("kubernetes.io/os").is_some_and(|system| system == "windows")
+        self.labels.get("kubernetes.io/os").is_some_and(|os| os == "windows")
     }
 
     /// Returns `true` if the node has the control-plane role in any spelling.
@@ -126,45 +128,45 @@ impl NodeRow {
     /// Returns `true` if the node has the etcd role, from its label or the `EtcdIsVoter` condition of k3s and RKE2.
     ///
     /// A control-plane node may host etcd without this role.
-    pub fn is_labelled_etcd(&self) -> bool {
+    pub fn has_etcd_role(&self) -> bool {
         self.roles.iter().any(|role| role == "etcd")
     }
 
     /// Returns `true` if the node has the control-plane or etcd role.
     pub fn hosts_control_plane_or_etcd(&self) -> bool {
-        self.is_control_plane() || self.is_labelled_etcd()
+        self.is_control_plane() || self.has_etcd_role()
     }
 
     /// Returns `true` if `host` is the node's name or one of its addresses. IPv6 addresses may be in brackets.
-    pub fn answers_to(&self, host: &str) -> bool {
+    pub fn matches_host(&self, host: &str) -> bool {
         let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
-        let own = self.addresses.iter().chain(&self.address).map(String::as_str);
-        own.chain([self.name.as_str()]).any(|own| own.eq_ignore_ascii_case(host))
+        let candidate = self.addresses.iter().chain(&self.address).map(String::as_str);
+        candidate.chain([self.name.as_str()]).any(|candidate| candidate.eq_ignore_ascii_case(host))
     }
 
     /// Returns the `NoSchedule` and `NoExecute` taints, except those for the cordon and node roles.
-    pub fn barriers(&self) -> impl Iterator<Item = &str> {
-        let keeps_away = |taint: &&str| taint.ends_with(":NoSchedule") || taint.ends_with(":NoExecute");
-        let is_usual = |taint: &str| {
+    pub fn blocking_taints(&self) -> impl Iterator<Item = &str> {
+        let is_blocking = |taint: &&str| taint.ends_with(":NoSchedule") || taint.ends_with(":NoExecute");
+        let is_standard = |taint: &str| {
             taint.starts_with("node.kubernetes.io/unschedulable")
                 || taint.starts_with("node-role.kubernetes.io/")
         };
-        self.taints.iter().map(String::as_str).filter(keeps_away).filter(move |taint| !is_usual(taint))
+        self.taints.iter().map(String::as_str).filter(is_blocking).filter(move |taint| !is_standard(taint))
     }
 
     /// Describes whether the node is schedulable, cordoned or still blocked by taints.
-    pub fn scheduling(&self) -> String {
-        let barriers: Vec<&str> = self.barriers().collect();
-        match barriers.as_slice() {
+    pub fn describe_scheduling(&self) -> String {
+        let taints: Vec<&str> = self.blocking_taints().collect();
+        match taints.as_slice() {
             _ if self.cordoned => "cordoned".to_owned(),
             [] => "schedulable".to_owned(),
-            [one] => format!("uncordoned; its taint {one} still keeps pods away"),
+            [taint] => format!("uncordoned; its taint {taint} still keeps pods away"),
             all => format!("uncordoned; its taints {} still keep pods away", all.join(", ")),
         }
     }
 
     /// Creates a row for a node of which only the name is known.
-    pub fn named(name: NodeName) -> Self {
+    pub fn placeholder(name: NodeName) -> Self {
         Self {
             name,
             uid: String::new(),
@@ -213,7 +215,7 @@ pub fn sample() -> NodeRow {
         readiness: Readiness::Ready,
         version: "v1.34.2".into(),
         pod_capacity: Some(110),
-        ..NodeRow::named("worker-1".into())
+        ..NodeRow::placeholder("worker-1".into())
     }
 }
 
@@ -222,19 +224,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taint_keeps_pods_away_from_an_uncordoned_node() {
-        let with = |taints: &[&str]| {
-            NodeRow { taints: taints.iter().map(|one| (*one).to_owned()).collect(), ..sample() }.scheduling()
+    fn scheduling_description_lists_blocking_taints() {
+        let describe = |taints: &[&str]| {
+            NodeRow { taints: taints.iter().map(|one| (*one).to_owned()).collect(), ..sample() }
+                .describe_scheduling()
         };
-        assert_eq!(with(&["pitstop.dev/scheduled:PreferNoSchedule"]), "schedulable");
+        assert_eq!(describe(&["pitstop.dev/scheduled:PreferNoSchedule"]), "schedulable");
         assert_eq!(
-            with(&["node-role.kubernetes.io/control-plane:NoSchedule"]),
+            describe(&["node-role.kubernetes.io/control-plane:NoSchedule"]),
             "schedulable",
             "as it should be"
         );
         for taint in ["ToBeDeletedByClusterAutoscaler=1765:NoSchedule", "dedicated=gpu:NoExecute"] {
-            assert_eq!(with(&[taint]), format!("uncordoned; its taint {taint} still keeps pods away"));
+            assert_eq!(describe(&[taint]), format!("uncordoned; its taint {taint} still keeps pods away"));
         }
-        assert_eq!(NodeRow { cordoned: true, ..sample() }.scheduling(), "cordoned");
+        assert_eq!(NodeRow { cordoned: true, ..sample() }.describe_scheduling(), "cordoned");
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! All text is sanitized so that it cannot inject control sequences.
 
-use super::run::{RunChange, RunState, RunView, StepState, told_result};
-use super::secret::scrub;
-use super::text::clean;
+use super::run::{RunChange, RunState, RunView, StepState, summarize_recorded_result};
+use super::secret::redact;
+use super::text::sanitize;
 use serde::{Deserialize, Serialize};
 
 /// The reason for a notification.
@@ -41,10 +41,11 @@ pub enum Desktop {
 pub fn headline(run: &RunView) -> String {
     let node = run.nodes.first().map(|node| format!(" {node}")).unwrap_or_default();
     let more = if run.nodes.len() > 1 { format!(" and {} more", run.nodes.len() - 1) } else { String::new() };
-    let what = format!("{}{node}{more}", run.doing());
+    let subject = format!("{}{node}{more}", run.operation_name());
     let step = run.current().filter(|_| !is_ended(run));
-    let place = step.and_then(|at| Some((at, run.steps.get(at)?)));
-    let at = place.map(|(at, view)| format!(" {}/{} {}", at + 1, run.steps.len(), view.step.kind.label()));
+    let current = step.and_then(|position| Some((position, run.steps.get(position)?)));
+    let position = current
+        .map(|(position, view)| format!(" {}/{} {}", position + 1, run.steps.len(), view.step.kind.label()));
     let state = match run.state {
         RunState::Waiting => " waits for you",
         RunState::Running => "",
@@ -54,45 +55,47 @@ pub fn headline(run: &RunView) -> String {
         RunState::Done => " done",
         RunState::Aborted => " aborted",
     };
-    format!("{what}{}{state}", at.unwrap_or_default())
+    format!("{subject}{}{state}", position.unwrap_or_default())
 }
 
 fn is_ended(run: &RunView) -> bool {
-    run.ended.is_some() || run.state.is_over()
+    run.ended.is_some() || run.state.is_terminal()
 }
 
 /// Builds the notification for `change`, if it warrants one. `run` must already include the change.
 ///
 /// A step that awaits confirmation also yields one, which the caller may delay unless `is_urgent` returns `true`.
 /// Single actions notify only on failure.
-pub fn notice(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
+pub fn for_change(run: &RunView, context: &str, change: &RunChange) -> Option<Notice> {
     let cause = match change {
         RunChange::State { state: RunState::Waiting, .. } => Cause::NeedsYou,
         RunChange::State { state: RunState::Paused, .. } if run.held.is_some() => Cause::NeedsYou,
         RunChange::State { state: RunState::Failed, .. }
         | RunChange::Finished { state: RunState::Failed | RunState::Interrupted, .. } => Cause::Failed,
-        RunChange::Finished { .. } if run.kind.rules().heeds_windows => Cause::Ended,
+        RunChange::Finished { .. } if run.kind.rules().respects_windows => Cause::Ended,
         _ => return None,
     };
     let mut text = format!("{context}: {}", headline(run));
-    if let Some(why) = why(run, change) {
+    if let Some(reason) = details(run, change) {
         text.push_str(": ");
-        text.push_str(&why);
+        text.push_str(&reason);
     }
     text.push_str(&format!(" (run {})", run.id));
-    Some(Notice { cause, text: scrub(&clean(&text)) })
+    Some(Notice { cause, text: redact(&sanitize(&text)) })
 }
 
-fn why(run: &RunView, change: &RunChange) -> Option<String> {
+fn details(run: &RunView, change: &RunChange) -> Option<String> {
     match change {
-        RunChange::Finished { state: RunState::Done, left, .. } if left.is_empty() => Some(told_result(run)),
+        RunChange::Finished { state: RunState::Done, left, .. } if left.is_empty() => {
+            Some(summarize_recorded_result(run))
+        }
         RunChange::Finished { left, .. } if left.is_empty() => {
             Some("all temporary changes were undone".to_owned())
         }
         RunChange::Finished { left, .. } => Some(format!("left changed: {}", left.join("; "))),
         _ if run.held.is_some() => run.held.clone(),
         _ => match &run.steps.get(run.current()?)?.state {
-            StepState::Ended(super::run::Outcome::Failed(report), _) => Some(report.line()),
+            StepState::Ended(super::run::Outcome::Failed(failure), _) => Some(failure.to_line()),
             _ => None,
         },
     }
@@ -105,8 +108,8 @@ pub fn is_urgent(notice: &Notice, run: &RunView) -> bool {
 }
 
 /// Returns the escape sequences that show a desktop notification and optionally ring the bell.
-pub fn escapes(notice: &Notice, bell: bool, desktop: Desktop) -> String {
-    let text = plain(&notice.text);
+pub fn notification_sequence(notice: &Notice, bell: bool, desktop: Desktop) -> String {
+    let text = to_plain_text(&notice.text);
     let mut out = match desktop {
         Desktop::Off => String::new(),
         // ConEmu interprets text that starts with a digit as a different command.
@@ -120,13 +123,13 @@ pub fn escapes(notice: &Notice, bell: bool, desktop: Desktop) -> String {
 }
 
 /// Returns the escape sequence that sets the terminal title.
-pub fn title(text: &str) -> String {
-    format!("\x1b]2;{}\x1b\\", plain(text))
+pub fn title_sequence(text: &str) -> String {
+    format!("\x1b]2;{}\x1b\\", to_plain_text(text))
 }
 
 /// Removes control characters that could end an escape sequence, and truncates to 240 characters.
-fn plain(text: &str) -> String {
-    clean(text).chars().filter(|ch| !ch.is_control()).take(240).collect()
+fn to_plain_text(text: &str) -> String {
+    sanitize(text).chars().filter(|ch| !ch.is_control()).take(240).collect()
 }
 
 #[cfg(test)]
@@ -134,13 +137,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_cannot_end_its_sequence() {
+    fn text_cannot_terminate_escape_sequence() {
         let notice = Notice { cause: Cause::Failed, text: "a\x1b\\\x07\u{9c}b;c\n".to_owned() };
-        assert_eq!(escapes(&notice, true, Desktop::Osc9), "\x1b]9;pitstop: a\\b;c \x1b\\\x07");
-        assert_eq!(escapes(&notice, false, Desktop::Osc777), "\x1b]777;notify;pitstop;a\\b,c \x1b\\");
-        assert_eq!(escapes(&notice, false, Desktop::Off), "");
-        assert_eq!(title("x\x1b[2J\x07y"), "\x1b]2;xy\x1b\\");
+        assert_eq!(notification_sequence(&notice, true, Desktop::Osc9), "\x1b]9;pitstop: a\\b;c \x1b\\\x07");
+        assert_eq!(
+            notification_sequence(&notice, false, Desktop::Osc777),
+            "\x1b]777;notify;pitstop;a\\b,c \x1b\\"
+        );
+        assert_eq!(notification_sequence(&notice, false, Desktop::Off), "");
+        assert_eq!(title_sequence("x\x1b[2J\x07y"), "\x1b]2;xy\x1b\\");
         let long = Notice { cause: Cause::Ended, text: "x".repeat(5000) };
-        assert!(escapes(&long, false, Desktop::Osc9).len() < 300);
+        assert!(notification_sequence(&long, false, Desktop::Osc9).len() < 300);
     }
 }

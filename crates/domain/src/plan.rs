@@ -5,7 +5,7 @@ use super::config::DrainOptions;
 use super::ids::{NodeName, RunId};
 use super::lock::LockChoice;
 use super::power::NextBoot;
-use super::rehearsal::Said;
+use super::rehearsal::SimulatedResult;
 use super::remedy::Resolution;
 use super::roll::Roll;
 use super::time::Stamp;
@@ -43,7 +43,8 @@ pub enum StepKind {
     Uncordon,
     Settle,
     /// Waits until the affected applications have as many Ready pods as before.
-    Aftermath,
+    #[serde(rename = "aftermath")]
+    WorkloadRecovery,
     Unlock,
     Power,
     /// Reverts the run's temporary changes.
@@ -54,7 +55,8 @@ pub enum StepKind {
     /// Taints the remaining nodes so that the scheduler prefers others.
     Taint,
     /// Runs the child run for one node of a rolling update.
-    Turn,
+    #[serde(rename = "turn")]
+    NodeRun,
     Command,
     /// Runs all cluster-wide checks twice, at least 10 seconds apart, against the state before the rolling update.
     ///
@@ -86,7 +88,7 @@ pub enum StepKind {
 
 impl StepKind {
     /// Returns `true` if the step changes the cluster, a host or a file.
-    pub fn changes(self) -> bool {
+    pub fn is_mutating(self) -> bool {
         matches!(
             self,
             Self::Lock
@@ -103,7 +105,7 @@ impl StepKind {
                 | Self::Clear
                 | Self::Remedy
                 | Self::Taint
-                | Self::Turn
+                | Self::NodeRun
                 | Self::Command
                 | Self::Untaint
                 | Self::RemoveMember
@@ -122,8 +124,8 @@ impl StepKind {
     }
 
     /// Returns `true` if the step needs no confirmation because it only waits for the effects of earlier ones.
-    pub fn follows(self) -> bool {
-        matches!(self, Self::Down | Self::Back | Self::Join | Self::Aftermath)
+    pub fn follows_automatically(self) -> bool {
+        matches!(self, Self::Down | Self::Back | Self::Join | Self::WorkloadRecovery)
     }
 
     /// Returns `true` for the steps that wait for, verify and uncordon a returning node.
@@ -132,7 +134,7 @@ impl StepKind {
     }
 
     /// Returns `true` if the step undoes something. Such a step needs no lock and runs even after the lock is lost.
-    pub fn puts_back(self) -> bool {
+    pub fn is_cleanup(self) -> bool {
         matches!(self, Self::Uncordon | Self::Unlock | Self::Restore | Self::Untaint | Self::After)
     }
 
@@ -161,9 +163,9 @@ impl StepKind {
             Self::Clear => "clear the lock",
             Self::Diagnose => "diagnose",
             Self::Remedy => "remedy",
-            Self::Aftermath => "look after",
+            Self::WorkloadRecovery => "look after",
             Self::Taint => "mark nodes",
-            Self::Turn => "turn",
+            Self::NodeRun => "turn",
             Self::Command => "command",
             Self::Components => "look at all",
             Self::Untaint => "take marks away",
@@ -195,11 +197,11 @@ impl StepKind {
             Self::Back => "wait until Ready",
             Self::Verify => "check twice",
             Self::Settle => "last check",
-            Self::Aftermath => "wait for new pods",
+            Self::WorkloadRecovery => "wait for new pods",
             Self::Components => "check components",
             Self::Taint => "taint nodes",
             Self::Untaint => "remove taints",
-            Self::Turn => "node",
+            Self::NodeRun => "node",
             other => other.name(),
         }
     }
@@ -239,10 +241,10 @@ pub struct Step {
     /// The change that a `Restore` step reverts. If `None`, it reverts all of the run's temporary changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "debt")]
-    pub puts_back: Option<Box<TemporaryChange>>,
+    pub reverts: Option<Box<TemporaryChange>>,
     /// The step's result in the simulation, if the run was simulated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rehearsed: Option<Box<Said>>,
+    pub rehearsed: Option<Box<SimulatedResult>>,
 }
 
 impl Step {
@@ -258,8 +260,13 @@ impl Step {
     }
 
     /// Creates a step on `node` with the short timeout.
-    pub fn on(kind: StepKind, node: &NodeName, what: impl Into<String>, command: impl Into<String>) -> Self {
-        Self { node: Some(node.clone()), timeout: SHORT, ..Self::new(kind, what, command) }
+    pub fn for_node(
+        kind: StepKind,
+        node: &NodeName,
+        what: impl Into<String>,
+        command: impl Into<String>,
+    ) -> Self {
+        Self { node: Some(node.clone()), timeout: SHORT_TIMEOUT, ..Self::new(kind, what, command) }
     }
 
     /// Creates a step with no checks, timeout or undo that cannot be skipped.
@@ -277,14 +284,14 @@ impl Step {
             typed: None,
             not_before: None,
             not_applicable: None,
-            puts_back: None,
+            reverts: None,
             rehearsed: None,
         }
     }
 }
 
 /// The default timeout of a step on a node.
-pub const SHORT: Duration = Duration::from_mins(2);
+pub const SHORT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The steps and options of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

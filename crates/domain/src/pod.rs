@@ -2,7 +2,7 @@
 
 use super::feed::Row;
 use super::ids::{NodeName, PodKey, Text};
-use super::placement::{Amounts, Rules, StaysFor};
+use super::placement::{ResourceAmounts, SchedulingRules, UnreachableToleration};
 use super::shared::Shared;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -77,23 +77,23 @@ pub struct PodRow {
     /// Whether the pod tolerates `node.kubernetes.io/unschedulable` or all taints, and so can run on a cordoned node.
     pub tolerates_cordon: bool,
     #[serde(default)]
-    pub requests: Amounts,
+    pub requests: ResourceAmounts,
     /// Other scheduling constraints. Most pods have none.
     #[serde(default)]
-    pub rules: Option<Shared<Rules>>,
+    pub rules: Option<Shared<SchedulingRules>>,
     pub created: Option<Stamp>,
 }
 
-const USUAL_FINALIZERS: [&str; 3] = ["batch.kubernetes.io/job-tracking", "foregroundDeletion", "orphan"];
+const BUILTIN_FINALIZERS: [&str; 3] = ["batch.kubernetes.io/job-tracking", "foregroundDeletion", "orphan"];
 
 /// Labels that hold the hash suffix of a ReplicaSet's name, for Deployments and Argo Rollouts.
-const HASHES: [&str; 2] = ["pod-template-hash", "rollouts-pod-template-hash"];
+const TEMPLATE_HASH_LABELS: [&str; 2] = ["pod-template-hash", "rollouts-pod-template-hash"];
 
 impl PodRow {
     /// Returns the finalizers other than those that Kubernetes itself removes.
-    pub fn holders(&self) -> Vec<&str> {
+    pub fn custom_finalizers(&self) -> Vec<&str> {
         let all = self.finalizers.iter().map(String::as_str);
-        all.filter(|finalizer| !USUAL_FINALIZERS.contains(finalizer)).collect()
+        all.filter(|finalizer| !BUILTIN_FINALIZERS.contains(finalizer)).collect()
     }
 
     /// Returns `true` if the pod has succeeded or failed.
@@ -102,8 +102,8 @@ impl PodRow {
     }
 
     /// Returns the scheduler's message if the pod is unschedulable.
-    pub fn unplaced(&self) -> Option<&str> {
-        self.waiting.as_deref().filter(|why| self.node.is_none() && why.starts_with("Unschedulable"))
+    pub fn unschedulable_reason(&self) -> Option<&str> {
+        self.waiting.as_deref().filter(|reason| self.node.is_none() && reason.starts_with("Unschedulable"))
     }
 
     /// Returns `true` if `claim` belongs to one of the pod's generic ephemeral volumes.
@@ -114,15 +114,15 @@ impl PodRow {
     }
 
     /// Returns how long the pod stays bound to an unreachable node.
-    pub fn stays_for(&self) -> StaysFor {
-        self.rules.as_ref().and_then(|rules| rules.stays_for).unwrap_or(StaysFor::USUAL)
+    pub fn unreachable_toleration(&self) -> UnreachableToleration {
+        self.rules.as_ref().and_then(|rules| rules.stays_for).unwrap_or(UnreachableToleration::DEFAULT)
     }
 
     /// Returns the name of the pod's workload, derived from the pod alone. For a ReplicaSet, the template hash is
     /// stripped to get the Deployment's name.
     pub fn workload(&self) -> Option<&str> {
         let owner = self.owner.as_ref()?.name.as_str();
-        let hash = HASHES.iter().find_map(|label| self.labels.get(*label));
+        let hash = TEMPLATE_HASH_LABELS.iter().find_map(|label| self.labels.get(*label));
         let base = hash.and_then(|hash| owner.strip_suffix(hash.as_str())?.strip_suffix('-'));
         Some(base.unwrap_or(owner))
     }
@@ -133,31 +133,31 @@ impl PodRow {
     }
 
     /// Returns the hash that identifies the pod's template or controller revision.
-    pub fn template(&self) -> Option<&str> {
-        let mut labels = HASHES.iter().chain(&["controller-revision-hash"]);
+    pub fn template_hash(&self) -> Option<&str> {
+        let mut labels = TEMPLATE_HASH_LABELS.iter().chain(&["controller-revision-hash"]);
         labels.find_map(|label| self.labels.get(*label)).map(String::as_str)
     }
 
     /// Shares equal fields with `other` to save memory. Pods of one owner differ very little.
-    pub fn share(&mut self, like: &Self) {
-        fn take<T: Clone + PartialEq>(own: &mut T, other: &T) {
+    pub fn share_with(&mut self, like: &Self) {
+        fn share_if_equal<T: Clone + PartialEq>(own: &mut T, other: &T) {
             if own == other {
                 own.clone_from(other);
             }
         }
-        take(&mut self.key.namespace, &like.key.namespace);
-        take(&mut self.key.name, &like.key.name);
-        take(&mut self.key.uid, &like.key.uid);
-        take(&mut self.node, &like.node);
-        take(&mut self.owner, &like.owner);
-        take(&mut self.labels, &like.labels);
-        take(&mut self.node_selector, &like.node_selector);
-        take(&mut self.rules, &like.rules);
-        take(&mut self.priority_class, &like.priority_class);
+        share_if_equal(&mut self.key.namespace, &like.key.namespace);
+        share_if_equal(&mut self.key.name, &like.key.name);
+        share_if_equal(&mut self.key.uid, &like.key.uid);
+        share_if_equal(&mut self.node, &like.node);
+        share_if_equal(&mut self.owner, &like.owner);
+        share_if_equal(&mut self.labels, &like.labels);
+        share_if_equal(&mut self.node_selector, &like.node_selector);
+        share_if_equal(&mut self.rules, &like.rules);
+        share_if_equal(&mut self.priority_class, &like.priority_class);
     }
 
     /// Returns `true` unless the pod is finished, a DaemonSet pod or a mirror pod.
-    pub fn has_to_move(&self) -> bool {
+    pub fn needs_eviction(&self) -> bool {
         !self.is_finished() && !self.is_daemon() && !self.mirror
     }
 
@@ -208,7 +208,7 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
         node_selector: Shared::default(),
         tolerates_cordon: false,
         ready_changed: None,
-        requests: Amounts::default(),
+        requests: ResourceAmounts::default(),
         rules: None,
         created: None,
     }

@@ -1,6 +1,6 @@
 //! The power state and boot device of a machine, as exposed by its management controller (BMC).
 
-use super::report::Report;
+use super::failure::Failure;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -21,7 +21,7 @@ impl fmt::Display for PowerState {
         f.write_str(match self {
             Self::On => "on",
             Self::Off => "off",
-            Self::Other(words) => words,
+            Self::Other(state) => state,
         })
     }
 }
@@ -31,7 +31,7 @@ impl fmt::Display for PowerState {
 pub struct PowerReading {
     pub at: Stamp,
     /// The state, or the reason why it could not be read.
-    pub state: Result<PowerState, Report>,
+    pub state: Result<PowerState, Failure>,
 }
 
 /// The device for the next boot only. The names match `ipmitool chassis bootdev`.
@@ -46,7 +46,7 @@ pub enum NextBoot {
 
 impl NextBoot {
     /// Returns the device name as `ipmitool` spells it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Pxe => "pxe",
             Self::Disk => "disk",
@@ -62,7 +62,7 @@ impl FromStr for NextBoot {
     fn from_str(text: &str) -> Result<Self, String> {
         let all = [Self::Pxe, Self::Disk, Self::Cdrom, Self::Bios];
         all.into_iter()
-            .find(|one| one.word() == text)
+            .find(|device| device.as_str() == text)
             .ok_or_else(|| "it is pxe, disk, cdrom or bios".to_owned())
     }
 }

@@ -3,10 +3,10 @@
 //! They are used for the report, for JSON output and for comparison with the real run.
 
 mod listener;
-mod said;
+mod step_result;
 
 pub use listener::Listener;
-pub use said::{RehearsedStep, Said, pass_on};
+pub use step_result::{RehearsedStep, SimulatedResult, inherit_results};
 
 use super::ids::{BudgetKey, NodeName};
 use super::plan::{Kind, StepKind};
@@ -19,24 +19,24 @@ use std::time::Duration;
 
 /// The result of one simulation of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Played {
+pub struct SimulatedRun {
     pub state: RunState,
     #[serde(rename = "took_seconds", with = "seconds")]
     pub took: Duration,
     /// The steps of all nodes, in the order in which they ended.
-    pub steps: Vec<Stretch>,
+    pub steps: Vec<StepRecord>,
     pub blocks: Vec<RehearsedBlock>,
     /// The pods that were unschedulable.
-    pub unplaced: Vec<Unplaced>,
+    pub unplaced: Vec<UnschedulablePod>,
     /// The lowest healthy count of each PDB.
-    pub budgets: Vec<Lowest>,
+    pub budgets: Vec<BudgetLow>,
     /// The points at which the run needed a user.
-    pub person: Vec<NeedsSomebody>,
+    pub person: Vec<Intervention>,
 }
 
 /// The timing and outcome of one simulated step. Times are relative to the start of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct StepRecord {
     #[serde(rename = "at_seconds", with = "seconds")]
     pub at: Duration,
     #[serde(rename = "took_seconds", with = "seconds")]
@@ -46,7 +46,8 @@ pub struct Stretch {
     pub step: StepKind,
     /// Whether the step succeeded or was not needed.
     pub well: bool,
-    pub words: String,
+    #[serde(rename = "words")]
+    pub message: String,
 }
 
 /// A period during which a PDB blocked evictions from a node.
@@ -69,7 +70,7 @@ pub struct RehearsedBlock {
 
 /// A pod that was unschedulable during the simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unplaced {
+pub struct UnschedulablePod {
     #[serde(rename = "at_seconds", with = "seconds")]
     pub at: Duration,
     #[serde(rename = "lasted_seconds", with = "seconds")]
@@ -83,7 +84,7 @@ pub struct Unplaced {
 
 /// The lowest number of healthy pods that a PDB had during the simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lowest {
+pub struct BudgetLow {
     pub budget: BudgetKey,
     #[serde(rename = "at_seconds", with = "seconds")]
     pub at: Duration,
@@ -94,7 +95,7 @@ pub struct Lowest {
 
 /// A point at which the run could not continue without a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NeedsSomebody {
+pub struct Intervention {
     #[serde(rename = "at_seconds", with = "seconds")]
     pub at: Duration,
     /// The node, or `None` for the whole run.
@@ -122,21 +123,21 @@ pub struct Rehearsal {
     /// The 90th percentile of the simulated durations.
     #[serde(rename = "slow_tenth_seconds", with = "seconds")]
     pub slow: Duration,
-    pub play: Played,
+    pub play: SimulatedRun,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<RehearsedBlock>,
     /// Aspects of the cluster that the simulation omits or models differently.
     pub unknown: Vec<String>,
 }
 
-impl Played {
+impl SimulatedRun {
     /// Returns `true` if the run finished without intervention and every pod was eventually scheduled.
     pub fn is_smooth(&self) -> bool {
         self.state == RunState::Done && self.person.is_empty() && self.unplaced.iter().all(|pod| pod.ended)
     }
 
     /// Returns the last record of `step` on `node`.
-    pub fn step(&self, node: Option<&NodeName>, step: StepKind) -> Option<&Stretch> {
-        self.steps.iter().rev().find(|one| one.node.as_ref() == node && one.step == step)
+    pub fn step(&self, node: Option<&NodeName>, step: StepKind) -> Option<&StepRecord> {
+        self.steps.iter().rev().find(|record| record.node.as_ref() == node && record.step == step)
     }
 }

@@ -7,10 +7,10 @@ mod quorum;
 pub use quorum::{quorum_guard, quorum_warning};
 
 use super::command::{quote, ssh_script};
+use super::etcd::discovery::{Distribution, EtcdLocation};
 use super::etcd::parse_version;
-use super::etcd::place::{Distribution, EtcdLocation};
 use super::ids::NodeName;
-use super::text::{clean, count};
+use super::text::{pluralize, sanitize};
 use crate::cmd;
 use serde::Serialize;
 
@@ -24,7 +24,7 @@ pub struct RestoreSource {
     /// The snapshot's SHA-256 digest in hex.
     pub sha256: String,
     /// The path and SHA-256 digest of the encrypted file, if the snapshot must be decrypted first.
-    pub sealed: Option<(String, String)>,
+    pub encrypted: Option<(String, String)>,
     pub cluster_id: String,
     pub revision: i64,
     /// The etcd version.
@@ -34,7 +34,7 @@ pub struct RestoreSource {
     /// A timestamp that makes directory names and the cluster token unique.
     pub stamp: String,
     /// The name and revision of a running member that is ahead of the snapshot, if any.
-    pub newer: Option<(String, i64)>,
+    pub newer_member: Option<(String, i64)>,
 }
 
 /// An etcd member at the time of the snapshot.
@@ -53,15 +53,15 @@ pub struct Peer {
 /// The voting members, split into those to restore and those that rejoin afterwards.
 struct Members<'a> {
     /// The members to restore. If all members are lost, this contains all of them.
-    here: Vec<&'a Peer>,
+    restored: Vec<&'a Peer>,
     lost: Vec<&'a Peer>,
 }
 
 impl<'a> Members<'a> {
-    fn of(peers: &'a [Peer]) -> Self {
+    fn partition(peers: &'a [Peer]) -> Self {
         let usable = peers.iter().filter(|peer| !peer.learner && !peer.name.is_empty() && peer.url.is_some());
-        let (lost, here): (Vec<_>, Vec<_>) = usable.partition(|peer| peer.is_lost);
-        if here.is_empty() { Self { here: lost, lost: here } } else { Self { here, lost } }
+        let (lost, restored): (Vec<_>, Vec<_>) = usable.partition(|peer| peer.is_lost);
+        if restored.is_empty() { Self { restored: lost, lost: restored } } else { Self { restored, lost } }
     }
 }
 
@@ -75,69 +75,73 @@ pub struct RestoreStep {
 
 /// Restore instructions, consisting of warnings and ordered steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Recipe {
+pub struct RestoreGuide {
     pub notes: Vec<String>,
     pub parts: Vec<RestoreStep>,
 }
 
-fn part(what: &str, lines: impl IntoIterator<Item = String>) -> RestoreStep {
+fn restore_step(title: &str, lines: impl IntoIterator<Item = String>) -> RestoreStep {
     // Names in comments are not quoted, so they must not be able to start a new line.
-    let one_line = |line: String| if line.starts_with('#') { clean(&line) } else { line };
-    RestoreStep { what: what.to_owned(), lines: lines.into_iter().map(one_line).collect() }
+    let one_line = |line: String| if line.starts_with('#') { sanitize(&line) } else { line };
+    RestoreStep { what: title.to_owned(), lines: lines.into_iter().map(one_line).collect() }
 }
 
 /// Builds the restore instructions. If `location` is `None`, assumes kubeadm's paths and adds a note about that.
-pub fn recipe(source: &RestoreSource, peers: &[Peer], place: Option<&EtcdLocation>) -> Recipe {
-    let Members { here: usable, lost } = Members::of(peers);
-    let mut notes = notes(source, peers, &usable, &lost);
-    let distribution = place.map_or(Distribution::Kubeadm, |place| place.distribution);
-    if place.is_none() {
+pub fn restore_guide(
+    source: &RestoreSource,
+    peers: &[Peer],
+    location: Option<&EtcdLocation>,
+) -> RestoreGuide {
+    let Members { restored: usable, lost } = Members::partition(peers);
+    let mut notes = restore_notes(source, peers, &usable, &lost);
+    let distribution = location.map_or(Distribution::Kubeadm, |location| location.distribution);
+    if location.is_none() {
         notes.push(
             "how this etcd was set up is unknown: the paths are kubeadm's, compare them with yours".into(),
         );
     }
-    let dir = &quote(place.map_or("/var/lib/etcd", |place| &place.data_dir));
-    let mut parts = vec![before(source, &usable)];
-    parts.extend(match distribution {
-        Distribution::K3s => rancher("k3s", source, &usable, dir),
-        Distribution::Rke2 => rancher("rke2", source, &usable, dir),
-        Distribution::OpenShift => openshift(source, &usable),
-        Distribution::Kops => kops(),
-        Distribution::Kubeadm => members(source, &usable, dir, &STATIC, place),
+    let dir = &quote(location.map_or("/var/lib/etcd", |location| &location.data_dir));
+    let mut steps = vec![prepare_step(source, &usable)];
+    steps.extend(match distribution {
+        Distribution::K3s => rancher_steps("k3s", source, &usable, dir),
+        Distribution::Rke2 => rancher_steps("rke2", source, &usable, dir),
+        Distribution::OpenShift => openshift_steps(source, &usable),
+        Distribution::Kops => kops_steps(),
+        Distribution::Kubeadm => member_steps(source, &usable, dir, &STATIC_POD, location),
         Distribution::External | Distribution::Service | Distribution::K0s => {
-            members(source, &usable, dir, &SERVICE, place)
+            member_steps(source, &usable, dir, &SYSTEMD_UNIT, location)
         }
     });
-    parts.push(afterwards(&usable, distribution));
+    steps.push(restart_clients_step(&usable, distribution));
     if let (Some(first), false) = (usable.first(), lost.is_empty()) {
-        parts.push(rejoin(first, &lost, distribution, dir, place));
+        steps.push(rejoin_step(first, &lost, distribution, dir, location));
     }
-    Recipe { notes, parts }
+    RestoreGuide { notes, parts: steps }
 }
 
 /// Returns the commands that create a kubeadm join token on the host `from`, and a certificate key for a control-plane
 /// node.
-pub fn join_keys(from: &str, is_master: bool) -> Vec<String> {
+pub fn join_credential_commands(from: &str, is_control_plane: bool) -> Vec<String> {
     let certificates = ssh_script(from, "sudo kubeadm init phase upload-certs --upload-certs");
     let token = ssh_script(from, "sudo kubeadm token create --print-join-command");
-    is_master.then_some(certificates).into_iter().chain([token]).collect()
+    is_control_plane.then_some(certificates).into_iter().chain([token]).collect()
 }
 
 /// Returns the instructions for removing the old SSH host key of `node` and joining it to the cluster.
-pub fn join_on(node: &str, is_master: bool) -> [String; 2] {
-    let with = if is_master {
+pub fn join_commands(node: &str, is_control_plane: bool) -> [String; 2] {
+    let flags = if is_control_plane {
         " with --control-plane --certificate-key and the key, good for two hours"
     } else {
         ""
     };
     [
         cmd!("ssh-keygen -R {}", node),
-        format!("# on {node}, whose SSH host key is new: run the printed join command{with}"),
+        format!("# on {node}, whose SSH host key is new: run the printed join command{flags}"),
     ]
 }
 
 /// Builds the step that restarts API clients, whose caches hold revisions that no longer exist.
-fn afterwards(peers: &[&Peer], distribution: Distribution) -> RestoreStep {
+fn restart_clients_step(peers: &[&Peer], distribution: Distribution) -> RestoreStep {
     let mut lines =
         vec!["# caches hold revisions that do not exist any more: restart what watches the API".to_owned()];
     if !matches!(distribution, Distribution::K3s | Distribution::Rke2) {
@@ -147,22 +151,22 @@ fn afterwards(peers: &[&Peer], distribution: Distribution) -> RestoreStep {
     }
     lines.push("# on every node: sudo systemctl restart kubelet (k3s, rke2: their own service)".to_owned());
     lines.push(cmd!("pitstop check; pitstop snapshot"));
-    part("afterwards, when etcd is healthy", lines)
+    restore_step("afterwards, when etcd is healthy", lines)
 }
 
-fn rejoin(
+fn rejoin_step(
     first: &Peer,
     lost: &[&Peer],
     distribution: Distribution,
     dir: &str,
-    place: Option<&EtcdLocation>,
+    location: Option<&EtcdLocation>,
 ) -> RestoreStep {
     let mut lines = vec![
         "# one machine at a time: two that start with the old data are a quorum of the old cluster"
             .to_owned(),
     ];
     if distribution == Distribution::Kubeadm {
-        lines.extend(join_keys(host(first), true));
+        lines.extend(join_credential_commands(host(first), true));
     }
     for peer in lost {
         let name = host(peer);
@@ -174,12 +178,12 @@ fn rejoin(
                     ssh_script(name, &format!("sudo kubeadm reset --force && sudo rm -rf {dir}/member")),
                     cmd!("kubectl delete node {}", name),
                 ]);
-                lines.extend(join_on(name, true));
+                lines.extend(join_commands(name, true));
                 lines.push(cmd!("kubectl wait --for=condition=Ready node/{} --timeout=10m", name));
             }
             Distribution::External | Distribution::Service => {
                 let (member, url) = (quote(&peer.name), quote(peer.url.as_deref().unwrap_or_default()));
-                let client = client(first, place, "");
+                let client = etcdctl_command(first, location, "");
                 lines.extend([
                     ssh_script(host(first), &format!("sudo {client} member add {member} --peer-urls={url}")),
                     format!(
@@ -191,29 +195,29 @@ fn rejoin(
                 .push(format!("# {name}: let it join as your distribution makes a new control-plane node")),
         }
     }
-    part("let the others join again, one after the other", lines)
+    restore_step("let the others join again, one after the other", lines)
 }
 
 /// Returns the `etcdctl` invocation for a member's host, including endpoint and certificates. `bin_dir` is the
 /// directory of the binary.
-fn client(peer: &Peer, place: Option<&EtcdLocation>, programs: &str) -> String {
-    let usual = || {
+fn etcdctl_command(peer: &Peer, location: Option<&EtcdLocation>, bin_dir: &str) -> String {
+    let default_command = || {
         let certs = ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"];
         let [ca, cert, key] = certs.map(|file| format!("/etc/kubernetes/pki/etcd/{file}"));
         format!(
             "env ETCDCTL_API=3 etcdctl --endpoints=https://127.0.0.1:2379 --cacert={ca} --cert={cert} --key={key}"
         )
     };
-    let client = place.map_or_else(usual, |place| place.client(host(peer)));
-    client.replacen("etcdctl", &format!("{programs}etcdctl"), 1)
+    let client = location.map_or_else(default_command, |location| location.etcdctl_command(host(peer)));
+    client.replacen("etcdctl", &format!("{bin_dir}etcdctl"), 1)
 }
 
-fn notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost: &[&Peer]) -> Vec<String> {
+fn restore_notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost: &[&Peer]) -> Vec<String> {
     let mut notes = vec![format!(
         "everything written after revision {} of cluster {} is lost by a restore; with a quorum left, replace single members instead",
         source.revision, source.cluster_id
     )];
-    if let Some((member, revision)) = &source.newer {
+    if let Some((member, revision)) = &source.newer_member {
         notes.insert(0, format!("{member} runs and is at revision {revision}, the snapshot is older: take a new one first, step 1"));
     }
     if !source.has_quorum {
@@ -221,9 +225,9 @@ fn notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost: &[&Peer
     }
     if !lost.is_empty() {
         let names = |peers: &[&Peer]| peers.iter().map(|peer| host(peer)).collect::<Vec<_>>().join(", ");
-        let (here, lost) = (names(usable), names(lost));
+        let (restored, lost) = (names(usable), names(lost));
         notes.push(format!(
-            "restored on {here}; {lost} must not start again with the old data: that is another cluster. Other members: {}",
+            "restored on {restored}; {lost} must not start again with the old data: that is another cluster. Other members: {}",
  cmd!("pitstop plan restore NODE...")
         ));
     }
@@ -235,7 +239,7 @@ fn notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost: &[&Peer
     } else if usable.len() + lost.len() < peers.len() {
         notes.push(format!(
             "skipped, learner or never started: {}",
-            count(peers.len() - usable.len() - lost.len(), "member")
+            pluralize(peers.len() - usable.len() - lost.len(), "member")
         ));
     }
     notes
@@ -245,25 +249,26 @@ fn host(peer: &Peer) -> &str {
     peer.node.as_ref().map_or(&peer.name, NodeName::as_str)
 }
 
-fn before(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
+fn prepare_step(source: &RestoreSource, peers: &[&Peer]) -> RestoreStep {
     let mut lines = Vec::new();
-    if let Some((member, _)) = &source.newer {
+    if let Some((member, _)) = &source.newer_member {
         lines.push(cmd!("pitstop snapshot && pitstop plan restore"));
         lines.push(format!(
             "# {member} has newer data than this snapshot: follow the recipe that the previous command prints"
         ));
     }
-    let proof = |sha256: &str, file: &str| cmd!("echo {} | sha256sum -c", format!("{sha256}  {file}"));
-    if let Some((sealed, sha256)) = &source.sealed {
-        lines.push(proof(sha256, sealed));
+    let verify_command =
+        |sha256: &str, file: &str| cmd!("echo {} | sha256sum -c", format!("{sha256}  {file}"));
+    if let Some((encrypted, sha256)) = &source.encrypted {
+        lines.push(verify_command(sha256, encrypted));
         lines.push(
             "# KEY: the secret key of one of those for whom it was sealed, from where you keep it".to_owned(),
         );
-        lines.push(format!("(umask 077; {})", cmd!("age --decrypt -i KEY -o {} {}", source.file, sealed)));
+        lines.push(format!("(umask 077; {})", cmd!("age --decrypt -i KEY -o {} {}", source.file, encrypted)));
     }
-    lines.push(proof(&source.sha256, &source.file));
+    lines.push(verify_command(&source.sha256, &source.file));
     lines.extend(peers.iter().map(|peer| cmd!("scp {} {}:/var/tmp/", source.file, host(peer))));
-    part("before anything is stopped", lines)
+    restore_step("before anything is stopped", lines)
 }
 
 /// The commands that stop and start an etcd member.
@@ -271,20 +276,20 @@ struct EtcdService {
     stop: &'static str,
     start: &'static str,
     /// The directory of the etcd binaries, or an empty string if they are on the `PATH`.
-    programs: &'static str,
+    bin_dir: &'static str,
 }
 
 /// etcd as a static pod. The kubelet takes a while to stop a pod after its manifest is removed.
-const STATIC: EtcdService = EtcdService {
+const STATIC_POD: EtcdService = EtcdService {
     stop: "sudo mkdir -p /etc/kubernetes/stopped && sudo mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/stopped/ && while pgrep -x etcd >/dev/null; do sleep 1; done",
     start: "sudo mv /etc/kubernetes/stopped/etcd.yaml /etc/kubernetes/manifests/",
-    programs: "/run/etcd/usr/local/bin/",
+    bin_dir: "/run/etcd/usr/local/bin/",
 };
 
-const SERVICE: EtcdService =
-    EtcdService { stop: "sudo systemctl stop etcd", start: "sudo systemctl start etcd", programs: "" };
+const SYSTEMD_UNIT: EtcdService =
+    EtcdService { stop: "sudo systemctl stop etcd", start: "sudo systemctl start etcd", bin_dir: "" };
 
-fn restoring(source: &RestoreSource, peers: &[&Peer], dir: &str, programs: &str) -> Vec<String> {
+fn restore_commands(source: &RestoreSource, peers: &[&Peer], dir: &str, bin_dir: &str) -> Vec<String> {
     let cluster: Vec<String> =
         peers.iter().filter_map(|peer| Some(format!("{}={}", peer.name, peer.url.as_ref()?))).collect();
     let cluster = if cluster.is_empty() {
@@ -292,8 +297,12 @@ fn restoring(source: &RestoreSource, peers: &[&Peer], dir: &str, programs: &str)
     } else {
         quote(cluster.join(","))
     };
-    let bump = if may_bump(&source.version) { " --bump-revision 1000000000 --mark-compacted" } else { "" };
-    let (tool, stamp) = (tool(&source.version, programs), &source.stamp);
+    let bump = if supports_bump_revision(&source.version) {
+        " --bump-revision 1000000000 --mark-compacted"
+    } else {
+        ""
+    };
+    let (tool, stamp) = (restore_tool(&source.version, bin_dir), &source.stamp);
     let restore = |peer: &Peer| {
         // Restore next to the old data and then move it into place, because the data directory may be a mount point.
         // The restore runs as root, so copy the ownership from the old files.
@@ -304,35 +313,35 @@ fn restoring(source: &RestoreSource, peers: &[&Peer], dir: &str, programs: &str)
             quote(peer.url.as_deref().unwrap_or_default()),
         )
     };
-    let mut put: Vec<String> = peers.iter().map(|peer| ssh_script(host(peer), &restore(peer))).collect();
+    let mut commands: Vec<String> = peers.iter().map(|peer| ssh_script(host(peer), &restore(peer))).collect();
     if bump.is_empty() {
-        put.insert(
+        commands.insert(
             0,
             "# an etcdutl of 3.5.10 or newer: add --bump-revision 1000000000 --mark-compacted".to_owned(),
         );
     }
-    put
+    commands
 }
 
-fn members(
+fn member_steps(
     source: &RestoreSource,
     peers: &[&Peer],
     dir: &str,
     service: &EtcdService,
-    place: Option<&EtcdLocation>,
+    location: Option<&EtcdLocation>,
 ) -> Vec<RestoreStep> {
-    let on = |command: &dyn Fn(&Peer) -> String| -> Vec<String> {
+    let on_each_host = |command: &dyn Fn(&Peer) -> String| -> Vec<String> {
         peers.iter().map(|peer| ssh_script(host(peer), &command(peer))).collect()
     };
-    let programs = service.programs;
-    let there = on(&|_| match tool(&source.version, programs) {
-        tool if programs.is_empty() => format!("{tool} version && etcdctl version"),
+    let bin_dir = service.bin_dir;
+    let tool_checks = on_each_host(&|_| match restore_tool(&source.version, bin_dir) {
+        tool if bin_dir.is_empty() => format!("{tool} version && etcdctl version"),
         tool => format!(
             "mountpoint -q /run/etcd || {{ sudo mkdir -p /run/etcd && sudo ctr -n k8s.io images mount $(sudo ctr -n k8s.io images ls -q | grep -m1 \"/etcd:v*{}\") /run/etcd; }}; sudo {tool} version",
             source.version.replace(|ch: char| !ch.is_ascii_alphanumeric() && !".-".contains(ch), "")
         ),
     });
-    let (asked, otherwise) = if programs.is_empty() {
+    let (title, fallback) = if bin_dir.is_empty() {
         let archive = format!("# where it is missing: the release archive of etcd {} has it", source.version);
         ("make sure that every member's host has the program that restores", archive)
     } else {
@@ -340,24 +349,24 @@ fn members(
             "# without containerd: mount or unpack that image at /run/etcd by your runtime's own means";
         ("take etcd's own programs out of its image, which every member's host has", other.to_owned())
     };
-    let keep =
+    let backup_command =
         format!("sudo mkdir -m 700 {dir}/before-{0} && sudo mv {dir}/member {dir}/before-{0}/", source.stamp);
     vec![
-        part(asked, there.into_iter().chain([otherwise])),
-        part("stop the API servers and every member", on(&|_| service.stop.to_owned())),
-        part("keep the old data; delete nothing", on(&|_| keep.clone())),
-        part(
+        restore_step(title, tool_checks.into_iter().chain([fallback])),
+        restore_step("stop the API servers and every member", on_each_host(&|_| service.stop.to_owned())),
+        restore_step("keep the old data; delete nothing", on_each_host(&|_| backup_command.clone())),
+        restore_step(
             "restore on every member, with the same cluster and token",
-            restoring(source, peers, dir, programs),
+            restore_commands(source, peers, dir, bin_dir),
         ),
-        part(
+        restore_step(
             "start every member, then look",
             [
-                on(&|_| service.start.to_owned()),
+                on_each_host(&|_| service.start.to_owned()),
                 peers
                     .iter()
                     .map(|peer| {
-                        let client = client(peer, place, programs);
+                        let client = etcdctl_command(peer, location, bin_dir);
                         let health = ssh_script(host(peer), &format!("sudo {client} endpoint health"));
                         format!("until {health}; do sleep 2; done")
                     })
@@ -365,9 +374,9 @@ fn members(
             ]
             .concat(),
         ),
-        part(
+        restore_step(
             "start the API servers",
-            on(&|_| {
+            on_each_host(&|_| {
                 "sudo sh -c \"test ! -e /etc/kubernetes/stopped/kube-apiserver.yaml || mv /etc/kubernetes/stopped/kube-apiserver.yaml /etc/kubernetes/manifests/\"".to_owned()
             }),
         ),
@@ -375,19 +384,19 @@ fn members(
 }
 
 /// Returns the command that restores a snapshot. Versions before 3.5 have no `etcdutl`.
-fn tool(version: &str, programs: &str) -> String {
+fn restore_tool(version: &str, bin_dir: &str) -> String {
     let is_old = parse_version(version).is_some_and(|version| version < (3, 5, 0));
-    if is_old { format!("env ETCDCTL_API=3 {programs}etcdctl") } else { format!("{programs}etcdutl") }
+    if is_old { format!("env ETCDCTL_API=3 {bin_dir}etcdctl") } else { format!("{bin_dir}etcdutl") }
 }
 
 /// Returns whether this version's restore tool has the flags that keep the revision from decreasing.
-fn may_bump(version: &str) -> bool {
+fn supports_bump_revision(version: &str) -> bool {
     parse_version(version)
         .is_some_and(|version| version >= (3, 5, 10) || ((3, 4, 27)..(3, 5, 0)).contains(&version))
 }
 
 /// Builds the steps for k3s and RKE2, which restore on one server and let the others rejoin.
-fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Vec<RestoreStep> {
+fn rancher_steps(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Vec<RestoreStep> {
     let server = if name == "k3s" { "k3s" } else { "rke2-server" };
     let hosts: Vec<&str> = peers.iter().map(|peer| host(peer)).collect();
     let first = hosts.first().copied().unwrap_or("FIRST-SERVER");
@@ -403,8 +412,8 @@ fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Ve
         ]
     });
     vec![
-        part("stop every server", stop),
-        part(
+        restore_step("stop every server", stop),
+        restore_step(
             "restore on one server",
             [
                 ssh_script(first, &reset),
@@ -412,18 +421,18 @@ fn rancher(name: &str, source: &RestoreSource, peers: &[&Peer], dir: &str) -> Ve
                 cmd!("kubectl get nodes  # until it answers"),
             ],
         ),
-        part("let the other servers join again, one after the other", others),
+        restore_step("let the other servers join again, one after the other", others),
     ]
 }
 
-fn openshift(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> {
+fn openshift_steps(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> {
     let first = format!("core@{}", peers.first().map_or("RECOVERY-HOST", |peer| host(peer)));
     let stage = cmd!(
         "sudo mkdir -p /home/core/backup && sudo mv /var/tmp/{} /home/core/backup/snapshot_{}.db",
         source.name,
         source.stamp
     );
-    vec![part(
+    vec![restore_step(
         "OpenShift restores by its own script, which needs a backup of cluster-backup.sh (snapshot and static pods)",
         [
             ssh_script(&first, &stage),
@@ -433,8 +442,8 @@ fn openshift(source: &RestoreSource, peers: &[&Peer]) -> Vec<RestoreStep> {
     )]
 }
 
-fn kops() -> Vec<RestoreStep> {
-    vec![part(
+fn kops_steps() -> Vec<RestoreStep> {
+    vec![restore_step(
         "kops: etcd-manager restores from its own backups, main and events each",
         [
             "etcd-manager-ctl --backup-store=BACKUP-STORE/main list-backups".to_owned(),

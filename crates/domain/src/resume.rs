@@ -5,7 +5,7 @@
 //! are not repeated, and the reboot is requested again only if the boot ID proves that it did not happen.
 
 use super::plan::{Kind, StepKind};
-use super::run::{Outcome, RunState, RunView, Skip, StepState, StepView};
+use super::run::{Outcome, RunState, RunView, SkipReason, StepState, StepView};
 
 /// The action to take for a step when its run is resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,13 +13,13 @@ pub enum OnResume {
     /// Keeps the recorded result.
     Keep,
     /// Runs the step again without confirmation. It succeeded before, so it should have nothing to do.
-    Look,
+    Recheck,
     /// Runs the step normally.
-    Go,
+    Run,
 }
 
 /// Returns the reason why a run cannot be resumed, or `None` if it can.
-pub fn obstacle(view: &RunView) -> Option<String> {
+pub fn resume_blocker(view: &RunView) -> Option<String> {
     match view.state {
         RunState::Done if view.ended.is_some() => Some("it is done".to_owned()),
         RunState::Aborted if view.ended.is_some() => Some("it was aborted".to_owned()),
@@ -34,39 +34,40 @@ pub fn obstacle(view: &RunView) -> Option<String> {
 ///
 /// `request_sent` is true if the reboot may have been requested, the upgrade has started, or the removal of a lost node
 /// may have begun.
-pub fn course(view: &RunView, has_asked: bool) -> Vec<OnResume> {
+pub fn resume_actions(view: &RunView, request_sent: bool) -> Vec<OnResume> {
     let steps: Vec<&StepView> = view.steps.iter().filter(|step| !step.is_undo).collect();
-    steps.iter().map(|step| one(view, &steps, step, has_asked)).collect()
+    steps.iter().map(|step| step_action(view, &steps, step, request_sent)).collect()
 }
 
-fn one(view: &RunView, steps: &[&StepView], step: &StepView, has_asked: bool) -> OnResume {
-    if !step.state.has_passed() {
+fn step_action(view: &RunView, steps: &[&StepView], step: &StepView, request_sent: bool) -> OnResume {
+    if !step.state.is_done_or_skipped() {
         // Once the reboot has been requested, earlier steps are not started again, whatever their outcome.
         let is_after_patch = step.step.kind == StepKind::Recheck && is_patching(view);
-        let is_passed = has_asked && is_before_reboot(step.step.kind) && !is_after_patch;
-        return if is_passed && step.step.kind != StepKind::Lock { OnResume::Keep } else { OnResume::Go };
+        let is_passed = request_sent && is_before_reboot(step.step.kind) && !is_after_patch;
+        return if is_passed && step.step.kind != StepKind::Lock { OnResume::Keep } else { OnResume::Run };
     }
-    let is_left_out = matches!(&step.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _));
-    if is_left_out || step.step.not_applicable.is_some() {
+    let is_skipped_by_user =
+        matches!(&step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _));
+    if is_skipped_by_user || step.step.not_applicable.is_some() {
         return OnResume::Keep;
     }
-    let of_node = |kind: StepKind| {
+    let node_steps = |kind: StepKind| {
         steps.iter().filter(move |other| other.step.kind == kind && other.step.node == step.step.node)
     };
-    let has_begun = |kind| of_node(kind).any(|other| other.attempts > 0);
-    let is_over = |kind| of_node(kind).any(|other| other.state.has_passed());
+    let has_started = |kind| node_steps(kind).any(|other| other.attempts > 0);
+    let is_complete = |kind| node_steps(kind).any(|other| other.state.is_done_or_skipped());
     let is_needed = match step.step.kind {
-        StepKind::Lock => !is_over(StepKind::Unlock),
+        StepKind::Lock => !is_complete(StepKind::Unlock),
         StepKind::Predict if view.kind == Kind::Roll => false,
-        StepKind::Predict => !has_begun(StepKind::Drain) && !has_asked,
-        StepKind::Verify => !is_over(StepKind::Uncordon),
-        kind if view.kind.rules().goes_in_steps && view.kind != Kind::Roll => {
-            is_before_reboot(kind) && !has_asked
+        StepKind::Predict => !has_started(StepKind::Drain) && !request_sent,
+        StepKind::Verify => !is_complete(StepKind::Uncordon),
+        kind if view.kind.rules().confirms_each_step && view.kind != Kind::Roll => {
+            is_before_reboot(kind) && !request_sent
         }
-        StepKind::Cordon => view.kind == Kind::Drain && !is_over(StepKind::Drain),
+        StepKind::Cordon => view.kind == Kind::Drain && !is_complete(StepKind::Drain),
         _ => false,
     };
-    if is_needed { OnResume::Look } else { OnResume::Keep }
+    if is_needed { OnResume::Recheck } else { OnResume::Keep }
 }
 
 /// Whether the upgrade of its node was begun and has not failed: kubeadm goes on in a unit of the host while nobody is there, so
@@ -77,10 +78,10 @@ pub fn is_upgrading(view: &RunView) -> bool {
     if is_patching(view) {
         return true;
     }
-    let is_work = |step: &&StepView| {
+    let is_upgrade_step = |step: &&StepView| {
         matches!(step.step.kind, StepKind::Kubeadm | StepKind::Kubelet) && step.attempts > 0
     };
-    match view.steps.iter().rfind(is_work).map(|step| &step.state) {
+    match view.steps.iter().rfind(is_upgrade_step).map(|step| &step.state) {
         Some(StepState::Running(_) | StepState::Ended(Outcome::Aborted, _)) => true,
         Some(state) => state.is_done() && !view.steps.iter().any(|step| step.step.kind == StepKind::Reboot),
         None => false,
@@ -89,7 +90,7 @@ pub fn is_upgrading(view: &RunView) -> bool {
 
 /// Returns whether the run stopped in its patch step without observing the end of the command.
 fn is_patching(view: &RunView) -> bool {
-    let is_open = |step: &StepView| step.step.kind == StepKind::Patch && !step.state.has_passed();
+    let is_open = |step: &StepView| step.step.kind == StepKind::Patch && !step.state.is_done_or_skipped();
     view.is_patch_in_flight() && view.steps.iter().any(is_open)
 }
 
@@ -115,7 +116,7 @@ mod tests {
     use crate::time::Stamp;
     use std::time::Duration;
 
-    const WAY: [StepKind; 16] = [
+    const REBOOT_STEPS: [StepKind; 16] = [
         StepKind::Preflight,
         StepKind::Lock,
         StepKind::Backup,
@@ -140,9 +141,9 @@ mod tests {
 
     /// Builds a reboot run whose first `done` steps succeeded.
     fn view(done: usize) -> RunView {
-        let steps = WAY.iter().enumerate().map(|(at, kind)| {
+        let steps = REBOOT_STEPS.iter().enumerate().map(|(index, kind)| {
             let mut view = StepView::new(step(*kind), false);
-            if at < done {
+            if index < done {
                 view.attempts = 1;
                 view.state = StepState::Ended(Outcome::Done(String::new()), Duration::ZERO);
             }
@@ -151,50 +152,58 @@ mod tests {
         crate::run::sample(Kind::Reboot, steps.collect())
     }
 
-    fn of(done: usize, has_asked: bool, wanted: OnResume) -> Vec<StepKind> {
-        let course = course(&view(done), has_asked);
-        WAY.iter().zip(course).filter(|(_, again)| *again == wanted).map(|(kind, _)| *kind).collect()
+    fn steps_with_action(done: usize, request_sent: bool, expected: OnResume) -> Vec<StepKind> {
+        let actions = resume_actions(&view(done), request_sent);
+        REBOOT_STEPS
+            .iter()
+            .zip(actions)
+            .filter(|(_, action)| *action == expected)
+            .map(|(kind, _)| *kind)
+            .collect()
     }
 
     #[test]
-    fn before_the_reboot_everything_is_looked_at_again() {
-        assert_eq!(of(8, false, OnResume::Go), WAY[8..]);
+    fn rechecks_completed_steps_before_reboot() {
+        assert_eq!(steps_with_action(8, false, OnResume::Run), REBOOT_STEPS[8..]);
         // The forecast is not repeated once the drain has started.
-        let looked: Vec<StepKind> =
-            WAY[..8].iter().copied().filter(|kind| *kind != StepKind::Predict).collect();
-        assert_eq!(of(8, false, OnResume::Look), looked);
-        assert_eq!(of(5, false, OnResume::Look), WAY[..5]);
+        let rechecked: Vec<StepKind> =
+            REBOOT_STEPS[..8].iter().copied().filter(|kind| *kind != StepKind::Predict).collect();
+        assert_eq!(steps_with_action(8, false, OnResume::Recheck), rechecked);
+        assert_eq!(steps_with_action(5, false, OnResume::Recheck), REBOOT_STEPS[..5]);
     }
 
     #[test]
-    fn once_asked_the_way_leads_forward_only() {
+    fn does_not_repeat_steps_after_reboot_request() {
         for done in [9, 10, 11, 12] {
-            assert_eq!(of(done, true, OnResume::Go), WAY[done..], "{done}");
-            assert_eq!(of(done, true, OnResume::Look), [StepKind::Lock], "{done}");
+            assert_eq!(steps_with_action(done, true, OnResume::Run), REBOOT_STEPS[done..], "{done}");
+            assert_eq!(steps_with_action(done, true, OnResume::Recheck), [StepKind::Lock], "{done}");
         }
-        assert_eq!(of(13, true, OnResume::Look), [StepKind::Lock, StepKind::Verify]);
-        assert_eq!(of(14, true, OnResume::Look), [StepKind::Lock]);
-        assert!(of(16, true, OnResume::Look).is_empty() && of(16, true, OnResume::Go).is_empty());
+        assert_eq!(steps_with_action(13, true, OnResume::Recheck), [StepKind::Lock, StepKind::Verify]);
+        assert_eq!(steps_with_action(14, true, OnResume::Recheck), [StepKind::Lock]);
+        assert!(
+            steps_with_action(16, true, OnResume::Recheck).is_empty()
+                && steps_with_action(16, true, OnResume::Run).is_empty()
+        );
     }
 
     #[test]
-    fn what_the_engineer_left_out_stays_left_out() {
+    fn keeps_steps_skipped_by_user() {
         let mut view = view(9);
-        view.steps[2].state = StepState::Ended(Outcome::left_out(), Duration::ZERO);
-        assert_eq!(course(&view, false)[2], OnResume::Keep);
+        view.steps[2].state = StepState::Ended(Outcome::skipped_by_user(), Duration::ZERO);
+        assert_eq!(resume_actions(&view, false)[2], OnResume::Keep);
     }
 
     #[test]
-    fn a_run_that_is_over_is_not_gone_on_with() {
+    fn finished_run_cannot_be_resumed() {
         let mut view = view(16);
         view.ended = Some(Stamp(1));
         for state in [RunState::Done, RunState::Aborted] {
             view.state = state;
-            assert!(obstacle(&view).is_some());
+            assert!(resume_blocker(&view).is_some());
         }
         view.state = RunState::Failed;
-        assert_eq!(obstacle(&view), None);
+        assert_eq!(resume_blocker(&view), None);
         view.steps.push(StepView::new(step(StepKind::Uncordon), true));
-        assert!(obstacle(&view).is_some_and(|why| why.contains("runs abort")));
+        assert!(resume_blocker(&view).is_some_and(|reason| reason.contains("runs abort")));
     }
 }

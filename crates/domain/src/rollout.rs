@@ -5,19 +5,19 @@
 use super::cluster::Pods;
 use super::feed::{Delta, Observation};
 use super::pod::PodRow;
-use super::text::count;
+use super::text::pluralize;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const HOME: &str = "kube-system";
+const NAMESPACE: &str = "kube-system";
 
-const EVERY: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long all pods must be Ready on one template before a rollout counts as finished. This covers the gap between an
 /// old pod and its replacement.
-const STEADY: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Tracks the rollouts in `kube-system`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,83 +31,90 @@ struct WorkloadTemplates {
     /// The templates of the workload's pods, newest last.
     templates: Vec<String>,
     /// The last progress message and when it was reported.
-    told: Option<(String, Stamp)>,
+    #[serde(rename = "told")]
+    last_report: Option<(String, Stamp)>,
     /// Since when all pods have been Ready on one template.
     steady: Option<Stamp>,
 }
 
 impl Rollouts {
     /// Notes whether `observation` affects pods in `kube-system`.
-    pub fn see(&mut self, seen: &Observation) {
-        let Observation::Pods(deltas) = seen else { return };
+    pub fn observe(&mut self, observation: &Observation) {
+        let Observation::Pods(deltas) = observation else { return };
         self.is_news |= deltas.iter().any(|delta| match delta {
             Delta::Reset(_) => true,
-            Delta::Upsert(pod) | Delta::Remove(pod) => pod.key.namespace == HOME,
+            Delta::Upsert(pod) | Delta::Remove(pod) => pod.key.namespace == NAMESPACE,
         });
     }
 
     /// Returns a message for each rollout whose progress is due to be reported.
-    pub fn look(&mut self, at: Stamp, pods: &Pods) -> Vec<String> {
-        let goes_on = self.workloads.values().any(|workload| workload.told.is_some());
-        if !std::mem::take(&mut self.is_news) && !goes_on {
+    pub fn poll(&mut self, at: Stamp, pods: &Pods) -> Vec<String> {
+        let in_progress = self.workloads.values().any(|workload| workload.last_report.is_some());
+        if !std::mem::take(&mut self.is_news) && !in_progress {
             return Vec::new();
         }
-        let mut found: BTreeMap<&str, Vec<(&str, &PodRow)>> = BTreeMap::new();
-        for pod in pods.within(&HOME.into()).filter(|pod| !pod.is_finished()) {
-            if let (Some(workload), Some(template)) = (pod.workload(), pod.template()) {
-                found.entry(workload).or_default().push((template, pod));
+        let mut by_workload: BTreeMap<&str, Vec<(&str, &PodRow)>> = BTreeMap::new();
+        for pod in pods.in_namespace(&NAMESPACE.into()).filter(|pod| !pod.is_finished()) {
+            if let (Some(workload), Some(template)) = (pod.workload(), pod.template_hash()) {
+                by_workload.entry(workload).or_default().push((template, pod));
             }
         }
-        let tell = |(name, pods): (&str, Vec<(&str, &PodRow)>)| {
-            let known = self.workloads.entry(name.to_owned()).or_default();
-            known.look(at, &pods).map(|words| format!("{HOME}/{name} {words}"))
+        let report = |(name, pods): (&str, Vec<(&str, &PodRow)>)| {
+            let state = self.workloads.entry(name.to_owned()).or_default();
+            state.poll(at, &pods).map(|message| format!("{NAMESPACE}/{name} {message}"))
         };
-        found.into_iter().filter_map(tell).collect()
+        by_workload.into_iter().filter_map(report).collect()
     }
 }
 
 impl WorkloadTemplates {
-    fn look(&mut self, at: Stamp, pods: &[(&str, &PodRow)]) -> Option<String> {
-        self.learn(pods);
+    fn poll(&mut self, at: Stamp, pods: &[(&str, &PodRow)]) -> Option<String> {
+        self.record_templates(pods);
         let new = self.templates.last()?.clone();
         if self.templates.len() < 2 {
             return None;
         }
-        let all = count(pods.len(), "pod");
-        let is_well = |pod: &PodRow| pod.ready && pod.deleting.is_none();
-        let only = pods.first().map(|(template, _)| *template);
-        let is_steady = pods.iter().all(|(template, pod)| Some(*template) == only && is_well(pod));
+        let total = pluralize(pods.len(), "pod");
+        let is_healthy = |pod: &PodRow| pod.ready && pod.deleting.is_none();
+        let first_template = pods.first().map(|(template, _)| *template);
+        let is_steady =
+            pods.iter().all(|(template, pod)| Some(*template) == first_template && is_healthy(pod));
         self.steady = if is_steady { self.steady.or(Some(at)) } else { None };
-        if self.steady.is_some_and(|since| at.since(since) >= STEADY) {
-            *self = Self { templates: only.map(str::to_owned).into_iter().collect(), ..Self::default() };
-            return Some(if only == Some(&new) {
-                format!("is rolled out: {all} of the new template")
+        if self.steady.is_some_and(|since| at.since(since) >= SETTLE_TIME) {
+            *self = Self {
+                templates: first_template.map(str::to_owned).into_iter().collect(),
+                ..Self::default()
+            };
+            return Some(if first_template == Some(&new) {
+                format!("is rolled out: {total} of the new template")
             } else {
-                format!("is back at its earlier template: {all}")
+                format!("is back at its earlier template: {total}")
             });
         }
-        let ready = pods.iter().filter(|(template, pod)| *template == new && is_well(pod)).count();
-        let words = format!("is being rolled out: {ready} of {all} Ready with the new template");
-        let is_due = match &self.told {
+        let ready = pods.iter().filter(|(template, pod)| *template == new && is_healthy(pod)).count();
+        let message = format!("is being rolled out: {ready} of {total} Ready with the new template");
+        let is_due = match &self.last_report {
             None => true,
-            Some((told, then)) => *told != words && at.since(*then) >= EVERY,
+            Some((last_message, reported_at)) => {
+                *last_message != message && at.since(*reported_at) >= REPORT_INTERVAL
+            }
         };
         if !is_due {
             return None;
         }
-        self.told = Some((words.clone(), at));
-        Some(words)
+        self.last_report = Some((message.clone(), at));
+        Some(message)
     }
 
     /// Appends new templates, ordered by the creation time of their first pod.
-    fn learn(&mut self, pods: &[(&str, &PodRow)]) {
+    fn record_templates(&mut self, pods: &[(&str, &PodRow)]) {
         let present: BTreeSet<&str> = pods.iter().map(|(template, _)| *template).collect();
         let mut new: Vec<(Option<Stamp>, &str)> = present
             .iter()
             .filter(|template| !self.templates.iter().any(|known| known == *template))
             .map(|template| {
-                let own = pods.iter().filter(|(of, _)| of == template);
-                (own.filter_map(|(_, pod)| pod.created).min(), *template)
+                let matching = pods.iter().filter(|(pod_template, _)| pod_template == template);
+                (matching.filter_map(|(_, pod)| pod.created).min(), *template)
             })
             .collect();
         new.sort_unstable();
@@ -136,48 +143,48 @@ mod tests {
             labels: labels.into(),
             ready,
             created: Some(Stamp(number)),
-            ..sample(HOME, &format!("coredns-{template}-{number}"))
+            ..sample(NAMESPACE, &format!("coredns-{template}-{number}"))
         }
     }
 
     /// Returns the messages reported for `pods` at `secs` seconds after the start.
-    fn look(rollouts: &mut Rollouts, secs: i64, pods: &[PodRow]) -> Vec<String> {
+    fn poll_at(rollouts: &mut Rollouts, secs: i64, pods: &[PodRow]) -> Vec<String> {
         let pods = Observation::Pods(vec![Delta::Reset(pods.iter().cloned().map(Into::into).collect())]);
-        rollouts.see(&pods);
+        rollouts.observe(&pods);
         let mut cluster = ClusterState::default();
-        cluster.see(pods);
-        rollouts.look(Stamp(secs * 1000), cluster.pods())
+        cluster.observe(pods);
+        rollouts.poll(Stamp(secs * 1000), cluster.pods())
     }
 
     #[test]
-    fn a_rollout_is_told_from_its_first_pod_to_its_last() {
-        let mut seen = Rollouts::default();
+    fn reports_rollout_from_start_to_finish() {
+        let mut rollouts = Rollouts::default();
         let old = [dns(1, "old", true), dns(2, "old", true)];
-        assert_eq!(look(&mut seen, 0, &old), [""; 0]);
+        assert_eq!(poll_at(&mut rollouts, 0, &old), [""; 0]);
         let begun = [dns(1, "old", true), dns(2, "old", true), dns(3, "new", false)];
-        let words = "kube-system/coredns is being rolled out: 0 of 3 pods Ready with the new template";
-        assert_eq!(look(&mut seen, 1, &begun), [words]);
+        let message = "kube-system/coredns is being rolled out: 0 of 3 pods Ready with the new template";
+        assert_eq!(poll_at(&mut rollouts, 1, &begun), [message]);
         // A drain that reschedules a pod of the old template does not start another rollout.
         let moved = [dns(4, "old", true), dns(3, "new", true)];
-        assert_eq!(look(&mut seen, 2, &moved), [""; 0], "told of every ten seconds");
-        let words = "kube-system/coredns is being rolled out: 1 of 2 pods Ready with the new template";
-        assert_eq!(look(&mut seen, 12, &moved), [words]);
+        assert_eq!(poll_at(&mut rollouts, 2, &moved), [""; 0], "told of every ten seconds");
+        let message = "kube-system/coredns is being rolled out: 1 of 2 pods Ready with the new template";
+        assert_eq!(poll_at(&mut rollouts, 12, &moved), [message]);
         let new = [dns(3, "new", true), dns(5, "new", true)];
-        assert_eq!(look(&mut seen, 13, &new), [""; 0]);
-        let words = "kube-system/coredns is rolled out: 2 pods of the new template";
-        assert_eq!(look(&mut seen, 18, &new), [words]);
-        assert_eq!(look(&mut seen, 30, &new), [""; 0]);
+        assert_eq!(poll_at(&mut rollouts, 13, &new), [""; 0]);
+        let message = "kube-system/coredns is rolled out: 2 pods of the new template";
+        assert_eq!(poll_at(&mut rollouts, 18, &new), [message]);
+        assert_eq!(poll_at(&mut rollouts, 30, &new), [""; 0]);
         // Returning to the previous template is a new rollout.
-        assert_eq!(look(&mut seen, 31, &[dns(3, "new", true), dns(6, "old", true)]).len(), 1);
+        assert_eq!(poll_at(&mut rollouts, 31, &[dns(3, "new", true), dns(6, "old", true)]).len(), 1);
     }
 
     #[test]
-    fn a_rollout_that_is_undone_ends_with_the_earlier_template() {
-        let mut seen = Rollouts::default();
-        look(&mut seen, 0, &[dns(1, "old", true)]);
-        look(&mut seen, 1, &[dns(1, "old", true), dns(3, "new", false)]);
-        assert_eq!(look(&mut seen, 2, &[dns(1, "old", true)]), [""; 0]);
-        let words = "kube-system/coredns is back at its earlier template: 1 pod";
-        assert_eq!(look(&mut seen, 7, &[dns(1, "old", true)]), [words]);
+    fn reports_rollback_to_earlier_template() {
+        let mut rollouts = Rollouts::default();
+        poll_at(&mut rollouts, 0, &[dns(1, "old", true)]);
+        poll_at(&mut rollouts, 1, &[dns(1, "old", true), dns(3, "new", false)]);
+        assert_eq!(poll_at(&mut rollouts, 2, &[dns(1, "old", true)]), [""; 0]);
+        let message = "kube-system/coredns is back at its earlier template: 1 pod";
+        assert_eq!(poll_at(&mut rollouts, 7, &[dns(1, "old", true)]), [message]);
     }
 }

@@ -1,28 +1,28 @@
 //! The events and commands of a run, and the view built from them that the console, CLI and report share.
 
+mod monitoring;
 mod result;
 pub mod text;
 mod view;
-mod watched;
 
-pub use result::{later, result, told_result};
+pub use monitoring::Monitoring;
+pub use result::{summarize_recorded_result, summarize_result, uncordon_reminder};
 #[cfg(test)]
 pub(crate) use view::sample;
 pub use view::{RunView, StepState, StepView};
-pub use watched::Watched;
 
 use super::change::{Change, TemporaryChange};
 use super::checklist::ExpectedComponent;
-use super::found::LeftDifference;
+use super::failure::Failure;
 use super::gate::{Gate, GateId};
 use super::ids::{BudgetKey, NodeName, OpId, PodKey, RunId};
 use super::plan::{Plan, Step};
-use super::probe::{Moment, ProbeReading};
+use super::probe::{ProbeReading, ReportTrigger};
 use super::remedy::Waiting;
-use super::report::Report;
 use super::roll::PauseRole;
+use super::state_diff::StateDiff;
 use super::time::Stamp;
-use super::window::Opening;
+use super::window::WindowState;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub enum RunState {
 
 impl RunState {
     /// Returns the state's display name.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
             Self::Running => "running",
@@ -56,7 +56,7 @@ impl RunState {
     }
 
     /// Returns a phrase that completes a sentence about the run, such as `was aborted`.
-    pub fn verb(self) -> &'static str {
+    pub fn verb_phrase(self) -> &'static str {
         match self {
             Self::Failed => "failed",
             Self::Interrupted => "was interrupted",
@@ -67,7 +67,7 @@ impl RunState {
     }
 
     /// Returns whether the run has ended and only a new command or `resume` can continue it.
-    pub fn is_over(self) -> bool {
+    pub fn is_terminal(self) -> bool {
         matches!(self, Self::Done | Self::Aborted | Self::Interrupted)
     }
 }
@@ -75,34 +75,35 @@ impl RunState {
 /// The reason why a step was skipped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub enum Skip {
+pub enum SkipReason {
     /// The user skipped the step, so anything that it would have reverted is still in place.
     LeftOut,
     /// The step had nothing to do or does not apply. Contains the explanation.
-    Needless(String),
+    #[serde(rename = "Needless")]
+    NotNeeded(String),
 }
 
-const LEFT_OUT: &str = "skipped by hand";
+const SKIPPED_BY_USER: &str = "skipped by hand";
 
-impl Skip {
+impl SkipReason {
     /// Returns the reason as text, which is also its serialized form.
-    pub fn words(&self) -> &str {
+    pub fn message(&self) -> &str {
         match self {
-            Self::LeftOut => LEFT_OUT,
-            Self::Needless(words) => words,
+            Self::LeftOut => SKIPPED_BY_USER,
+            Self::NotNeeded(message) => message,
         }
     }
 }
 
-impl From<String> for Skip {
-    fn from(words: String) -> Self {
-        if words == LEFT_OUT { Self::LeftOut } else { Self::Needless(words) }
+impl From<String> for SkipReason {
+    fn from(message: String) -> Self {
+        if message == SKIPPED_BY_USER { Self::LeftOut } else { Self::NotNeeded(message) }
     }
 }
 
-impl From<Skip> for String {
-    fn from(skip: Skip) -> Self {
-        skip.words().to_owned()
+impl From<SkipReason> for String {
+    fn from(skip: SkipReason) -> Self {
+        skip.message().to_owned()
     }
 }
 
@@ -114,20 +115,20 @@ pub enum Outcome {
     Done(String),
     Warned(String),
     /// The step had nothing to do, did not apply or was skipped by the user.
-    Skipped(Skip),
-    Failed(Report),
+    Skipped(SkipReason),
+    Failed(Failure),
     Aborted,
 }
 
 impl Outcome {
     /// Creates the outcome of a step that had nothing to do.
-    pub fn needless(words: impl Into<String>) -> Self {
-        Self::Skipped(Skip::Needless(words.into()))
+    pub fn not_needed(message: impl Into<String>) -> Self {
+        Self::Skipped(SkipReason::NotNeeded(message.into()))
     }
 
     /// Creates the outcome of a step that the user skipped.
-    pub fn left_out() -> Self {
-        Self::Skipped(Skip::LeftOut)
+    pub fn skipped_by_user() -> Self {
+        Self::Skipped(SkipReason::LeftOut)
     }
 }
 
@@ -200,9 +201,11 @@ pub enum RunCommand {
     /// Stops after the current step so that someone else can resume the run.
     HandOver,
     /// Forwards a command to the node run with this step index.
-    Turn {
+    #[serde(rename = "turn")]
+    ForNode {
         step: usize,
-        order: Box<RunCommand>,
+        #[serde(rename = "order")]
+        command: Box<RunCommand>,
     },
     /// Extends a step's timeout.
     Extend {
@@ -237,7 +240,8 @@ pub enum RunChange {
         gate: Gate,
     },
     /// Emitted just before a step sends its irreversible request. From then on, the request may have been received.
-    Asked {
+    #[serde(rename = "asked")]
+    RequestSent {
         step: usize,
     },
     /// A change that is relevant for undo is about to be requested or has been made. The journal stores it in separate
@@ -268,7 +272,8 @@ pub enum RunChange {
     /// A user made a decision about the run. Automatic actions do not emit this event.
     Decided {
         step: usize,
-        order: RunCommand,
+        #[serde(rename = "order")]
+        command: RunCommand,
         /// The user, as `user@host`.
         by: String,
     },
@@ -279,9 +284,9 @@ pub enum RunChange {
     },
     /// The set of temporary changes that must be reverted has changed.
     #[serde(rename = "owes")]
-    Borrowed {
+    TemporaryChanges {
         #[serde(rename = "debts")]
-        borrowed: Vec<TemporaryChange>,
+        changes: Vec<TemporaryChange>,
     },
     Resumed {
         /// The user, as `user@host`.
@@ -296,7 +301,7 @@ pub enum RunChange {
     },
     /// The final state was compared with the state before the run.
     Compared {
-        differences: Vec<LeftDifference>,
+        differences: Vec<StateDiff>,
     },
     /// The run stopped advancing automatically.
     Held {
@@ -305,9 +310,10 @@ pub enum RunChange {
         why: String,
     },
     Window {
-        opening: Opening,
+        opening: WindowState,
     },
-    TurnBegan {
+    #[serde(rename = "turn_began")]
+    NodeRunStarted {
         /// The index of the node's step in the roll's plan.
         step: usize,
         #[serde(rename = "child_run")]
@@ -343,7 +349,7 @@ pub enum RunChange {
         probes: Vec<ProbeReading>,
     },
     Measured {
-        moment: Moment,
+        moment: ReportTrigger,
         /// One reading per probe. At the end of the run, each summarizes the whole run.
         probes: Vec<ProbeReading>,
     },
@@ -370,7 +376,8 @@ pub enum RunChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodForecast {
     pub pod: PodKey,
-    pub words: String,
+    #[serde(rename = "words")]
+    pub description: String,
 }
 
 /// A timestamped event of a run.

@@ -6,9 +6,9 @@
 //! same.
 
 /// The placeholder that replaces a secret.
-pub const REMOVED: &str = "[removed]";
+pub const REDACTED: &str = "[removed]";
 
-const NAMES: [&str; 22] = [
+const SECRET_NAMES: [&str; 22] = [
     "password",
     "passwd",
     "passphrase",
@@ -35,7 +35,7 @@ const NAMES: [&str; 22] = [
 ];
 
 /// The prefixes of well-known secret formats, each with its minimum length.
-const PREFIXES: [(&str, usize); 20] = [
+const SECRET_PREFIXES: [(&str, usize); 20] = [
     ("eyJ", 20),
     ("LS0tLS1CRUdJTi", 14),
     ("AKIA", 20),
@@ -61,24 +61,24 @@ const PREFIXES: [(&str, usize); 20] = [
 /// Returns whether `name` contains a keyword such as `password` or `token`, ignoring case.
 pub fn is_secret_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    NAMES.iter().any(|word| name.contains(word))
+    SECRET_NAMES.iter().any(|keyword| name.contains(keyword))
 }
 
 /// How the preceding tokens affect the next one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Before {
-    Nothing,
+enum ScanState {
+    Plain,
     /// The previous token may name a secret. A following `=` or `:` introduces its value.
-    Name,
+    AfterName,
     /// The next token is a secret value.
-    Sign,
+    ExpectValue,
 }
 
 /// Replaces each secret in `text` with `REDACTED`.
-pub fn scrub(text: &str) -> String {
-    let text = without_pem(text);
+pub fn redact(text: &str) -> String {
+    let text = redact_pem(text);
     let mut out = String::with_capacity(text.len());
-    let mut before = Before::Nothing;
+    let mut state = ScanState::Plain;
     let mut rest = text.as_str();
     while let Some(first) = rest.chars().next() {
         let is_word = !is_separator(first);
@@ -86,10 +86,10 @@ pub fn scrub(text: &str) -> String {
         let (piece, after) = rest.split_at(end);
         rest = after;
         if is_word {
-            before = word(piece, before, &mut out);
+            state = redact_token(piece, state, &mut out);
         } else {
             if !piece.chars().all(|ch| ch.is_whitespace() || matches!(ch, '"' | '\'')) {
-                before = Before::Nothing;
+                state = ScanState::Plain;
             }
             out.push_str(piece);
         }
@@ -105,87 +105,88 @@ fn is_separator(ch: char) -> bool {
         )
 }
 
-fn word(word: &str, before: Before, out: &mut String) -> Before {
-    let is_scheme = |word: &str| matches!(word.to_ascii_lowercase().as_str(), "bearer" | "basic");
-    let value = word.trim_start_matches(['=', ':']);
-    let has_sign = value.len() < word.len();
-    let is_value = before == Before::Sign || (before == Before::Name && has_sign);
+fn redact_token(token: &str, state: ScanState, out: &mut String) -> ScanState {
+    let is_scheme = |token: &str| matches!(token.to_ascii_lowercase().as_str(), "bearer" | "basic");
+    let value = token.trim_start_matches(['=', ':']);
+    let has_delimiter = value.len() < token.len();
+    let is_value = state == ScanState::ExpectValue || (state == ScanState::AfterName && has_delimiter);
     if value.is_empty() || is_scheme(value) {
-        out.push_str(word);
-        return if is_value || !value.is_empty() { Before::Sign } else { Before::Nothing };
+        out.push_str(token);
+        return if is_value || !value.is_empty() { ScanState::ExpectValue } else { ScanState::Plain };
     }
     if is_value {
-        out.push_str(&word[..word.len() - value.len()]);
-        out.push_str(REMOVED);
-        return Before::Nothing;
+        out.push_str(&token[..token.len() - value.len()]);
+        out.push_str(REDACTED);
+        return ScanState::Plain;
     }
     let is_named_secret = |prefix: &str| prefix.split_once('=').is_some_and(|(name, _)| is_secret_name(name));
-    if let Some((scheme, address)) = word.split_once("://").filter(|(prefix, _)| !is_named_secret(prefix)) {
+    if let Some((scheme, url)) = token.split_once("://").filter(|(prefix, _)| !is_named_secret(prefix)) {
         out.push_str(&format!("{scheme}://"));
-        out.push_str(&without_login(address));
-        return Before::Nothing;
+        out.push_str(&redact_url(url));
+        return ScanState::Plain;
     }
-    if let Some(at) = word.find(['=', ':']) {
-        let (name, value) = word.split_at(at);
+    if let Some(index) = token.find(['=', ':']) {
+        let (name, value) = token.split_at(index);
         if is_secret_name(name) {
             let value = value.trim_start_matches(['=', ':']);
-            out.push_str(&word[..word.len() - value.len()]);
+            out.push_str(&token[..token.len() - value.len()]);
             if value.is_empty() {
-                return Before::Sign;
+                return ScanState::ExpectValue;
             }
-            out.push_str(REMOVED);
-            return Before::Nothing;
+            out.push_str(REDACTED);
+            return ScanState::Plain;
         }
     }
-    out.push_str(&without_shapes(word));
-    match is_secret_name(word) {
-        true if word.starts_with("--") => Before::Sign,
-        true => Before::Name,
-        false => Before::Nothing,
+    out.push_str(&redact_by_pattern(token));
+    match is_secret_name(token) {
+        true if token.starts_with("--") => ScanState::ExpectValue,
+        true => ScanState::AfterName,
+        false => ScanState::Plain,
     }
 }
 
 /// Redacts credentials, secret query values and webhook paths from a URL without its scheme.
-fn without_login(address: &str) -> String {
-    let (authority, path) = address.find(['/', '?']).map_or((address, ""), |at| address.split_at(at));
-    let host = authority.rsplit_once('@').map(|(_, host)| format!("{REMOVED}@{host}"));
+fn redact_url(url: &str) -> String {
+    let (authority, path) = url.find(['/', '?']).map_or((url, ""), |index| url.split_at(index));
+    let host = authority.rsplit_once('@').map(|(_, host)| format!("{REDACTED}@{host}"));
     let host = host.unwrap_or_else(|| authority.to_owned());
-    let lower = address.to_ascii_lowercase();
+    let lower = url.to_ascii_lowercase();
     if lower.contains("hook") {
-        return if path.len() > 1 { format!("{host}/{REMOVED}") } else { host };
+        return if path.len() > 1 { format!("{host}/{REDACTED}") } else { host };
     }
     match path.split_once('?') {
         Some((path, query)) => {
             let (name, value) = query.split_once('=').unwrap_or((query, ""));
-            let value = if is_secret_name(name) { REMOVED.to_owned() } else { without_shapes(value) };
-            format!("{host}{}?{name}={value}", without_shapes(path))
+            let value = if is_secret_name(name) { REDACTED.to_owned() } else { redact_by_pattern(value) };
+            format!("{host}{}?{name}={value}", redact_by_pattern(path))
         }
-        None => format!("{host}{}", without_shapes(path)),
+        None => format!("{host}{}", redact_by_pattern(path)),
     }
 }
 
 /// Redacts `token` if it looks like a secret, or else each such part between `=`, `:`, `@` and `/`.
-fn without_shapes(word: &str) -> String {
-    if is_secret_shape(word) {
-        return REMOVED.to_owned();
+fn redact_by_pattern(token: &str) -> String {
+    if matches_secret_pattern(token) {
+        return REDACTED.to_owned();
     }
-    let mut out = String::with_capacity(word.len());
-    let mut rest = word;
+    let mut out = String::with_capacity(token.len());
+    let mut rest = token;
     while !rest.is_empty() {
         let end = rest.find(['=', ':', '@', '/']).unwrap_or(rest.len());
         let (part, after) = rest.split_at(end);
-        out.push_str(if is_secret_shape(part) { REMOVED } else { part });
-        let sign = after.len().min(1);
-        out.push_str(&after[..sign]);
-        rest = &after[sign..];
+        out.push_str(if matches_secret_pattern(part) { REDACTED } else { part });
+        let delimiter_len = after.len().min(1);
+        out.push_str(&after[..delimiter_len]);
+        rest = &after[delimiter_len..];
     }
     out
 }
 
-fn is_secret_shape(part: &str) -> bool {
+fn matches_secret_pattern(part: &str) -> bool {
     let part = part.trim_end_matches(['.', ':', '=']);
-    let by_prefix = PREFIXES.iter().any(|(prefix, least)| part.starts_with(prefix) && part.len() >= *least);
-    by_prefix || is_bootstrap_token(part) || is_long_mixture(part)
+    let by_prefix =
+        SECRET_PREFIXES.iter().any(|(prefix, min_len)| part.starts_with(prefix) && part.len() >= *min_len);
+    by_prefix || is_bootstrap_token(part) || is_long_base64(part)
 }
 
 /// Returns whether `part` has the form of a kubeadm bootstrap token, such as `abcdef.0123456789abcdef`.
@@ -202,9 +203,9 @@ fn is_bootstrap_token(part: &str) -> bool {
 
 /// Returns whether `part` is at least 32 characters of standard or URL-safe base64 with at least three each of
 /// uppercase letters, lowercase letters and digits.
-fn is_long_mixture(part: &str) -> bool {
+fn is_long_base64(part: &str) -> bool {
     let is_base64 = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '+' | '/' | '_' | '-' | '=');
-    let count = |is: fn(&char) -> bool| part.chars().filter(is).count();
+    let count = |predicate: fn(&char) -> bool| part.chars().filter(predicate).count();
     part.len() >= 32
         && !part.starts_with('/')
         && part.chars().all(is_base64)
@@ -214,15 +215,15 @@ fn is_long_mixture(part: &str) -> bool {
 }
 
 /// Redacts each PEM block. An unterminated block is redacted to the end of the text.
-fn without_pem(text: &str) -> String {
+fn redact_pem(text: &str) -> String {
     const BEGIN: &str = "-----BEGIN";
     const END: &str = "-----END";
     let mut out = String::new();
     let mut rest = text;
-    while let Some(at) = rest.find(BEGIN) {
-        out.push_str(&rest[..at]);
-        out.push_str(REMOVED);
-        let block = &rest[at..];
+    while let Some(index) = rest.find(BEGIN) {
+        out.push_str(&rest[..index]);
+        out.push_str(REDACTED);
+        let block = &rest[index..];
         let end = block.find(END).map(|end| end + END.len());
         let close = end.and_then(|end| block[end..].find("-----").map(|close| end + close + 5));
         rest = close.map_or("", |close| &block[close..]);
@@ -235,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_named_as_a_secret_goes() {
+    fn redacts_values_of_secret_names() {
         let cases = [
             ("login with password=hunter2 failed", "login with password=[removed] failed"),
             ("password: hunter2, user: ops", "password: [removed], user: ops"),
@@ -252,12 +253,12 @@ mod tests {
             ("https://host/x?token=abc", "https://host/x?token=[removed]"),
         ];
         for (text, expected) in cases {
-            assert_eq!(scrub(text), expected);
+            assert_eq!(redact(text), expected);
         }
     }
 
     #[test]
-    fn what_looks_like_a_secret_goes() {
+    fn redacts_known_secret_formats() {
         for secret in [
             "eyJhbGciOiJSUzI1NiIs.eyJpc3MiOiJrdWJl.c2lnbmF0dXJl",
             "AKIAIOSFODNN7EXAMPLE",
@@ -267,14 +268,14 @@ mod tests {
             "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY1234",
             "-----BEGIN RSA PRIVATE KEY----- MIIEow -----END RSA PRIVATE KEY-----",
         ] {
-            let text = scrub(&format!("before {secret} after"));
+            let text = redact(&format!("before {secret} after"));
             assert_eq!(text, "before [removed] after", "{secret}");
         }
-        assert_eq!(scrub("x -----BEGIN CERTIFICATE----- MIIB"), "x [removed]");
+        assert_eq!(redact("x -----BEGIN CERTIFICATE----- MIIB"), "x [removed]");
     }
 
     #[test]
-    fn ordinary_words_stay() {
+    fn keeps_ordinary_text() {
         for text in [
             "run reboot-cp-1-20251120T090000-ab12 is done",
             "boot 5f0c3f0e-6ad5-4b4e-8a7e-0a4c6a7d0f5e, image sha256:0123456789abcdef0123456789abcdef",
@@ -284,7 +285,7 @@ mod tests {
             "/var/lib/etcd/member/snap/Snapshot-20251120T090000Z-cp-1-etcd.db",
             "",
         ] {
-            assert_eq!(scrub(text), text);
+            assert_eq!(redact(text), text);
         }
     }
 }

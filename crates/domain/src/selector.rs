@@ -1,8 +1,8 @@
 //! Label selectors, evaluated with the API server's semantics.
 
-mod typed;
+mod parser;
 
-pub use typed::parse;
+pub use parser::parse;
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -53,23 +53,23 @@ impl Selector {
             return false;
         }
         self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
-            && self.expressions.iter().all(|need| need.holds(labels))
+            && self.expressions.iter().all(|requirement| requirement.matches(labels))
     }
 }
 
 impl Requirement {
     /// Returns whether `labels` satisfy the requirement.
-    pub fn holds(&self, labels: &BTreeMap<String, String>) -> bool {
-        let have = labels.get(&self.key);
+    pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
+        let actual = labels.get(&self.key);
         let number = |text: &String| text.parse::<i64>().ok();
-        let both = || have.and_then(number).zip(self.values.first().and_then(number));
+        let operands = || actual.and_then(number).zip(self.values.first().and_then(number));
         match self.operator {
-            SelectorOperator::In => have.is_some_and(|value| self.values.contains(value)),
-            SelectorOperator::NotIn => have.is_none_or(|value| !self.values.contains(value)),
-            SelectorOperator::Exists => have.is_some(),
-            SelectorOperator::DoesNotExist => have.is_none(),
-            SelectorOperator::Gt => both().is_some_and(|(have, limit)| have > limit),
-            SelectorOperator::Lt => both().is_some_and(|(have, limit)| have < limit),
+            SelectorOperator::In => actual.is_some_and(|value| self.values.contains(value)),
+            SelectorOperator::NotIn => actual.is_none_or(|value| !self.values.contains(value)),
+            SelectorOperator::Exists => actual.is_some(),
+            SelectorOperator::DoesNotExist => actual.is_none(),
+            SelectorOperator::Gt => operands().is_some_and(|(actual, limit)| actual > limit),
+            SelectorOperator::Lt => operands().is_some_and(|(actual, limit)| actual < limit),
         }
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn absent_matches_nothing_and_empty_everything() {
+    fn absent_selector_matches_nothing_and_empty_matches_all() {
         let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
         assert!(!Selector { absent: true, ..Selector::default() }.matches(&labels));
         assert!(Selector::default().matches(&labels));
@@ -87,14 +87,14 @@ mod tests {
     }
 
     #[test]
-    fn not_in_accepts_a_missing_label() {
-        let need = |operator| Selector {
+    fn not_in_matches_missing_label() {
+        let selector = |operator| Selector {
             expressions: vec![Requirement { key: "tier".into(), operator, values: vec!["db".into()] }],
             ..Selector::default()
         };
-        assert!(need(SelectorOperator::NotIn).matches(&BTreeMap::new()));
-        assert!(!need(SelectorOperator::In).matches(&BTreeMap::new()));
-        assert!(!need(SelectorOperator::Exists).matches(&BTreeMap::new()));
-        assert!(need(SelectorOperator::DoesNotExist).matches(&BTreeMap::new()));
+        assert!(selector(SelectorOperator::NotIn).matches(&BTreeMap::new()));
+        assert!(!selector(SelectorOperator::In).matches(&BTreeMap::new()));
+        assert!(!selector(SelectorOperator::Exists).matches(&BTreeMap::new()));
+        assert!(selector(SelectorOperator::DoesNotExist).matches(&BTreeMap::new()));
     }
 }

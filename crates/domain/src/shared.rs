@@ -13,8 +13,8 @@ pub struct Shared<T>(Arc<T>);
 
 impl<T> Shared<T> {
     /// Returns whether both point to the same allocation.
-    pub fn is_same(one: &Self, other: &Self) -> bool {
-        Arc::ptr_eq(&one.0, &other.0)
+    pub fn ptr_eq(this: &Self, other: &Self) -> bool {
+        Arc::ptr_eq(&this.0, &other.0)
     }
 
     /// Returns the inner value, cloning it if it is shared.
@@ -26,7 +26,7 @@ impl<T> Shared<T> {
     }
 
     /// Returns whether this is the only reference to the value.
-    pub fn is_alone(this: &Self) -> bool {
+    pub fn is_unique(this: &Self) -> bool {
         Arc::strong_count(&this.0) == 1
     }
 }
@@ -58,7 +58,7 @@ impl<T> From<T> for Shared<T> {
 
 impl<T: PartialEq> PartialEq for Shared<T> {
     fn eq(&self, other: &Self) -> bool {
-        Self::is_same(self, other) || **self == **other
+        Self::ptr_eq(self, other) || **self == **other
     }
 }
 
@@ -77,14 +77,14 @@ impl<T: fmt::Debug> fmt::Debug for Shared<T> {
 }
 
 impl<T: Serialize> Serialize for Shared<T> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (**self).serialize(to)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (**self).serialize(serializer)
     }
 }
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        T::deserialize(from).map(Self::from)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        T::deserialize(deserializer).map(Self::from)
     }
 }
 

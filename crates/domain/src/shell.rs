@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 /// Wraps an argument in single quotes unless it contains only characters that are safe in a shell.
-pub fn word(text: impl Display) -> String {
+pub fn quote(text: impl Display) -> String {
     let text = text.to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_@%+:,./-".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -14,14 +14,14 @@ pub fn word(text: impl Display) -> String {
 }
 
 /// Quotes each argument and joins them with spaces.
-pub fn line<T: Display>(words: impl IntoIterator<Item = T>) -> String {
-    words.into_iter().map(word).collect::<Vec<_>>().join(" ")
+pub fn join<T: Display>(args: impl IntoIterator<Item = T>) -> String {
+    args.into_iter().map(quote).collect::<Vec<_>>().join(" ")
 }
 
 /// Joins the arguments for use after `ssh HOST`, where the remote shell parses them a second time.
-pub fn remote<T: Display>(words: impl IntoIterator<Item = T>) -> String {
-    let line = line(words);
-    if line.contains('\'') { word(line) } else { line }
+pub fn join_for_ssh<T: Display>(args: impl IntoIterator<Item = T>) -> String {
+    let line = join(args);
+    if line.contains('\'') { quote(line) } else { line }
 }
 
 /// Splits a command into arguments at unquoted whitespace, without any expansion.
@@ -29,30 +29,30 @@ pub fn remote<T: Display>(words: impl IntoIterator<Item = T>) -> String {
 /// Single quotes preserve everything. Elsewhere, a backslash escapes the next character. Returns an error for an
 /// unclosed quote or a trailing backslash.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
-    let mut words = Vec::new();
-    let mut word = None::<String>;
+    let mut args = Vec::new();
+    let mut arg = None::<String>;
     let mut quote = None::<char>;
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        match (quote, letter) {
-            (Some(open), _) if letter == open => quote = None,
+    let mut chars = text.chars();
+    while let Some(ch) = chars.next() {
+        match (quote, ch) {
+            (Some(open), _) if ch == open => quote = None,
             (None, '\'' | '"') => {
-                quote = Some(letter);
-                word.get_or_insert_default();
+                quote = Some(ch);
+                arg.get_or_insert_default();
             }
             (None | Some('"'), '\\') => {
-                let next = letters.next().ok_or("a \\ ends the command")?;
-                word.get_or_insert_default().push(next);
+                let next = chars.next().ok_or("a \\ ends the command")?;
+                arg.get_or_insert_default().push(next);
             }
-            (None, _) if letter.is_whitespace() => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(letter),
+            (None, _) if ch.is_whitespace() => args.extend(arg.take()),
+            _ => arg.get_or_insert_default().push(ch),
         }
     }
     if let Some(open) = quote {
         return Err(format!("a {open} is not closed"));
     }
-    words.extend(word);
-    Ok(words)
+    args.extend(arg);
+    Ok(args)
 }
 
 #[cfg(test)]
@@ -60,22 +60,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_words_stay_readable() {
-        assert_eq!(line(["kubectl", "-n", "shop", "get", "pdb/web"]), "kubectl -n shop get pdb/web");
+    fn plain_arguments_are_not_quoted() {
+        assert_eq!(join(["kubectl", "-n", "shop", "get", "pdb/web"]), "kubectl -n shop get pdb/web");
     }
 
     #[test]
-    fn two_shells_on_the_way_need_two_quotes() {
-        assert_eq!(remote(["apt-get", "-y", "upgrade"]), "apt-get -y upgrade");
+    fn ssh_arguments_survive_two_shells() {
+        assert_eq!(join_for_ssh(["apt-get", "-y", "upgrade"]), "apt-get -y upgrade");
         // Imitate `ssh`, which joins the arguments and lets the remote shell split them again.
-        let command = format!("eval $(printf %s {})", remote(["printf", "%s", "it's $HOME"]));
+        let command = format!("eval $(printf %s {})", join_for_ssh(["printf", "%s", "it's $HOME"]));
         let output = std::process::Command::new("sh").args(["-c", &command]).output().expect("sh");
         assert_eq!(output.stdout, b"it's $HOME");
     }
 
     #[test]
-    fn a_shell_gives_the_same_words_back() {
-        let words = [
+    fn quoted_arguments_round_trip_through_shell() {
+        let args = [
             "",
             "a b",
             "$(reboot)",
@@ -91,24 +91,27 @@ mod tests {
             "!",
             "ü",
         ];
-        let command = format!(r"printf '%s\0' {}", line(words));
+        let command = format!(r"printf '%s\0' {}", join(args));
         let output = std::process::Command::new("sh").args(["-c", &command]).output().expect("sh");
         let text = String::from_utf8(output.stdout).expect("text");
-        let back: Vec<&str> = text.strip_suffix('\0').expect("end").split('\0').collect();
-        assert_eq!(back, words);
+        let parsed: Vec<&str> = text.strip_suffix('\0').expect("end").split('\0').collect();
+        assert_eq!(parsed, args);
     }
 
     #[test]
-    fn words_are_split_as_a_shell_splits_them_and_nothing_is_replaced() {
-        let words = split;
-        let list = |list: &[&str]| Ok(list.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
-        assert_eq!(words("sudo -n  apt-get -y upgrade"), list(&["sudo", "-n", "apt-get", "-y", "upgrade"]));
+    fn splits_like_shell_without_expansion() {
+        let split_args = split;
+        let list = |list: &[&str]| Ok(list.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>());
         assert_eq!(
-            words(r#"sh -c 'a "b" $c' "d\"e" f\ g"#),
+            split_args("sudo -n  apt-get -y upgrade"),
+            list(&["sudo", "-n", "apt-get", "-y", "upgrade"])
+        );
+        assert_eq!(
+            split_args(r#"sh -c 'a "b" $c' "d\"e" f\ g"#),
             list(&["sh", "-c", "a \"b\" $c", "d\"e", "f g"])
         );
-        assert_eq!(words("a '' b"), list(&["a", "", "b"]));
-        assert_eq!(words("  "), list(&[]));
-        assert!(words("a 'b").is_err() && words("a \\").is_err());
+        assert_eq!(split_args("a '' b"), list(&["a", "", "b"]));
+        assert_eq!(split_args("  "), list(&[]));
+        assert!(split_args("a 'b").is_err() && split_args("a \\").is_err());
     }
 }

@@ -11,21 +11,21 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const LEAF: usize = 256;
+const LEAF_CAPACITY: usize = 256;
 
 /// Identifies a table's set of keys. Tables with the same ID have the same keys.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct KeySet(u64);
+pub struct KeySetId(u64);
 
-impl KeySet {
+impl KeySetId {
     fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Returns whether both IDs are equal.
-    pub fn is(self, other: Self) -> bool {
-        self.0 == other.0
+    pub fn is_same(self, b: Self) -> bool {
+        self.0 == b.0
     }
 }
 
@@ -33,22 +33,22 @@ impl KeySet {
 pub struct Table<R> {
     /// Non-empty chunks of rows, in key order.
     leaves: Vec<Shared<Vec<Shared<R>>>>,
-    rows: usize,
-    keyed: KeySet,
+    len: usize,
+    key_set: KeySetId,
 }
 
 impl<R> Table<R> {
     pub fn len(&self) -> usize {
-        self.rows
+        self.len
     }
 
     pub fn is_empty(&self) -> bool {
-        self.rows == 0
+        self.len == 0
     }
 
     /// Returns an ID that changes whenever a key is added or removed.
-    pub fn mark(&self) -> KeySet {
-        self.keyed
+    pub fn key_set_id(&self) -> KeySetId {
+        self.key_set
     }
 
     /// Returns the rows in key order.
@@ -64,31 +64,31 @@ impl<R> Table<R> {
 
 impl<R: Row> Table<R> {
     /// Returns the index of the leaf for `key` and the result of a binary search within it.
-    fn place(&self, key: &R::Key) -> (usize, Result<usize, usize>) {
+    fn locate(&self, key: &R::Key) -> (usize, Result<usize, usize>) {
         // Rows mostly arrive in order, so check for an append first.
         if let Some(leaf) = self.leaves.last().filter(|leaf| leaf.last().is_some_and(|last| last.key() < key))
         {
             return (self.leaves.len() - 1, Err(leaf.len()));
         }
         let is_before = |leaf: &Shared<Vec<Shared<R>>>| leaf.first().is_some_and(|first| first.key() <= key);
-        let at = self.leaves.partition_point(is_before).saturating_sub(1);
-        let found = self.leaves.get(at).map(|leaf| leaf.binary_search_by(|row| row.key().cmp(key)));
-        (at, found.unwrap_or(Err(0)))
+        let leaf_index = self.leaves.partition_point(is_before).saturating_sub(1);
+        let found = self.leaves.get(leaf_index).map(|leaf| leaf.binary_search_by(|row| row.key().cmp(key)));
+        (leaf_index, found.unwrap_or(Err(0)))
     }
 
     /// Returns the row with the given key.
     pub fn get(&self, key: &R::Key) -> Option<&R> {
-        self.shared(key).map(|row| &**row)
+        self.get_shared(key).map(|row| &**row)
     }
 
     /// Returns the shared handle of the row with the given key.
-    pub fn shared(&self, key: &R::Key) -> Option<&Shared<R>> {
-        let (leaf, place) = self.place(key);
-        self.leaves.get(leaf)?.get(place.ok()?)
+    pub fn get_shared(&self, key: &R::Key) -> Option<&Shared<R>> {
+        let (leaf, position) = self.locate(key);
+        self.leaves.get(leaf)?.get(position.ok()?)
     }
 
     pub fn contains_key(&self, key: &R::Key) -> bool {
-        self.shared(key).is_some()
+        self.get_shared(key).is_some()
     }
 
     /// Returns the keys in order.
@@ -98,7 +98,7 @@ impl<R: Row> Table<R> {
 
     /// Returns the rows whose key is greater than or equal to `first`.
     pub fn starting_at<'t>(&'t self, first: &R::Key) -> impl Iterator<Item = &'t Shared<R>> + use<'t, R> {
-        let (leaf, Ok(skipped) | Err(skipped)) = self.place(first);
+        let (leaf, Ok(skipped) | Err(skipped)) = self.locate(first);
         let leaves = self.leaves.get(leaf..).unwrap_or_default();
         leaves.iter().flat_map(|leaf| leaf.iter()).skip(skipped)
     }
@@ -106,58 +106,58 @@ impl<R: Row> Table<R> {
     /// Inserts a row and returns the one that it replaced, if any.
     pub fn insert(&mut self, row: impl Into<Shared<R>>) -> Option<Shared<R>> {
         let row = row.into();
-        let (at, place) = self.place(row.key());
-        let Some(leaf) = self.leaves.get_mut(at) else {
+        let (leaf_index, position) = self.locate(row.key());
+        let Some(leaf) = self.leaves.get_mut(leaf_index) else {
             self.leaves.push(Shared::from(vec![row]));
-            self.rows = 1;
-            self.keyed = KeySet::new();
+            self.len = 1;
+            self.key_set = KeySetId::new();
             return None;
         };
-        match place {
+        match position {
             Ok(found) => return Some(std::mem::replace(&mut leaf[found], row)),
-            Err(place) => leaf.insert(place, row),
+            Err(position) => leaf.insert(position, row),
         }
-        self.rows += 1;
-        self.keyed = KeySet::new();
-        if leaf.len() > LEAF {
-            let upper = leaf.split_off(LEAF / 2);
-            self.leaves.insert(at + 1, Shared::from(upper));
+        self.len += 1;
+        self.key_set = KeySetId::new();
+        if leaf.len() > LEAF_CAPACITY {
+            let upper = leaf.split_off(LEAF_CAPACITY / 2);
+            self.leaves.insert(leaf_index + 1, Shared::from(upper));
         }
         None
     }
 
     /// Removes and returns the row with the given key.
     pub fn remove(&mut self, key: &R::Key) -> Option<Shared<R>> {
-        let (at, place) = self.place(key);
-        let found = place.ok()?;
-        let leaf = &mut self.leaves[at];
+        let (leaf_index, position) = self.locate(key);
+        let found = position.ok()?;
+        let leaf = &mut self.leaves[leaf_index];
         let row = leaf.remove(found);
         if leaf.is_empty() {
-            self.leaves.remove(at);
+            self.leaves.remove(leaf_index);
         }
-        self.rows -= 1;
-        self.keyed = KeySet::new();
+        self.len -= 1;
+        self.key_set = KeySetId::new();
         Some(row)
     }
 
     /// Keeps only the rows for which `predicate` returns true.
-    pub fn retain(&mut self, mut passes: impl FnMut(&R) -> bool) {
-        *self = self.shared_values().filter(|row| passes(row)).cloned().collect();
+    pub fn retain(&mut self, mut predicate: impl FnMut(&R) -> bool) {
+        *self = self.shared_values().filter(|row| predicate(row)).cloned().collect();
     }
 }
 
 impl<R: Row + Clone> Table<R> {
     /// Returns a mutable reference to a row, copying it if it is shared. The caller must not change its key.
     pub fn get_mut(&mut self, key: &R::Key) -> Option<&mut R> {
-        let (leaf, place) = self.place(key);
-        Some(&mut **self.leaves.get_mut(leaf)?.get_mut(place.ok()?)?)
+        let (leaf, position) = self.locate(key);
+        Some(&mut **self.leaves.get_mut(leaf)?.get_mut(position.ok()?)?)
     }
 }
 
 impl<R: Row, T: Into<Shared<R>>> FromIterator<T> for Table<R> {
     fn from_iter<I: IntoIterator<Item = T>>(rows: I) -> Self {
         let mut rows: Vec<Shared<R>> = rows.into_iter().map(Into::into).collect();
-        rows.sort_by(|one, other| one.key().cmp(other.key()));
+        rows.sort_by(|a, b| a.key().cmp(b.key()));
         rows.dedup_by(|later, earlier| {
             let is_same = later.key() == earlier.key();
             if is_same {
@@ -165,20 +165,20 @@ impl<R: Row, T: Into<Shared<R>>> FromIterator<T> for Table<R> {
             }
             is_same
         });
-        let leaves = rows.chunks(LEAF / 2).map(|leaf| Shared::from(leaf.to_vec())).collect();
-        Self { leaves, rows: rows.len(), keyed: KeySet::new() }
+        let leaves = rows.chunks(LEAF_CAPACITY / 2).map(|leaf| Shared::from(leaf.to_vec())).collect();
+        Self { leaves, len: rows.len(), key_set: KeySetId::new() }
     }
 }
 
 impl<R> Default for Table<R> {
     fn default() -> Self {
-        Self { leaves: Vec::new(), rows: 0, keyed: KeySet::default() }
+        Self { leaves: Vec::new(), len: 0, key_set: KeySetId::default() }
     }
 }
 
 impl<R> Clone for Table<R> {
     fn clone(&self) -> Self {
-        Self { leaves: self.leaves.clone(), rows: self.rows, keyed: self.keyed }
+        Self { leaves: self.leaves.clone(), len: self.len, key_set: self.key_set }
     }
 }
 
@@ -189,23 +189,23 @@ impl<R: fmt::Debug> fmt::Debug for Table<R> {
 }
 
 impl<R: PartialEq> PartialEq for Table<R> {
-    fn eq(&self, other: &Self) -> bool {
-        self.rows == other.rows && self.values().eq(other.values())
+    fn eq(&self, b: &Self) -> bool {
+        self.len == b.len && self.values().eq(b.values())
     }
 }
 
 impl<R: Serialize> Serialize for Table<R> {
     /// Serializes the rows as a list, because JSON object keys must be strings.
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(self.values())
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.values())
     }
 }
 
 impl<'de, R: Row + Deserialize<'de>> Deserialize<'de> for Table<R> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Rows<R>(PhantomData<R>);
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct TableVisitor<R>(PhantomData<R>);
 
-        impl<'de, R: Row + Deserialize<'de>> Visitor<'de> for Rows<R> {
+        impl<'de, R: Row + Deserialize<'de>> Visitor<'de> for TableVisitor<R> {
             type Value = Table<R>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -229,7 +229,7 @@ impl<'de, R: Row + Deserialize<'de>> Deserialize<'de> for Table<R> {
             }
         }
 
-        from.deserialize_any(Rows(PhantomData))
+        deserializer.deserialize_any(TableVisitor(PhantomData))
     }
 }
 
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn is_read_from_a_list_and_from_a_map() {
+    fn deserializes_from_list_or_map() {
         let table: Table<Pair> = [Pair(1, 2), Pair(3, 4)].into_iter().collect();
         let text = serde_json::to_string(&table).expect("written");
         assert_eq!(text, "[[1,2],[3,4]]");

@@ -4,7 +4,7 @@
 ///
 /// This covers control characters (C0, DEL, C1), line and paragraph separators and bidirectional overrides. Tabs and
 /// line breaks become one space. The input is truncated after 4,096 characters.
-pub fn clean(raw: &str) -> String {
+pub fn sanitize(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len().min(4096));
     let mut chars = raw.chars();
     let mut taken = 0;
@@ -42,12 +42,12 @@ pub fn is_unprintable(ch: char) -> bool {
 /// Returns whether `text` matches `pattern`, in which `*` matches any number of characters and `?` exactly one.
 pub fn matches_glob(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-    let (mut p, mut t, mut star, mut mark) = (0, 0, None, 0);
+    let (mut p, mut t, mut star, mut backtrack) = (0, 0, None, 0);
     while t < text.len() {
         match pattern.get(p) {
             Some('*') => {
                 star = Some(p);
-                mark = t;
+                backtrack = t;
                 p += 1;
             }
             Some(&c) if c == '?' || c == text[t] => {
@@ -55,10 +55,10 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
                 t += 1;
             }
             _ => match star {
-                Some(at) => {
-                    p = at + 1;
-                    mark += 1;
-                    t = mark;
+                Some(star_index) => {
+                    p = star_index + 1;
+                    backtrack += 1;
+                    t = backtrack;
                 }
                 None => return false,
             },
@@ -68,26 +68,26 @@ pub fn matches_glob(pattern: &str, text: &str) -> bool {
 }
 
 /// Compares two names, treating runs of digits as numbers, so that `worker-2` precedes `worker-10`.
-pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
+pub fn natural_cmp(a: &str, b: &str) -> std::cmp::Ordering {
     let (mut a_rest, mut b_rest) = (a, b);
     loop {
         let (a_digits, b_digits) = (leading_digits(a_rest), leading_digits(b_rest));
         if !a_digits.is_empty() && !b_digits.is_empty() {
-            let (one, other) = (a_digits.trim_start_matches('0'), b_digits.trim_start_matches('0'));
-            let order = one.len().cmp(&other.len()).then_with(|| one.cmp(other));
-            if order.is_ne() {
-                return order;
+            let (lhs, rhs) = (a_digits.trim_start_matches('0'), b_digits.trim_start_matches('0'));
+            let ordering = lhs.len().cmp(&rhs.len()).then_with(|| lhs.cmp(rhs));
+            if ordering.is_ne() {
+                return ordering;
             }
             (a_rest, b_rest) = (&a_rest[a_digits.len()..], &b_rest[b_digits.len()..]);
             continue;
         }
         let (mut a_chars, mut b_chars) = (a_rest.chars(), b_rest.chars());
         match (a_chars.next(), b_chars.next()) {
-            (Some(one), Some(other)) if one == other => {
+            (Some(lhs), Some(rhs)) if lhs == rhs => {
                 (a_rest, b_rest) = (a_chars.as_str(), b_chars.as_str());
             }
             (None, None) => return a.cmp(b),
-            (one, other) => return one.cmp(&other),
+            (lhs, rhs) => return lhs.cmp(&rhs),
         }
     }
 }
@@ -97,7 +97,7 @@ fn leading_digits(text: &str) -> &str {
 }
 
 /// Formats a size in binary units with one decimal, such as `20.4 MiB`.
-pub fn bytes(count: u64) -> String {
+pub fn format_bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let (mut scaled, mut unit) = (count, 0);
     let mut rest = 0;
@@ -110,7 +110,7 @@ pub fn bytes(count: u64) -> String {
 }
 
 /// Formats a number with its noun, such as `1 pod` or `2 pods`.
-pub fn count(number: usize, noun: &str) -> String {
+pub fn pluralize(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
@@ -119,26 +119,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_sequences_lose_their_power() {
-        assert_eq!(clean("a\x1b[31mb\x07\u{9b}2Jc\nd\r\n e\u{202e}f"), "abc d  ef");
+    fn strips_control_sequences() {
+        assert_eq!(sanitize("a\x1b[31mb\x07\u{9b}2Jc\nd\r\n e\u{202e}f"), "abc d  ef");
     }
 
     #[test]
-    fn names_are_in_the_order_of_their_numbers() {
+    fn sorts_embedded_numbers_by_value() {
         let mut names = ["worker-10", "worker-2", "cp-1", "worker-02", "worker", "worker-2a"];
-        names.sort_by(|a, b| natural(a, b));
+        names.sort_by(|a, b| natural_cmp(a, b));
         assert_eq!(names, ["cp-1", "worker", "worker-02", "worker-2", "worker-2a", "worker-10"]);
     }
 
     #[test]
-    fn globs() {
+    fn matches_wildcards() {
         assert!(matches_glob("*prod*", "eu-prod-1") && matches_glob("a?c", "abc") && matches_glob("*", ""));
         assert!(!matches_glob("prod*", "eu-prod") && !matches_glob("a?c", "ac"));
     }
 
     #[test]
-    fn sizes() {
-        assert_eq!(bytes(1023), "1023 B");
-        assert_eq!(bytes(21_390_000), "20.3 MiB");
+    fn formats_binary_units() {
+        assert_eq!(format_bytes(1023), "1023 B");
+        assert_eq!(format_bytes(21_390_000), "20.3 MiB");
     }
 }

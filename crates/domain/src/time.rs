@@ -27,24 +27,24 @@ impl Stamp {
     }
 
     /// Formats the date in UTC, such as `24 Dec 2026`.
-    pub fn day(self) -> String {
+    pub fn format_date(self) -> String {
         let at = jiff::Timestamp::from_millisecond(self.0);
         at.map_or_else(|_| "-".to_owned(), |at| at.strftime("%-d %b %Y").to_string())
     }
 
     /// Adds a duration, saturating on overflow.
     #[must_use]
-    pub fn plus(self, span: Duration) -> Stamp {
-        Stamp(self.0.saturating_add(i64::try_from(span.as_millis()).unwrap_or(i64::MAX)))
+    pub fn plus(self, duration: Duration) -> Stamp {
+        Stamp(self.0.saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
     }
 }
 
 /// Formats a duration with at most two units, as kubectl does for ages: `850ms`, `42s`, `3m12s`, `5h2m`, `12d`.
-pub fn brief(span: Duration) -> String {
-    let secs = span.as_secs();
+pub fn format_duration(duration: Duration) -> String {
+    let secs = duration.as_secs();
     match secs {
-        0 if span.as_millis() == 0 => "0s".to_owned(),
-        0 => format!("{}ms", span.as_millis()),
+        0 if duration.as_millis() == 0 => "0s".to_owned(),
+        0 => format!("{}ms", duration.as_millis()),
         1..=119 => format!("{secs}s"),
         120..=599 if !secs.is_multiple_of(60) => format!("{}m{}s", secs / 60, secs % 60),
         120..=10_799 => format!("{}m", secs / 60),
@@ -55,8 +55,8 @@ pub fn brief(span: Duration) -> String {
 }
 
 /// Formats a duration rounded to one unit: `40 s`, `7 min`, `3 h`, `2 days`.
-pub fn spoken(span: Duration) -> String {
-    let secs = span.as_secs();
+pub fn format_rounded(duration: Duration) -> String {
+    let secs = duration.as_secs();
     match secs {
         0..=90 => format!("{secs} s"),
         91..=5400 => format!("{} min", (secs + 30) / 60),
@@ -66,13 +66,13 @@ pub fn spoken(span: Duration) -> String {
 }
 
 /// Formats an age like `format_duration`, but shows `<1s` because clocks are not more precise than that.
-pub fn age(span: Duration) -> String {
-    if span.as_secs() == 0 { "<1s".to_owned() } else { brief(span) }
+pub fn format_age(duration: Duration) -> String {
+    if duration.as_secs() == 0 { "<1s".to_owned() } else { format_duration(duration) }
 }
 
 /// Formats elapsed time as `01:42`, or as `1:01:42` from one hour.
-pub fn clock(span: Duration) -> String {
-    let secs = span.as_secs();
+pub fn format_timer(duration: Duration) -> String {
+    let secs = duration.as_secs();
     if secs < 3600 {
         format!("{:02}:{:02}", secs / 60, secs % 60)
     } else {
@@ -82,20 +82,20 @@ pub fn clock(span: Duration) -> String {
 
 /// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), with `d` for days
 /// as an extension.
-pub fn parse_span(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a duration: write 90s, 5m or 1h30m");
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("{text:?} is not a duration: write 90s, 5m or 1h30m");
     let is_digit = |ch: char| ch.is_ascii_digit() || ch == '.';
     let mut rest = text.trim();
     if rest == "0" {
         return Ok(Duration::ZERO);
     }
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(invalid());
     }
     let mut total = Duration::ZERO;
     while !rest.is_empty() {
-        let (number, behind) = rest.split_at(rest.find(|ch| !is_digit(ch)).ok_or_else(wrong)?);
-        let (unit, next) = behind.split_at(behind.find(is_digit).unwrap_or(behind.len()));
+        let (number, tail) = rest.split_at(rest.find(|ch| !is_digit(ch)).ok_or_else(invalid)?);
+        let (unit, next) = tail.split_at(tail.find(is_digit).unwrap_or(tail.len()));
         let seconds = match unit {
             "ns" => 1e-9,
             "us" | "µs" => 1e-6,
@@ -104,11 +104,11 @@ pub fn parse_span(text: &str) -> Result<Duration, String> {
             "m" => 60.0,
             "h" => 3600.0,
             "d" => 86_400.0,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
-        let number: f64 = number.parse().map_err(|_| wrong())?;
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| wrong())?;
-        total = total.checked_add(part).ok_or_else(wrong)?;
+        let number: f64 = number.parse().map_err(|_| invalid())?;
+        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| invalid())?;
+        total = total.checked_add(part).ok_or_else(invalid)?;
         rest = next;
     }
     Ok(total)
@@ -128,19 +128,19 @@ pub mod seconds {
     }
 
     /// Writes whole seconds as an integer and other durations as a float.
-    pub fn serialize<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error> {
-        if span.subsec_nanos() == 0 {
-            to.serialize_u64(span.as_secs())
+    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+        if duration.subsec_nanos() == 0 {
+            serializer.serialize_u64(duration.as_secs())
         } else {
             // Parse the decimal form to get the nearest float: `1.235`, not `1.2349999999999999`.
-            let exact = format!("{}.{:09}", span.as_secs(), span.subsec_nanos()).parse();
-            to.serialize_f64(exact.unwrap_or(span.as_secs_f64()))
+            let exact = format!("{}.{:09}", duration.as_secs(), duration.subsec_nanos()).parse();
+            serializer.serialize_f64(exact.unwrap_or(duration.as_secs_f64()))
         }
     }
 
     /// Reads a number of seconds, or an object with `secs` and `nanos`.
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
-        match DurationWire::deserialize(from)? {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        match DurationWire::deserialize(deserializer)? {
             DurationWire::Seconds(count) => {
                 Duration::try_from_secs_f64(count).map_err(serde::de::Error::custom)
             }
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brief_has_at_most_two_units() {
+    fn formats_duration_with_at_most_two_units() {
         let cases = [
             (0, "0s"),
             (42, "42s"),
@@ -167,18 +167,18 @@ mod tests {
             (1_036_800, "12d"),
         ];
         for (secs, text) in cases {
-            assert_eq!(brief(Duration::from_secs(secs)), text, "{secs}");
+            assert_eq!(format_duration(Duration::from_secs(secs)), text, "{secs}");
         }
-        assert_eq!(brief(Duration::from_millis(850)), "850ms");
+        assert_eq!(format_duration(Duration::from_millis(850)), "850ms");
     }
 
     #[test]
-    fn a_stamp_from_the_future_has_no_age() {
+    fn since_saturates_at_zero() {
         assert_eq!(Stamp(5).since(Stamp(9)), Duration::ZERO);
     }
 
     #[test]
-    fn spans_are_read_as_kubectl_writes_them() {
+    fn parses_kubectl_durations() {
         let cases = [
             ("0", 0),
             ("90s", 90_000),
@@ -190,10 +190,10 @@ mod tests {
             ("2d", 172_800_000),
         ];
         for (text, ms) in cases {
-            assert_eq!(parse_span(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
         for text in ["", "5", "m", "5 m", "-5s", "1.5.5h", "99999999999999999999s", "99999999999999999d"] {
-            assert!(parse_span(text).is_err(), "{text}");
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 }

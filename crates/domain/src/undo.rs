@@ -4,8 +4,8 @@
 //! finished. Each undo step checks the current state first, because a recorded change may never have been applied.
 
 pub mod defrag;
-mod loss;
 mod patch;
+mod replacement;
 mod roll;
 
 pub use patch::{patch_blocks_uncordon, patch_outcomes};
@@ -13,57 +13,56 @@ pub use patch::{patch_blocks_uncordon, patch_outcomes};
 use super::change::{Change, TemporaryChange};
 use super::ids::{NodeName, PodKey};
 use super::plan::{Kind, Step, StepKind};
-use super::run::{Outcome, RunState, RunView, Skip, StepState, StepView};
-use super::text::count;
+use super::run::{Outcome, RunState, RunView, SkipReason, StepState, StepView};
+use super::text::pluralize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A plan for reverting a run's changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Undo {
+pub struct UndoPlan {
     /// The steps to execute, in order.
     pub steps: Vec<Step>,
     /// Descriptions of the changes that cannot or must not be undone.
-    pub stays: Vec<String>,
+    pub remaining: Vec<String>,
 }
 
 /// The steps that a run performed on one node.
-struct NodeTrace<'a> {
+struct NodeHistory<'a> {
     view: &'a RunView,
     node: &'a NodeName,
 }
 
-impl NodeTrace<'_> {
+impl NodeHistory<'_> {
     fn steps(&self, kind: StepKind) -> impl Iterator<Item = &StepView> {
         let node = self.node;
-        self.view
-            .steps
-            .iter()
-            .filter(move |view| view.step.kind == kind && view.step.node.as_ref().is_none_or(|on| on == node))
+        self.view.steps.iter().filter(move |view| {
+            view.step.kind == kind && view.step.node.as_ref().is_none_or(|step_node| step_node == node)
+        })
     }
 
-    fn has_done(&self, kind: StepKind) -> bool {
+    fn has_completed(&self, kind: StepKind) -> bool {
         self.steps(kind).any(|view| view.state.is_done())
     }
 
     fn is_cordoned_by_us(&self) -> bool {
-        self.view.changes().stands(&Change::Cordon(self.node.clone()))
+        self.view.changes().contains(&Change::Cordon(self.node.clone()))
     }
 
     /// Returns whether a reboot may have been requested. A step that failed before sending the request did not affect
     /// the host.
-    fn is_asked(&self) -> bool {
-        self.steps(StepKind::Reboot).any(|view| view.asked || view.state.is_done())
+    fn is_reboot_requested(&self) -> bool {
+        self.steps(StepKind::Reboot).any(|view| view.request_sent || view.state.is_done())
     }
 
     /// Returns whether a reboot was requested and the node has not been seen Ready with a new boot ID.
-    fn is_away(&self) -> bool {
-        self.is_asked() && !self.has_done(StepKind::Back)
+    fn is_down(&self) -> bool {
+        self.is_reboot_requested() && !self.has_completed(StepKind::Back)
     }
 
     /// Returns whether a reboot was requested and the post-reboot checks have not passed.
     fn is_unverified(&self) -> bool {
-        self.is_asked() && !self.has_done(StepKind::Verify)
+        self.is_reboot_requested() && !self.has_completed(StepKind::Verify)
     }
 
     /// Returns whether kubeadm was started and not seen to finish. It keeps running in a unit on the host without
@@ -80,8 +79,8 @@ impl NodeTrace<'_> {
     /// Returns whether the node's control plane or configuration may have the new version while its kubelet has the old
     /// one.
     fn is_half_upgraded(&self) -> bool {
-        (self.is_upgrading() || self.steps(StepKind::Kubeadm).any(has_ended_well))
-            && !self.steps(StepKind::Kubelet).any(has_ended_well)
+        (self.is_upgrading() || self.steps(StepKind::Kubeadm).any(has_succeeded))
+            && !self.steps(StepKind::Kubelet).any(has_succeeded)
     }
 
     fn drains(&self) -> impl Iterator<Item = &StepView> {
@@ -106,230 +105,241 @@ fn may_have_acted(view: &StepView) -> bool {
 }
 
 /// Returns whether the step was done or not needed. A step that the user skipped has not reverted anything.
-fn has_ended_well(view: &StepView) -> bool {
-    let is_left_out = matches!(&view.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _));
-    view.state.has_passed() && !is_left_out
+fn has_succeeded(view: &StepView) -> bool {
+    let is_skipped_by_user =
+        matches!(&view.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _));
+    view.state.is_done_or_skipped() && !is_skipped_by_user
 }
 
 fn is_locked(view: &RunView) -> bool {
-    view.changes().stands(&Change::TakeLock)
+    view.changes().contains(&Change::TakeLock)
 }
 
 /// A change that a run has made and not reverted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeftChange {
-    pub words: String,
+pub struct Leftover {
+    pub description: String,
     /// The underlying change, or `None` if there is none to look up, as for evicted pods.
     pub change: Option<Change>,
 }
 
-impl LeftChange {
-    fn told(words: String) -> Self {
-        Self { words, change: None }
+impl Leftover {
+    fn from_description(description: String) -> Self {
+        Self { description, change: None }
     }
 
     /// Returns whether `description` refers to this leftover. The suggested command after the colon is ignored because
     /// it varies between versions.
-    pub fn is_told_by(&self, words: &str) -> bool {
-        let what = |words: &str| words.split_once(": ").map_or(words.len(), |(what, _)| what.len());
-        self.words[..what(&self.words)] == words[..what(words)]
+    pub fn matches_description(&self, description: &str) -> bool {
+        let subject_len = |description: &str| {
+            description.split_once(": ").map_or(description.len(), |(subject_len, _)| subject_len.len())
+        };
+        self.description[..subject_len(&self.description)] == description[..subject_len(description)]
     }
 }
 
 /// Returns the description of each leftover.
-pub fn words(left: Vec<LeftChange>) -> Vec<String> {
-    left.into_iter().map(|one| one.words).collect()
+pub fn descriptions(leftovers: Vec<Leftover>) -> Vec<String> {
+    leftovers.into_iter().map(|leftover| leftover.description).collect()
 }
 
-fn command_after(view: &RunView) -> Option<Step> {
-    let of = |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
-    let is_due = of(StepKind::Before).any(may_have_acted) && !of(StepKind::After).any(has_ended_well);
-    of(StepKind::After).find(|_| is_due).map(|step| step.step.clone())
+fn pending_after_command(view: &RunView) -> Option<Step> {
+    let steps_of = |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
+    let is_due =
+        steps_of(StepKind::Before).any(may_have_acted) && !steps_of(StepKind::After).any(has_succeeded);
+    steps_of(StepKind::After).find(|_| is_due).map(|step| step.step.clone())
 }
 
 /// Returns the changes that revert the run, most recent first. The lock is released last.
-fn inverses(view: &RunView) -> Vec<Change> {
-    let borrowed = view.borrowed.iter().rev().cloned().map(Change::Return);
+fn inverse_changes(view: &RunView) -> Vec<Change> {
+    let temporary = view.temporary_changes.iter().rev().cloned().map(Change::Return);
     let mut all: Vec<Change> =
-        borrowed.chain(view.changes().last_first().filter_map(Change::inverse)).collect();
+        temporary.chain(view.changes().in_undo_order().filter_map(Change::inverse)).collect();
     all.sort_by_key(|change| *change == Change::ReturnLock);
     all
 }
 
 /// Builds the plan that reverts the run's changes.
-pub fn undo(view: &RunView) -> Undo {
-    let mut undo = Undo::default();
+pub fn plan_undo(view: &RunView) -> UndoPlan {
+    let mut plan = UndoPlan::default();
     if let Some(roll) = &view.roll {
-        self::roll::turns(roll, view, &mut undo);
+        self::roll::plan_roll_undo(roll, view, &mut plan);
     }
     // Wait for kubeadm to finish before the node is uncordoned.
-    let at_work = view.nodes.iter().filter(|node| NodeTrace { view, node }.is_upgrading());
-    undo.steps.extend(at_work.map(await_kubeadm));
-    undo.steps.extend(patch::wait_step(view));
-    undo.steps.extend(inverses(view).iter().filter_map(|change| step_for(change, view)));
-    if let Some(step) = command_after(view) {
+    let upgrading = view.nodes.iter().filter(|node| NodeHistory { view, node }.is_upgrading());
+    plan.steps.extend(upgrading.map(await_kubeadm_step));
+    plan.steps.extend(patch::wait_step(view));
+    plan.steps.extend(inverse_changes(view).iter().filter_map(|change| undo_step(change, view)));
+    if let Some(step) = pending_after_command(view) {
         // Release the lock last.
-        let place = undo.steps.iter().position(|step| step.kind == StepKind::Unlock);
-        undo.steps.insert(place.unwrap_or(undo.steps.len()), step);
+        let position = plan.steps.iter().position(|step| step.kind == StepKind::Unlock);
+        plan.steps.insert(position.unwrap_or(plan.steps.len()), step);
     }
     for node in &view.nodes {
-        let trace = NodeTrace { view, node };
-        match (trace.is_cordoned_by_us(), trace.is_away(), trace.is_unverified()) {
-            (true, true, _) => undo.stays.push(format!("{node} stays cordoned: this run has not seen it return from its reboot. Once it is Ready: {}", crate::cmd!("pitstop uncordon {}", node))),
-            (true, false, true) => undo.stays.push(format!(
+        let history = NodeHistory { view, node };
+        match (history.is_cordoned_by_us(), history.is_down(), history.is_unverified()) {
+            (true, true, _) => plan.remaining.push(format!("{node} stays cordoned: this run has not seen it return from its reboot. Once it is Ready: {}", crate::cmd!("pitstop uncordon {}", node))),
+            (true, false, true) => plan.remaining.push(format!(
                 "{node} is back and Ready, but not all checks have passed: look at them first"
             )),
             _ => {}
         }
-        undo.stays.extend(cannot_be_undone(&trace));
-        undo.stays.extend(loss::stays(&trace, true));
+        plan.remaining.extend(irreversible_changes(&history));
+        plan.remaining.extend(replacement::describe_with_remedy(&history, true));
     }
-    undo.stays.extend(patch_outcomes(view, RunState::Aborted));
-    undo.stays.extend(words(defrag::left(view)));
-    undo
+    plan.remaining.extend(patch_outcomes(view, RunState::Aborted));
+    plan.remaining.extend(descriptions(defrag::left(view)));
+    plan
 }
 
 /// Returns the step that applies `change`, if there is one. A node that has not returned from its reboot is not
 /// uncordoned.
-fn step_for(change: &Change, view: &RunView) -> Option<Step> {
+fn undo_step(change: &Change, view: &RunView) -> Option<Step> {
     match change {
-        Change::Return(borrowed) => Some(restore(borrowed)),
-        Change::Uncordon(node) => (!NodeTrace { view, node }.is_away()).then(|| uncordon(node)),
-        Change::ReturnLock => Some(unlock(view)),
+        Change::Return(temporary) => Some(restore_step(temporary)),
+        Change::Uncordon(node) => (!NodeHistory { view, node }.is_down()).then(|| uncordon_step(node)),
+        Change::ReturnLock => Some(unlock_step(view)),
         _ => None,
     }
 }
 
 /// Summarizes the run's open changes, such as `cp-1 is cordoned, the lock is held`. Returns an empty string if there
 /// are none.
-pub fn brief(view: &RunView) -> String {
+pub fn summarize_changes(view: &RunView) -> String {
     let nodes = view.nodes.iter().filter_map(|node| {
-        let trace = NodeTrace { view, node };
-        match (trace.is_cordoned_by_us(), trace.is_unverified()) {
+        let history = NodeHistory { view, node };
+        match (history.is_cordoned_by_us(), history.is_unverified()) {
             (true, true) => Some(format!("{node} is cordoned, and its checks after the reboot are missing")),
             (true, false) => Some(format!("{node} is cordoned")),
             (false, true) => Some(format!("the checks of {node} after its reboot are missing")),
-            (false, false) => loss::half_way(&trace),
+            (false, false) => replacement::describe_progress(&history),
         }
     });
-    let turns = view.roll.iter().flat_map(|roll| roll.turns.iter());
-    let turns = turns.filter_map(|turn| turn.child.as_deref()).map(brief).filter(|words| !words.is_empty());
-    let borrowed = view.borrowed.iter().map(TemporaryChange::brief);
+    let node_runs = view.roll.iter().flat_map(|roll| roll.node_runs.iter());
+    let node_runs = node_runs
+        .filter_map(|node_run| node_run.child.as_deref())
+        .map(summarize_changes)
+        .filter(|description| !description.is_empty());
+    let temporary = view.temporary_changes.iter().map(TemporaryChange::summary);
     let lock = is_locked(view).then(|| "the lock is held".to_owned());
     let patch = view.is_patch_in_flight().then(|| "the patch command may still be running".to_owned());
-    borrowed.chain(nodes).chain(patch).chain(turns).chain(lock).collect::<Vec<_>>().join(", ")
+    temporary.chain(nodes).chain(patch).chain(node_runs).chain(lock).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns whether the run may have cordoned `node` without receiving a response, so that the cluster must be checked.
-pub fn is_cordon_unsure(view: &RunView, node: &NodeName) -> bool {
+pub fn is_cordon_unconfirmed(view: &RunView, node: &NodeName) -> bool {
     let (changes, cordon) = (view.changes(), Change::Cordon(node.clone()));
-    changes.stands(&cordon) && !changes.is_sure(&cordon)
+    changes.contains(&cordon) && !changes.is_confirmed(&cordon)
 }
 
 /// Describes the maintenance lock as marked by this run, if the run has not released it.
-pub fn marked_lock(view: &RunView) -> Option<LeftChange> {
-    let words = format!(
+pub fn marked_lock_leftover(view: &RunView) -> Option<Leftover> {
+    let description = format!(
         "the maintenance lock is marked with run {}: its holder may take it again, others with --adopt-lock",
         view.id
     );
-    is_locked(view).then_some(LeftChange { words, change: Some(Change::TakeLock) })
+    is_locked(view).then_some(Leftover { description, change: Some(Change::TakeLock) })
 }
 
 /// Describes the maintenance lock as held by this run, if the run has not released it.
-pub fn held_lock(view: &RunView) -> Option<LeftChange> {
-    let words = format!("the maintenance lock is held for run {}", view.id);
-    is_locked(view).then_some(LeftChange { words, change: Some(Change::TakeLock) })
+pub fn held_lock_leftover(view: &RunView) -> Option<Leftover> {
+    let description = format!("the maintenance lock is held for run {}", view.id);
+    is_locked(view).then_some(Leftover { description, change: Some(Change::TakeLock) })
 }
 
 /// Returns the leftovers of a run that ended without a final event, treating it as ended in state `end`. Its lock was
 /// not marked and is simply no longer renewed.
-pub fn left_unsaid(view: &RunView, end: RunState) -> Vec<LeftChange> {
+pub fn unfinished_run_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
     let id = &view.id;
-    let words = format!(
+    let description = format!(
         "the maintenance lock was left behind: {}, or {}",
         crate::cmd!("pitstop runs resume {}", id),
         crate::cmd!("pitstop runs abort {}", id)
     );
-    let lock = is_locked(view).then_some(LeftChange { words, change: Some(Change::TakeLock) });
-    left(view, end).into_iter().chain(lock).collect()
+    let lock = is_locked(view).then_some(Leftover { description, change: Some(Change::TakeLock) });
+    collect_leftovers(view, end).into_iter().chain(lock).collect()
 }
 
 /// Returns the changes, other than the lock, that remain if the run ends in state `end`.
-pub fn left(view: &RunView, end: RunState) -> Vec<LeftChange> {
-    let borrowed =
-        |one: &TemporaryChange| LeftChange { words: one.words(), change: Some(Change::Borrow(one.clone())) };
-    let mut left: Vec<LeftChange> = view.borrowed.iter().map(borrowed).collect();
+pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
+    let to_leftover = |change: &TemporaryChange| Leftover {
+        description: change.describe_with_command(),
+        change: Some(Change::Borrow(change.clone())),
+    };
+    let mut leftovers: Vec<Leftover> = view.temporary_changes.iter().map(to_leftover).collect();
     if let Some(roll) = &view.roll {
-        left.extend(self::roll::left(roll, view, end));
+        leftovers.extend(self::roll::roll_leftovers(roll, view, end));
     }
-    left.extend(
-        command_after(view).map(|step| {
-            LeftChange::told(format!("your command after the run has not run: {}", step.command))
-        }),
-    );
-    left.extend(defrag::left(view));
+    leftovers.extend(pending_after_command(view).map(|step| {
+        Leftover::from_description(format!("your command after the run has not run: {}", step.command))
+    }));
+    leftovers.extend(defrag::left(view));
     for node in &view.nodes {
-        let trace = NodeTrace { view, node };
-        let is_the_purpose = end == RunState::Done && view.kind.rules().leaves_cordoned;
-        if trace.is_cordoned_by_us() && !is_the_purpose {
-            let words = if end != RunState::Done && trace.is_unverified() {
+        let history = NodeHistory { view, node };
+        let is_intended = end == RunState::Done && view.kind.rules().leaves_cordoned;
+        if history.is_cordoned_by_us() && !is_intended {
+            let description = if end != RunState::Done && history.is_unverified() {
                 // Do not suggest uncordoning a node that has not been verified.
                 format!("{node} is cordoned by this run")
             } else {
                 format!("{node} is cordoned by this run: {}", crate::cmd!("pitstop uncordon {}", node))
             };
-            left.push(LeftChange { words, change: Some(Change::Cordon(node.clone())) });
+            leftovers.push(Leftover { description, change: Some(Change::Cordon(node.clone())) });
         }
         if end != RunState::Done {
-            left.extend(cannot_be_undone(&trace).into_iter().map(LeftChange::told));
-            left.extend(loss::stays(&trace, end == RunState::Aborted).map(LeftChange::told));
-            if trace.is_unverified() {
-                let words = format!(
+            leftovers.extend(irreversible_changes(&history).into_iter().map(Leftover::from_description));
+            leftovers.extend(
+                replacement::describe_with_remedy(&history, end == RunState::Aborted)
+                    .map(Leftover::from_description),
+            );
+            if history.is_unverified() {
+                let description = format!(
                     "{node} was asked to reboot, and its return was not verified: uncordon it only once it is Ready"
                 );
-                left.push(LeftChange::told(words));
+                leftovers.push(Leftover::from_description(description));
             }
-            if view.kind == Kind::Uncordon && trace.has_done(StepKind::Uncordon) {
-                let words = format!("{node} is schedulable: {}", crate::cmd!("kubectl cordon {}", node));
-                left.push(LeftChange { words, change: Some(Change::Uncordon(node.clone())) });
+            if view.kind == Kind::Uncordon && history.has_completed(StepKind::Uncordon) {
+                let description =
+                    format!("{node} is schedulable: {}", crate::cmd!("kubectl cordon {}", node));
+                leftovers.push(Leftover { description, change: Some(Change::Uncordon(node.clone())) });
             }
         }
     }
-    left.extend(patch_outcomes(view, end).into_iter().map(LeftChange::told));
-    left
+    leftovers.extend(patch_outcomes(view, end).into_iter().map(Leftover::from_description));
+    leftovers
 }
 
-fn cannot_be_undone(trace: &NodeTrace<'_>) -> Vec<String> {
-    let mut words = Vec::new();
-    let shares = trace.steps(StepKind::Drain).any(|view| view.step.node.is_none());
-    let nodes: Vec<&str> = trace.view.nodes.iter().map(NodeName::as_str).collect();
-    let node = if shares { nodes.join(", ") } else { trace.node.to_string() };
-    let moved = trace.pods_moved();
+fn irreversible_changes(history: &NodeHistory<'_>) -> Vec<String> {
+    let mut descriptions = Vec::new();
+    let is_shared_drain = history.steps(StepKind::Drain).any(|view| view.step.node.is_none());
+    let nodes: Vec<&str> = history.view.nodes.iter().map(NodeName::as_str).collect();
+    let node = if is_shared_drain { nodes.join(", ") } else { history.node.to_string() };
+    let moved = history.pods_moved();
     if moved > 0 {
         let (pods, stay) = if moved == 1 { ("pod", "stays") } else { ("pods", "stay") };
-        words.push(format!("{moved} {pods} moved away from {node} and {stay} there"));
+        descriptions.push(format!("{moved} {pods} moved away from {node} and {stay} there"));
     }
-    let deleted: BTreeSet<&PodKey> = trace.drains().flat_map(|view| &view.deleted).collect();
+    let deleted: BTreeSet<&PodKey> = history.drains().flat_map(|view| &view.deleted).collect();
     if !deleted.is_empty() {
-        words.push(gone_for_good(deleted));
+        descriptions.push(describe_deleted_pods(deleted));
     }
-    if trace.has_done(StepKind::MoveLeader) {
-        words.push(format!("the etcd leadership was moved away from {node} and stays where it is"));
+    if history.has_completed(StepKind::MoveLeader) {
+        descriptions.push(format!("the etcd leadership was moved away from {node} and stays where it is"));
     }
-    words
+    descriptions
 }
 
 /// Describes pods that were permanently deleted, with their count and names.
-pub fn gone_for_good<'a>(pods: impl IntoIterator<Item = &'a PodKey>) -> String {
+pub fn describe_deleted_pods<'a>(pods: impl IntoIterator<Item = &'a PodKey>) -> String {
     let names: Vec<String> = pods.into_iter().map(PodKey::to_string).collect();
-    format!("{} deleted for good: {}", count(names.len(), "pod"), names.join(", "))
+    format!("{} deleted for good: {}", pluralize(names.len(), "pod"), names.join(", "))
 }
 
-fn await_kubeadm(node: &NodeName) -> Step {
+fn await_kubeadm_step(node: &NodeName) -> Step {
     Step {
         timeout: Duration::from_hours(1),
         may_skip: true,
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Kubeadm,
             node,
             format!("wait until kubeadm on {node} has ended"),
@@ -338,7 +348,7 @@ fn await_kubeadm(node: &NodeName) -> Step {
     }
 }
 
-fn uncordon(node: &NodeName) -> Step {
+fn uncordon_step(node: &NodeName) -> Step {
     Step {
         node: Some(node.clone()),
         timeout: Duration::from_mins(1),
@@ -351,20 +361,20 @@ fn uncordon(node: &NodeName) -> Step {
     }
 }
 
-fn restore(change: &TemporaryChange) -> Step {
+fn restore_step(change: &TemporaryChange) -> Step {
     Step {
         timeout: Duration::from_mins(2),
         may_skip: true,
-        puts_back: Some(Box::new(change.clone())),
+        reverts: Some(Box::new(change.clone())),
         ..Step::new(
             StepKind::Restore,
-            format!("undo what is still as this run set it: {}", change.what()),
-            change.command(),
+            format!("undo what is still as this run set it: {}", change.describe()),
+            change.revert_command(),
         )
     }
 }
 
-fn unlock(view: &RunView) -> Step {
+fn unlock_step(view: &RunView) -> Step {
     let planned = view.steps.iter().find(|step| step.step.kind == StepKind::Unlock);
     Step {
         node: view.nodes.first().cloned(),

@@ -6,7 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The newest minor version whose upgrade rules pitstop implements. Later versions may add rules.
-pub const NEWEST_KNOWN: u32 = 37;
+pub const NEWEST_KNOWN_MINOR: u32 = 37;
 
 /// A Kubernetes 1.x version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -18,20 +18,20 @@ pub struct Version {
 
 impl Version {
     /// Parses a version and ignores any suffix. Returns `None` unless the major version is 1.
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse_lenient(text: &str) -> Option<Self> {
         let (major, minor, patch) = parse_version(text.trim())?;
         (major == 1).then_some(Self { minor, patch })
     }
 
     /// Formats the version without the leading `v`, as in package versions.
-    pub fn bare(self) -> String {
+    pub fn without_prefix(self) -> String {
         format!("1.{}.{}", self.minor, self.patch)
     }
 }
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "v{}", self.bare())
+        write!(f, "v{}", self.without_prefix())
     }
 }
 
@@ -40,8 +40,9 @@ impl FromStr for Version {
 
     /// Parses an upgrade target, which must be a full release version without a suffix.
     fn from_str(text: &str) -> Result<Self, String> {
-        let version = Self::read(text).ok_or_else(|| "Not a version. Example: v1.36.3".to_owned())?;
-        if text.trim().trim_start_matches('v') == version.bare() {
+        let version =
+            Self::parse_lenient(text).ok_or_else(|| "Not a version. Example: v1.36.3".to_owned())?;
+        if text.trim().trim_start_matches('v') == version.without_prefix() {
             return Ok(version);
         }
         Err(format!("{text} is not a release: pitstop upgrades to releases such as {version}"))
@@ -67,11 +68,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_as_they_are_written() {
+    fn parses_component_and_target_versions() {
         for text in ["v1.36.3", "1.36.3", " 1.36.3-1.1", "v1.36.3+k3s1", "1.36.3-150500.1.1"] {
-            assert_eq!(Version::read(text), Some(Version { minor: 36, patch: 3 }), "{text}");
+            assert_eq!(Version::parse_lenient(text), Some(Version { minor: 36, patch: 3 }), "{text}");
         }
-        assert_eq!(Version::read("3.6.8-0"), None);
+        assert_eq!(Version::parse_lenient("3.6.8-0"), None);
         assert_eq!("v1.36.3".parse(), Ok(Version { minor: 36, patch: 3 }));
         for text in ["v1.36.3-rc.1", "1.36", "latest", ""] {
             assert!(text.parse::<Version>().is_err(), "{text}");

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 
 /// Identifies the pods that serve admission webhooks, by the Services that the webhooks call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Admission {
+pub struct WebhookBackends {
     services: Vec<(String, BTreeMap<String, String>)>,
 }
 
-impl Admission {
+impl WebhookBackends {
     /// Creates the set from each Service's namespace and selector. Services without a selector are ignored.
     pub fn new(services: impl IntoIterator<Item = (String, BTreeMap<String, String>)>) -> Self {
         Self { services: services.into_iter().filter(|(_, labels)| !labels.is_empty()).collect() }
     }
 
-    fn is_served_by(&self, pod: &PodRow) -> bool {
+    fn contains(&self, pod: &PodRow) -> bool {
         self.services.iter().any(|(namespace, labels)| {
             *namespace == pod.key.namespace
                 && labels.iter().all(|(key, value)| pod.labels.get(key) == Some(value))
@@ -39,10 +39,10 @@ pub enum Wave {
 
 impl Wave {
     /// Returns the wave of `pod`.
-    pub fn of(pod: &PodRow, admission: &Admission) -> Self {
+    pub fn of(pod: &PodRow, webhooks: &WebhookBackends) -> Self {
         if is_dns(pod) {
             Self::Last
-        } else if admission.is_served_by(pod) {
+        } else if webhooks.contains(pod) {
             Self::Admission
         } else {
             Self::Priority(pod.priority.max(0))
@@ -50,12 +50,12 @@ impl Wave {
     }
 
     /// Returns whether the wave's pods may be evicted early if another replica is Ready on a different node.
-    pub fn may_be_spared(self) -> bool {
+    pub fn can_evict_early(self) -> bool {
         matches!(self, Self::Admission | Self::Last)
     }
 
     /// Describes the wave, such as `the pods of priority 1000`.
-    pub fn words(self) -> String {
+    pub fn describe(self) -> String {
         match self {
             Self::Priority(0) => "the ordinary pods".to_owned(),
             Self::Priority(priority) => format!("the pods of priority {priority}"),
@@ -77,18 +77,19 @@ mod tests {
     use crate::pod::sample;
 
     #[test]
-    fn ordinary_then_by_priority_then_webhooks_then_dns() {
+    fn orders_by_priority_then_webhooks_then_dns() {
         let pod = |name: &str, priority: i32| PodRow { priority, ..sample("shop", name) };
         let labelled = |name: &str, key: &str, value: &str| {
             let mut row = pod(name, 2_000_000_000);
             row.labels.insert(key.into(), value.into());
             row
         };
-        let calls = |namespace: &str, app: &str| {
+        let service = |namespace: &str, app: &str| {
             (namespace.to_owned(), BTreeMap::from([("app".to_owned(), app.to_owned())]))
         };
-        let nobody = ("shop".to_owned(), BTreeMap::new());
-        let admission = Admission::new([calls("shop", "policy"), calls("other", "mail"), nobody]);
+        let no_selector = ("shop".to_owned(), BTreeMap::new());
+        let webhooks =
+            WebhookBackends::new([service("shop", "policy"), service("other", "mail"), no_selector]);
         let pods = [
             pod("low", -10),
             pod("web", 0),
@@ -97,11 +98,11 @@ mod tests {
             labelled("policy", "app", "policy"),
             labelled("coredns", "k8s-app", "kube-dns"),
         ];
-        let waves = pods.each_ref().map(|pod| Wave::of(pod, &admission));
+        let waves = pods.each_ref().map(|pod| Wave::of(pod, &webhooks));
         assert!(waves.is_sorted());
         assert_eq!(waves[0], waves[1], "nothing is more ordinary than ordinary");
         assert_eq!(waves[3], Wave::Priority(2_000_000_000), "called in another namespace only");
         assert_eq!(waves[4..], [Wave::Admission, Wave::Last]);
-        assert_eq!(Wave::of(&pods[4], &Admission::default()), waves[3]);
+        assert_eq!(Wave::of(&pods[4], &WebhookBackends::default()), waves[3]);
     }
 }

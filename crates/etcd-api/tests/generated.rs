@@ -3,7 +3,7 @@
 use std::path::Path;
 
 #[test]
-fn the_messages_are_those_of_the_proto() {
+fn generated_code_is_up_to_date() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let out = tempfile::tempdir().unwrap();
     let descriptors = protox::compile([source.join("etcd.proto")], [&source]).unwrap();
@@ -14,14 +14,14 @@ fn the_messages_are_those_of_the_proto() {
         .out_dir(out.path())
         .compile_fds(descriptors)
         .unwrap();
-    let fresh = std::fs::read_to_string(out.path().join("etcdserverpb.rs")).unwrap();
-    let kept = source.join("etcd.generated.rs");
+    let generated = std::fs::read_to_string(out.path().join("etcdserverpb.rs")).unwrap();
+    let checked_in = source.join("etcd.generated.rs");
     if std::env::var_os("UPDATE_ETCD_API").is_some() {
-        std::fs::write(&kept, &fresh).unwrap();
+        std::fs::write(&checked_in, &generated).unwrap();
     }
     assert_eq!(
-        std::fs::read_to_string(kept).unwrap(),
-        fresh,
+        std::fs::read_to_string(checked_in).unwrap(),
+        generated,
         "run it with UPDATE_ETCD_API=1 to keep the new ones"
     );
 }

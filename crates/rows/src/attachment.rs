@@ -1,6 +1,6 @@
 //! Parses VolumeAttachments, which record the node that a volume is attached to.
 
-use super::{Meta, Wire, nullable, tidy};
+use super::{Meta, Wire, nullable, sanitize_owned};
 use crate::domain::feed::Row;
 use crate::domain::ids::NodeName;
 use serde::Deserialize;
@@ -49,16 +49,16 @@ impl Row for Attachment {
 impl Wire for AttachmentWire {
     type Row = Attachment;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<Attachment> {
-        let name: String = tidy(self.metadata.name);
-        let volume: String = tidy(self.spec.source.persistent_volume_name);
+    fn into_row(self) -> Option<Attachment> {
+        let name: String = sanitize_owned(self.metadata.name);
+        let volume: String = sanitize_owned(self.spec.source.persistent_volume_name);
         Some(Attachment {
             volume: if volume.is_empty() { name.clone() } else { volume },
-            node: tidy(self.spec.node_name),
+            node: sanitize_owned(self.spec.node_name),
             name,
         })
     }

@@ -1,8 +1,8 @@
 //! Converts PodDisruptionBudgets to rows.
 
-use super::selector::{SelectorWire, selector};
-use super::{Meta, Wire, WireCondition, nullable, tidy, tidy_all};
-use crate::domain::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
+use super::selector::{SelectorWire, parse_selector};
+use super::{Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_owned};
+use crate::domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use crate::domain::ids::BudgetKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -51,11 +51,11 @@ struct BudgetStatus {
 impl Wire for BudgetWire {
     type Row = BudgetRow;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<BudgetRow> {
+    fn into_row(self) -> Option<BudgetRow> {
         let Self { metadata, spec, status } = self;
         let failed = status.conditions.into_iter().find(|condition| {
             condition.kind == "DisruptionAllowed"
@@ -63,8 +63,8 @@ impl Wire for BudgetWire {
                 && condition.reason == "SyncFailed"
         });
         Some(BudgetRow {
-            demand: demand(spec.min_available, spec.max_unavailable),
-            selector: selector(spec.selector).into(),
+            demand: parse_requirement(spec.min_available, spec.max_unavailable),
+            selector: parse_selector(spec.selector).into(),
             unhealthy: match spec.unhealthy_pod_eviction_policy.as_deref() {
                 Some("AlwaysAllow") => UnhealthyPolicy::AlwaysAllow,
                 _ => UnhealthyPolicy::IfHealthyBudget,
@@ -75,27 +75,30 @@ impl Wire for BudgetWire {
             expected: status.expected_pods,
             generation: metadata.generation,
             observed: status.observed_generation,
-            disrupted: tidy_all(status.disrupted_pods.into_keys()),
-            sync_failed: failed.map(|condition| tidy(condition.message)),
-            uid: tidy(metadata.uid),
-            key: BudgetKey { namespace: tidy(metadata.namespace), name: tidy(metadata.name) },
+            disrupted: sanitize_all(status.disrupted_pods.into_keys()),
+            sync_failed: failed.map(|condition| sanitize_owned(condition.message)),
+            uid: sanitize_owned(metadata.uid),
+            key: BudgetKey {
+                namespace: sanitize_owned(metadata.namespace),
+                name: sanitize_owned(metadata.name),
+            },
         })
     }
 }
 
-fn demand(min: Option<AmountWire>, max: Option<AmountWire>) -> Demand {
-    match (min.and_then(amount), max.and_then(amount)) {
-        (_, Some(amount)) => Demand::MaxUnavailable(amount),
-        (Some(amount), None) => Demand::MinAvailable(amount),
-        (None, None) => Demand::Nothing,
+fn parse_requirement(min: Option<AmountWire>, max: Option<AmountWire>) -> BudgetConstraint {
+    match (min.and_then(parse_amount), max.and_then(parse_amount)) {
+        (_, Some(amount)) => BudgetConstraint::MaxUnavailable(amount),
+        (Some(amount), None) => BudgetConstraint::MinAvailable(amount),
+        (None, None) => BudgetConstraint::Nothing,
     }
 }
 
-fn amount(wire: AmountWire) -> Option<Amount> {
+fn parse_amount(wire: AmountWire) -> Option<Amount> {
     match wire {
         AmountWire::Count(count) => Some(Amount::Pods(count)),
         AmountWire::Text(text) => {
-            text.strip_suffix('%').and_then(|share| share.parse().ok()).map(Amount::Percent)
+            text.strip_suffix('%').and_then(|percent| percent.parse().ok()).map(Amount::Percent)
         }
     }
 }
@@ -105,13 +108,13 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn row(budget: Value) -> BudgetRow {
-        serde_json::from_value::<BudgetWire>(budget).unwrap().row().unwrap()
+    fn parse_row(budget: Value) -> BudgetRow {
+        serde_json::from_value::<BudgetWire>(budget).unwrap().into_row().unwrap()
     }
 
     #[test]
-    fn a_budget_as_the_api_sends_it() {
-        let budget = row(json!({
+    fn parses_pdb_from_api_json() {
+        let budget = parse_row(json!({
             "metadata": {"name": "web", "namespace": "shop", "uid": "u", "generation": 3},
             "spec": {"minAvailable": "50%", "unhealthyPodEvictionPolicy": "AlwaysAllow",
                      "selector": {"matchExpressions": [{"key": "app", "operator": "In", "values": ["web"]}]}},
@@ -120,7 +123,7 @@ mod tests {
                        "conditions": [{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed",
                                        "message": "found no controllers"}]},
         }));
-        assert_eq!(budget.demand, Demand::MinAvailable(Amount::Percent(50)));
+        assert_eq!(budget.demand, BudgetConstraint::MinAvailable(Amount::Percent(50)));
         assert_eq!((budget.allowed, budget.healthy, budget.desired, budget.expected), (1, 3, 2, 4));
         assert_eq!(budget.unhealthy, UnhealthyPolicy::AlwaysAllow);
         assert!(!budget.is_current());
@@ -132,9 +135,9 @@ mod tests {
     #[test]
     fn absent_and_empty_selectors_differ() {
         let labels = BTreeMap::from([("app".into(), "web".into())]);
-        let matches = |spec| row(json!({"metadata": {}, "spec": spec})).selector.matches(&labels);
+        let matches = |spec| parse_row(json!({"metadata": {}, "spec": spec})).selector.matches(&labels);
         assert!(!matches(json!({"maxUnavailable": 1})));
         assert!(matches(json!({"maxUnavailable": 1, "selector": {}})));
-        assert_eq!(row(json!({"spec": {}})).demand, Demand::Nothing);
+        assert_eq!(parse_row(json!({"spec": {}})).demand, BudgetConstraint::Nothing);
     }
 }

@@ -1,6 +1,6 @@
 //! Parses DaemonSets, recording only that they exist.
 
-use super::{Meta, Wire, tidy};
+use super::{Meta, Wire, sanitize_owned};
 use crate::domain::feed::Row;
 use serde::Deserialize;
 
@@ -25,11 +25,11 @@ impl Row for DaemonSet {
 impl Wire for DaemonSetWire {
     type Row = DaemonSet;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<DaemonSet> {
-        Some(DaemonSet((tidy(self.metadata.namespace), tidy(self.metadata.name))))
+    fn into_row(self) -> Option<DaemonSet> {
+        Some(DaemonSet((sanitize_owned(self.metadata.namespace), sanitize_owned(self.metadata.name))))
     }
 }

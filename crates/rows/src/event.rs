@@ -1,14 +1,14 @@
 //! Converts Events to log lines. All node and PDB events are kept, but pod events only if they are warnings or concern
 //! scheduling and eviction.
 
-use super::{Meta, Wire, nullable, tidy, time};
+use super::{Meta, Wire, nullable, sanitize_owned, time};
 use crate::domain::feed::Row;
 use crate::domain::log::{Level, LogLine, Origin};
 use crate::domain::time::Stamp;
 use serde::Deserialize;
 
 /// The reasons of Normal pod events that are logged: the pod was scheduled, stopped or evicted.
-const PODS_TELL: &[&str] =
+const LOGGED_POD_REASONS: &[&str] =
     &["Scheduled", "Killing", "Evicted", "Preempted", "Preempting", "TaintManagerEviction"];
 
 /// The fields of a `v1` Event that pitstop uses.
@@ -85,9 +85,9 @@ impl EventWire {
     }
 
     /// Returns the time when the event was last observed.
-    pub fn at(&self) -> Option<Stamp> {
-        let of_series = self.series.as_ref().and_then(|series| series.last_observed_time);
-        let times = [of_series, self.last_timestamp, self.event_time, self.first_timestamp];
+    pub fn last_seen(&self) -> Option<Stamp> {
+        let series_time = self.series.as_ref().and_then(|series| series.last_observed_time);
+        let times = [series_time, self.last_timestamp, self.event_time, self.first_timestamp];
         times.into_iter().flatten().next().or(self.metadata.creation_timestamp)
     }
 
@@ -97,7 +97,7 @@ impl EventWire {
     }
 
     /// Formats the message and repeat count for appending to the subject, as in `: Back-off restarting (x3)`.
-    pub fn message(&self) -> String {
+    pub fn message_suffix(&self) -> String {
         let message = Some(self.message.trim()).filter(|message| !message.is_empty());
         let message = message.map(|message| format!(": {message}")).unwrap_or_default();
         if self.count() > 1 { format!("{message} (x{})", self.count()) } else { message }
@@ -107,21 +107,21 @@ impl EventWire {
 impl Wire for EventWire {
     type Row = EventRow;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<EventRow> {
+    fn into_row(self) -> Option<EventRow> {
         let is_warning = self.is_warning();
-        let is_told = match self.involved_object.kind.as_str() {
+        let is_logged = match self.involved_object.kind.as_str() {
             "Node" | "PodDisruptionBudget" => true,
-            "Pod" => is_warning || PODS_TELL.contains(&self.reason.as_str()),
+            "Pod" => is_warning || LOGGED_POD_REASONS.contains(&self.reason.as_str()),
             _ => false,
         };
-        if !is_told {
+        if !is_logged {
             return None;
         }
-        let (at, message) = (self.at()?, self.message());
+        let (at, message) = (self.last_seen()?, self.message_suffix());
         let object = &self.involved_object;
         let node = match object.kind.as_str() {
             "Node" => Some(object.name.clone()),
@@ -131,16 +131,16 @@ impl Wire for EventWire {
             ("Node", _) | (_, "") => object.name.clone(),
             (_, namespace) => format!("{namespace}/{}", object.name),
         };
-        let text = tidy(format!("{} {name}{message}", self.reason));
+        let text = sanitize_owned(format!("{} {name}{message}", self.reason));
         Some(EventRow {
-            name: tidy(format!("{}/{}", self.metadata.namespace, self.metadata.name)),
-            subject: tidy(format!("{} {name} {}", object.kind, self.reason)),
+            name: sanitize_owned(format!("{}/{}", self.metadata.namespace, self.metadata.name)),
+            subject: sanitize_owned(format!("{} {name} {}", object.kind, self.reason)),
             line: LogLine {
                 at,
                 level: if is_warning { Level::Warn } else { Level::Info },
                 origin: Origin::Event,
                 op: None,
-                node: node.map(tidy),
+                node: node.map(sanitize_owned),
                 text,
             },
         })
@@ -152,13 +152,13 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn row(event: Value) -> Option<EventRow> {
-        serde_json::from_value::<EventWire>(event).unwrap().row()
+    fn parse_row(event: Value) -> Option<EventRow> {
+        serde_json::from_value::<EventWire>(event).unwrap().into_row()
     }
 
     #[test]
-    fn a_node_event_names_its_node() {
-        let row = row(json!({
+    fn node_event_includes_node_name() {
+        let row = parse_row(json!({
             "metadata": {"name": "e1", "namespace": "default"}, "type": "Warning", "reason": "Rebooted", "count": 3,
             "involvedObject": {"kind": "Node", "name": "cp-1"}, "message": "Node cp-1 has been rebooted\n",
             "lastTimestamp": "2026-01-02T03:04:05Z", "eventTime": null, "source": {"component": "kubelet", "host": "cp-1"},
@@ -169,9 +169,9 @@ mod tests {
     }
 
     #[test]
-    fn pods_tell_only_what_matters() {
+    fn filters_routine_pod_events() {
         let event = |kind: &str, reason: &str| {
-            row(json!({"metadata": {"name": "e"}, "type": kind, "reason": reason, "message": "m",
+            parse_row(json!({"metadata": {"name": "e"}, "type": kind, "reason": reason, "message": "m",
                 "involvedObject": {"kind": "Pod", "namespace": "shop", "name": "web"},
                 "eventTime": "2026-01-02T03:04:05.000000Z", "source": null}))
         };

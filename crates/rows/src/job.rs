@@ -1,6 +1,6 @@
 //! Converts Jobs to rows.
 
-use super::{Meta, Wire, WireCondition, nullable, tidy};
+use super::{Meta, Wire, WireCondition, nullable, sanitize_owned};
 use crate::domain::job::{JobRow, OnEviction};
 use serde::Deserialize;
 
@@ -49,10 +49,10 @@ struct JobWireStatus {
 impl FailurePolicy {
     /// Returns the action of the first rule that matches evicted pods.
     fn on_eviction(&self) -> OnEviction {
-        let means = |condition: &WireCondition| {
+        let is_disruption = |condition: &WireCondition| {
             condition.kind == "DisruptionTarget" && matches!(condition.status.as_str(), "" | "True")
         };
-        let rule = self.rules.iter().find(|rule| rule.on_pod_conditions.iter().any(means));
+        let rule = self.rules.iter().find(|rule| rule.on_pod_conditions.iter().any(is_disruption));
         match rule.map_or("", |rule| rule.action.as_str()) {
             "Ignore" => OnEviction::Ignored,
             "FailJob" | "FailIndex" => OnEviction::Fails,
@@ -64,14 +64,14 @@ impl FailurePolicy {
 impl Wire for JobWire {
     type Row = JobRow;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<JobRow> {
+    fn into_row(self) -> Option<JobRow> {
         let per_index = self.spec.backoff_limit_per_index;
         Some(JobRow {
-            uid: tidy(self.metadata.uid),
+            uid: sanitize_owned(self.metadata.uid),
             // These match the API server's defaults.
             limit: self.spec.backoff_limit.unwrap_or(if per_index.is_some() { u32::MAX } else { 6 }),
             limit_per_index: per_index,
@@ -87,10 +87,10 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn the_first_rule_about_disruptions_counts() {
+    fn first_disruption_rule_takes_precedence() {
         let row = |spec: Value, status: Value| {
             let object = json!({"metadata": {"uid": "u"}, "spec": spec, "status": status});
-            serde_json::from_value::<JobWire>(object).unwrap().row()
+            serde_json::from_value::<JobWire>(object).unwrap().into_row()
         };
         let plain = row(json!({}), json!({"failed": 2})).unwrap();
         assert_eq!((plain.limit, plain.failed, plain.on_eviction), (6, 2, OnEviction::Counts));

@@ -1,7 +1,7 @@
 //! Parses Leases: kubelet heartbeats, leader election and the maintenance lock.
 
-use super::node::Managed;
-use super::{Annotations, Meta, Wire, nullable, tidy, time};
+use super::node::ManagedFieldsEntry;
+use super::{Annotations, Meta, Wire, nullable, sanitize_owned, time};
 use crate::domain::actor::Leader;
 use crate::domain::feed::Row;
 use crate::domain::ids::NodeName;
@@ -28,7 +28,7 @@ pub mod step {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct LeaseWire {
-    pub metadata: Meta<Annotations, Option<Vec<Managed>>>,
+    pub metadata: Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>,
     #[serde(deserialize_with = "nullable")]
     pub spec: LeaseSpec,
 }
@@ -54,19 +54,19 @@ impl LeaseWire {
         if self.spec.holder_identity.is_empty() {
             return None;
         }
-        let note = |key: &str| -> Option<String> {
-            let text: String = tidy(self.metadata.annotations.get(key)?.clone());
+        let annotation = |key: &str| -> Option<String> {
+            let text: String = sanitize_owned(self.metadata.annotations.get(key)?.clone());
             (!text.is_empty()).then_some(text)
         };
         Some(LeaseRow {
-            holder: tidy(self.spec.holder_identity.clone()),
-            run: note(step::RUN).map(Into::into),
-            step: note(step::STEP),
-            node: note(step::NODE).map(Into::into),
+            holder: sanitize_owned(self.spec.holder_identity.clone()),
+            run: annotation(step::RUN).map(Into::into),
+            step: annotation(step::STEP),
+            node: annotation(step::NODE).map(Into::into),
             since: self.spec.acquire_time,
             renewed: self.spec.renew_time,
             lasts: Duration::from_secs(self.spec.lease_duration_seconds.unwrap_or(0)),
-            failure_note: note(step::FAILURE_NOTE),
+            failure_note: annotation(step::FAILURE_NOTE),
             observed: None,
         })
     }
@@ -74,14 +74,14 @@ impl LeaseWire {
 
 impl LeaseWire {
     /// Returns the client that requested a handover, if any.
-    pub fn wanted_by(&self) -> Option<String> {
-        self.metadata.annotations.get(step::WANTED_BY).cloned().map(tidy)
+    pub fn handover_requester(&self) -> Option<String> {
+        self.metadata.annotations.get(step::WANTED_BY).cloned().map(sanitize_owned)
     }
 
     /// Returns the time of the last renewal. Uses the API server's clock if `managedFields` records the write, and
     /// otherwise the holder's.
-    fn renewed(&self) -> Option<Stamp> {
-        let noted = self
+    fn renewed_at(&self) -> Option<Stamp> {
+        let server_time = self
             .metadata
             .managed_fields
             .iter()
@@ -89,16 +89,16 @@ impl LeaseWire {
             .filter(|entry| entry.fields["f:spec"].get("f:renewTime").is_some())
             .filter_map(|entry| entry.time)
             .max();
-        self.spec.renew_time.map(|by_holder| noted.unwrap_or(by_holder))
+        self.spec.renew_time.map(|holder_time| server_time.unwrap_or(holder_time))
     }
 
     /// Interprets this Lease as the leader election record of `component`.
     pub fn leader(&self, component: &str) -> Leader {
         Leader {
             component: component.to_owned(),
-            namespace: tidy(self.metadata.namespace.clone()),
-            holder: tidy(self.spec.holder_identity.clone()),
-            renewed: self.renewed(),
+            namespace: sanitize_owned(self.metadata.namespace.clone()),
+            holder: sanitize_owned(self.spec.holder_identity.clone()),
+            renewed: self.renewed_at(),
             lasts: Duration::from_secs(self.spec.lease_duration_seconds.unwrap_or(15)),
         }
     }
@@ -106,12 +106,12 @@ impl LeaseWire {
 
 /// The latest heartbeat of a kubelet.
 #[derive(Debug, Clone)]
-pub struct Beat {
+pub struct Heartbeat {
     pub node: NodeName,
     pub at: Stamp,
 }
 
-impl Row for Beat {
+impl Row for Heartbeat {
     type Key = NodeName;
     fn key(&self) -> &NodeName {
         &self.node
@@ -121,18 +121,18 @@ impl Row for Beat {
 /// A Lease in `kube-node-lease`, which has the same name as its node.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
-pub struct BeatWire(LeaseWire);
+pub struct HeartbeatWire(LeaseWire);
 
-impl Wire for BeatWire {
-    type Row = Beat;
+impl Wire for HeartbeatWire {
+    type Row = Heartbeat;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.0.metadata.resource_version
     }
 
-    fn row(self) -> Option<Beat> {
-        let at = self.0.renewed()?;
-        Some(Beat { node: tidy(self.0.metadata.name), at })
+    fn into_row(self) -> Option<Heartbeat> {
+        let at = self.0.renewed_at()?;
+        Some(Heartbeat { node: sanitize_owned(self.0.metadata.name), at })
     }
 }
 
@@ -155,11 +155,11 @@ pub struct LockWire(LeaseWire);
 impl Wire for LockWire {
     type Row = Lock;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.0.metadata.resource_version
     }
 
-    fn row(self) -> Option<Lock> {
+    fn into_row(self) -> Option<Lock> {
         Some(Lock(self.0.lock()))
     }
 }

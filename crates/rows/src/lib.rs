@@ -5,6 +5,7 @@
 
 mod attachment;
 mod budget;
+mod csi_node;
 mod daemonset;
 mod event;
 mod job;
@@ -15,26 +16,25 @@ mod pod;
 mod quantity;
 mod rules;
 mod selector;
-mod slots;
 mod volume;
 
 pub use attachment::AttachmentWire;
 pub use budget::BudgetWire;
+pub use csi_node::CsiNodeWire;
 pub use daemonset::DaemonSetWire;
 pub use event::{EventRow, EventWire};
 pub use job::JobWire;
-pub use lease::{Beat, BeatWire, LeaseWire, Lock, LockWire, step as lease_step};
-pub use node::{MANAGER, NodeWire};
-pub use page::{PageMeta, PageRead};
+pub use lease::{Heartbeat, HeartbeatWire, LeaseWire, Lock, LockWire, step as lease_step};
+pub use node::{FIELD_MANAGER, NodeWire};
+pub use page::{PageMeta, ParsedPage};
 pub use pod::{PodWire, SharedPodWire};
-pub use slots::SlotWire;
 pub use volume::VolumeWire;
 
 use pitstop_domain as domain;
 
 use crate::domain::feed::Row;
 use crate::domain::ids::Text;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 use crate::domain::time::Stamp;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
@@ -45,14 +45,14 @@ use std::collections::BTreeMap;
 pub trait Wire: DeserializeOwned + Send + 'static {
     type Row: Row<Key: Send> + Send + 'static;
     /// Returns `metadata.resourceVersion`.
-    fn version(&self) -> &str;
+    fn resource_version(&self) -> &str;
     /// Converts the object to a row, or returns `None` if it is irrelevant.
-    fn row(self) -> Option<Self::Row>;
+    fn into_row(self) -> Option<Self::Row>;
     /// Shares equal data with the previous row, so that it is stored only once.
     fn share(_row: &mut Self::Row, _last: &Self::Row) {}
     /// Parses one page of a list response.
-    fn page(page: &[u8]) -> serde_json::Result<PageRead<Self::Row>> {
-        page::read::<Self>(page)
+    fn parse_page(page: &[u8]) -> serde_json::Result<ParsedPage<Self::Row>> {
+        page::parse_page::<Self>(page)
     }
 }
 
@@ -126,42 +126,42 @@ pub struct WireCondition {
 }
 
 /// Deserializes `null` as the default value, as Go does.
-pub fn nullable<'de, D, T>(from: D) -> Result<T, D::Error>
+pub fn nullable<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de> + Default,
 {
-    Ok(Option::<T>::deserialize(from)?.unwrap_or_default())
+    Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// Deserializes an RFC 3339 timestamp. An invalid timestamp becomes `None`.
-pub fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Stamp>, D::Error> {
+pub fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Stamp>, D::Error> {
     #[derive(Deserialize)]
     struct Borrowed<'a>(#[serde(borrow)] Cow<'a, str>);
-    Ok(Option::<Borrowed<'de>>::deserialize(from)?.and_then(|text| Stamp::parse(&text.0)))
+    Ok(Option::<Borrowed<'de>>::deserialize(deserializer)?.and_then(|text| Stamp::parse(&text.0)))
 }
 
 /// Sanitizes text for display, without copying it if it is already printable ASCII.
-pub fn tidy<T: AsRef<str> + Into<U>, U: From<String>>(text: T) -> U {
-    if is_plain(text.as_ref()) { text.into() } else { clean(text.as_ref()).into() }
+pub fn sanitize_owned<T: AsRef<str> + Into<U>, U: From<String>>(text: T) -> U {
+    if is_printable_ascii(text.as_ref()) { text.into() } else { sanitize(text.as_ref()).into() }
 }
 
-fn is_plain(text: &str) -> bool {
+fn is_printable_ascii(text: &str) -> bool {
     // Avoiding an early exit lets the compiler vectorize the comparison.
     text.len() <= 4096 && text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
 /// Sanitizes every key and value of `map`.
-pub fn tidy_map(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    if map.iter().all(|(key, value)| is_plain(key) && is_plain(value)) {
+pub fn sanitize_map(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    if map.iter().all(|(key, value)| is_printable_ascii(key) && is_printable_ascii(value)) {
         return map;
     }
-    map.into_iter().map(|(key, value)| (tidy(key), tidy(value))).collect()
+    map.into_iter().map(|(key, value)| (sanitize_owned(key), sanitize_owned(value))).collect()
 }
 
 /// Sanitizes each item and collects the results without spare capacity.
-pub fn tidy_all(items: impl IntoIterator<Item = String>) -> Vec<String> {
-    let mut items: Vec<String> = items.into_iter().map(tidy).collect();
+pub fn sanitize_all(items: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut items: Vec<String> = items.into_iter().map(sanitize_owned).collect();
     items.shrink_to_fit();
     items
 }

@@ -1,7 +1,9 @@
 //! Converts Nodes to rows and determines who cordoned them.
 
-use super::quantity::{Quantities, amounts, milli};
-use super::{Annotations, Meta, Wire, WireCondition, nullable, tidy, tidy_all, tidy_map, time};
+use super::quantity::{Quantities, parse_amounts, parse_milli};
+use super::{
+    Annotations, Meta, Wire, WireCondition, nullable, sanitize_all, sanitize_map, sanitize_owned, time,
+};
 use crate::domain::ids::NodeName;
 use crate::domain::mark::{self, NodeMark};
 use crate::domain::node::{CordonNote, NodeRow, Readiness, annotation};
@@ -10,13 +12,13 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The field manager name that pitstop uses for its writes.
-pub const MANAGER: &str = "pitstop";
+pub const FIELD_MANAGER: &str = "pitstop";
 
 /// The fields of a Node that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NodeWire {
-    metadata: Meta<Annotations, Option<Vec<Managed>>>,
+    metadata: Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>,
     #[serde(deserialize_with = "nullable")]
     spec: NodeSpec,
     #[serde(deserialize_with = "nullable")]
@@ -26,7 +28,7 @@ pub struct NodeWire {
 /// An entry of `metadata.managedFields`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Managed {
+pub struct ManagedFieldsEntry {
     pub(super) manager: String,
     #[serde(deserialize_with = "time")]
     pub(super) time: Option<Stamp>,
@@ -59,7 +61,7 @@ struct NodeStatus {
     #[serde(deserialize_with = "nullable")]
     addresses: Vec<Address>,
     #[serde(deserialize_with = "nullable")]
-    node_info: Info,
+    node_info: NodeSystemInfo,
     #[serde(deserialize_with = "nullable")]
     allocatable: Quantities,
 }
@@ -74,7 +76,7 @@ struct Address {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Info {
+struct NodeSystemInfo {
     kubelet_version: String,
     kernel_version: String,
     os_image: String,
@@ -87,11 +89,11 @@ struct Info {
 impl Wire for NodeWire {
     type Row = NodeRow;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<NodeRow> {
+    fn into_row(self) -> Option<NodeRow> {
         let cordon = if self.spec.unschedulable { self.cordon_note() } else { None };
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
@@ -104,8 +106,8 @@ impl Wire for NodeWire {
             cordoned: spec.unschedulable,
             cordon,
             pressure: pressure(&status.conditions),
-            address: internal.map(|address| tidy(address.address.clone())),
-            addresses: tidy_all(
+            address: internal.map(|address| sanitize_owned(address.address.clone())),
+            addresses: sanitize_all(
                 status
                     .addresses
                     .into_iter()
@@ -117,30 +119,33 @@ impl Wire for NodeWire {
             pod_capacity: status
                 .allocatable
                 .get("pods")
-                .and_then(milli)
-                .and_then(|room| u32::try_from(room / 1000).ok()),
-            allocatable: (!status.allocatable.is_empty()).then(|| amounts(&status.allocatable)),
-            foreign_locks: marks(&metadata, &spec),
-            taints: tidy_all(spec.taints.into_iter().map(Taint::words)),
-            name: NodeName(tidy(metadata.name)),
-            uid: tidy(metadata.uid),
-            version: tidy(status.node_info.kubelet_version),
-            kernel: tidy(status.node_info.kernel_version),
-            os_image: tidy(status.node_info.os_image),
-            boot_id: tidy(status.node_info.boot_id),
-            machine_id: tidy(status.node_info.machine_id),
-            labels: tidy_map(metadata.labels),
+                .and_then(parse_milli)
+                .and_then(|milli_pods| u32::try_from(milli_pods / 1000).ok()),
+            allocatable: (!status.allocatable.is_empty()).then(|| parse_amounts(&status.allocatable)),
+            foreign_locks: maintenance_markers(&metadata, &spec),
+            taints: sanitize_all(spec.taints.into_iter().map(Taint::describe)),
+            name: NodeName(sanitize_owned(metadata.name)),
+            uid: sanitize_owned(metadata.uid),
+            version: sanitize_owned(status.node_info.kubelet_version),
+            kernel: sanitize_owned(status.node_info.kernel_version),
+            os_image: sanitize_owned(status.node_info.os_image),
+            boot_id: sanitize_owned(status.node_info.boot_id),
+            machine_id: sanitize_owned(status.node_info.machine_id),
+            labels: sanitize_map(metadata.labels),
         })
     }
 }
 
-fn marks(metadata: &Meta<Annotations, Option<Vec<Managed>>>, spec: &NodeSpec) -> Vec<NodeMark> {
+fn maintenance_markers(
+    metadata: &Meta<Annotations, Option<Vec<ManagedFieldsEntry>>>,
+    spec: &NodeSpec,
+) -> Vec<NodeMark> {
     let taints = spec.taints.iter().map(|taint| taint.key.as_str());
-    let mut marks = mark::read(&metadata.labels, &metadata.annotations, taints);
-    if !spec.unschedulable && metadata.annotations.contains_key(annotation::KEPT) {
-        marks.push(NodeMark::left_by_us());
+    let mut markers = mark::detect_marks(&metadata.labels, &metadata.annotations, taints);
+    if !spec.unschedulable && metadata.annotations.contains_key(annotation::KEPT_FROM_AUTOSCALERS) {
+        markers.push(NodeMark::leftover_autoscaler_guard());
     }
-    marks
+    markers
 }
 
 impl NodeWire {
@@ -152,23 +157,24 @@ impl NodeWire {
     /// Returns who cordoned the node, from pitstop's annotations if they are still current and otherwise from the field
     /// manager.
     fn cordon_note(&self) -> Option<CordonNote> {
-        let note = |key: &str| self.metadata.annotations.get(key).cloned().map(tidy);
-        let writer = self.writer();
-        let prior_cordoned = note(annotation::PRIOR).map(|prior| prior == "cordoned");
-        let is_ours = note(annotation::RUN).is_some() || note(annotation::HOLDER).is_some();
+        let get_annotation = |key: &str| self.metadata.annotations.get(key).cloned().map(sanitize_owned);
+        let cordon_manager = self.cordon_manager();
+        let prior_cordoned = get_annotation(annotation::PRIOR).map(|prior| prior == "cordoned");
+        let is_ours =
+            get_annotation(annotation::RUN).is_some() || get_annotation(annotation::HOLDER).is_some();
         // If the node was uncordoned and cordoned again since, our annotations describe the earlier cordon.
-        let is_overwritten =
-            prior_cordoned == Some(false) && writer.as_ref().is_some_and(|(manager, _)| manager != MANAGER);
+        let is_overwritten = prior_cordoned == Some(false)
+            && cordon_manager.as_ref().is_some_and(|(manager, _)| manager != FIELD_MANAGER);
         if is_ours && !is_overwritten {
             return Some(CordonNote {
-                run: note(annotation::RUN).map(Into::into),
-                holder: note(annotation::HOLDER).unwrap_or_else(|| MANAGER.to_owned()),
-                since: note(annotation::SINCE).as_deref().and_then(Stamp::parse),
-                reason: note(annotation::REASON),
+                run: get_annotation(annotation::RUN).map(Into::into),
+                holder: get_annotation(annotation::HOLDER).unwrap_or_else(|| FIELD_MANAGER.to_owned()),
+                since: get_annotation(annotation::SINCE).as_deref().and_then(Stamp::parse),
+                reason: get_annotation(annotation::REASON),
                 prior_cordoned,
             });
         }
-        writer.map(|(holder, since)| CordonNote {
+        cordon_manager.map(|(holder, since)| CordonNote {
             run: None,
             holder,
             since,
@@ -178,24 +184,24 @@ impl NodeWire {
     }
 
     /// Returns the field manager that last wrote `spec.unschedulable`, and when.
-    fn writer(&self) -> Option<(String, Option<Stamp>)> {
+    fn cordon_manager(&self) -> Option<(String, Option<Stamp>)> {
         self.metadata
             .managed_fields
             .iter()
             .flatten()
             .filter(|entry| entry.fields["f:spec"].get("f:unschedulable").is_some())
             .max_by_key(|entry| entry.time)
-            .map(|entry| (tidy(entry.manager.clone()), entry.time))
+            .map(|entry| (sanitize_owned(entry.manager.clone()), entry.time))
     }
 
     /// Returns whether the node has any `pitstop.dev/` annotation.
-    pub fn has_notes(&self) -> bool {
+    pub fn has_pitstop_annotations(&self) -> bool {
         self.metadata.annotations.keys().any(|key| key.starts_with("pitstop.dev/"))
     }
 }
 
 impl Taint {
-    fn words(self) -> String {
+    fn describe(self) -> String {
         let value = if self.value.is_empty() { String::new() } else { format!("={}", self.value) };
         format!("{}{value}:{}", self.key, self.effect)
     }
@@ -213,16 +219,16 @@ const CONTROL_PLANE_LABELS: [(&str, &str); 4] = [
 /// Derives a node's roles from its labels. On k3s and RKE2, the `EtcdIsVoter` condition also identifies an etcd host,
 /// whether voter or learner, even if its label was removed.
 fn roles(labels: &BTreeMap<String, String>, conditions: &[WireCondition]) -> Vec<String> {
-    let named = labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"));
+    let labeled = labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"));
     let legacy = labels.get("kubernetes.io/role").map(String::as_str);
     let hosts_etcd = conditions.iter().any(|condition| condition.kind == "EtcdIsVoter").then_some("etcd");
-    let unnamed = CONTROL_PLANE_LABELS
+    let implied = CONTROL_PLANE_LABELS
         .iter()
-        .any(|(key, value)| labels.get(*key).is_some_and(|has| value.is_empty() || has == value));
-    let unnamed = unnamed.then_some("control-plane");
-    let roles = named.chain(legacy).chain(hosts_etcd).chain(unnamed).filter(|role| !role.is_empty());
+        .any(|(key, value)| labels.get(*key).is_some_and(|actual| value.is_empty() || actual == value));
+    let implied = implied.then_some("control-plane");
+    let roles = labeled.chain(legacy).chain(hosts_etcd).chain(implied).filter(|role| !role.is_empty());
     let roles: BTreeSet<&str> = roles.collect();
-    tidy_all(roles.into_iter().map(str::to_owned))
+    sanitize_all(roles.into_iter().map(str::to_owned))
 }
 
 /// Returns the address that the node's etcd member advertises on k3s and RKE2.
@@ -240,8 +246,8 @@ fn readiness(ready: Option<&WireCondition>) -> Readiness {
 }
 
 fn pressure(conditions: &[WireCondition]) -> Vec<String> {
-    let bad = conditions.iter().filter(|condition| condition.status == "True");
-    tidy_all(bad.filter_map(|condition| match condition.kind.as_str() {
+    let active = conditions.iter().filter(|condition| condition.status == "True");
+    sanitize_all(active.filter_map(|condition| match condition.kind.as_str() {
         "NetworkUnavailable" => Some("Network".to_owned()),
         kind => kind.strip_suffix("Pressure").map(str::to_owned),
     }))
@@ -252,24 +258,24 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn row(node: serde_json::Value) -> NodeRow {
-        serde_json::from_value::<NodeWire>(node).unwrap().row().unwrap()
+    fn parse_row(node: serde_json::Value) -> NodeRow {
+        serde_json::from_value::<NodeWire>(node).unwrap().into_row().unwrap()
     }
 
     #[test]
-    fn a_host_of_etcd_is_known_by_its_condition_and_its_members_address_by_an_annotation() {
-        let node = row(json!({
+    fn detects_etcd_host_from_condition_and_annotation() {
+        let node = parse_row(json!({
             "metadata": {"name": "s-1", "annotations": {"etcd.k3s.cattle.io/node-address": "203.0.113.7"}},
             "status": {"conditions": [{"type": "EtcdIsVoter", "status": "False"}],
                        "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}]}
         }));
-        assert!(node.is_labelled_etcd(), "a learner is a member too");
-        assert!(node.answers_to("203.0.113.7") && node.answers_to("10.0.0.1"));
+        assert!(node.has_etcd_role(), "a learner is a member too");
+        assert!(node.matches_host("203.0.113.7") && node.matches_host("10.0.0.1"));
     }
 
     #[test]
-    fn a_node_as_the_api_sends_it() {
-        let node = row(json!({
+    fn parses_node_from_api_json() {
+        let node = parse_row(json!({
             "metadata": {
                 "name": "cp-1", "uid": "u1", "resourceVersion": "7", "creationTimestamp": "2026-01-02T03:04:05Z",
                 "labels": {"node-role.kubernetes.io/control-plane": "", "node-role.kubernetes.io/etcd": "",
@@ -301,14 +307,14 @@ mod tests {
         );
         assert_eq!(node.address.as_deref(), Some("10.0.0.1"));
         assert_eq!(node.pod_capacity, Some(110));
-        assert_eq!(node.allocatable.as_ref().map(|have| have.cpu_milli), Some(4000));
+        assert_eq!(node.allocatable.as_ref().map(|amounts| amounts.cpu_milli), Some(4000));
         assert_eq!(node.os_image, "Debian");
         assert_eq!(node.heartbeat, Stamp::parse("2026-01-02T03:10:00Z"));
         assert!(!node.cordoned && node.cordon.is_none());
     }
 
     fn cordoned(annotations: &serde_json::Value, manager: &str) -> NodeRow {
-        row(json!({
+        parse_row(json!({
             "metadata": {"name": "w", "annotations": annotations, "managedFields": [
                 {"manager": "kubelet", "time": "2026-01-02T09:00:00Z", "fieldsV1": {"f:status": {}}},
                 {"manager": manager, "time": "2026-01-02T03:04:05Z", "fieldsV1": {"f:spec": {"f:unschedulable": {}}}},
@@ -318,30 +324,30 @@ mod tests {
     }
 
     #[test]
-    fn a_cordon_is_named_by_its_field_manager() {
-        let note = cordoned(&json!({}), "kubectl-cordon").cordon.unwrap();
-        assert_eq!(note.holder, "kubectl-cordon");
-        assert_eq!(note.since, Stamp::parse("2026-01-02T03:04:05Z"));
-        assert_eq!((note.run, note.prior_cordoned), (None, None));
+    fn attributes_cordon_to_field_manager() {
+        let cordon = cordoned(&json!({}), "kubectl-cordon").cordon.unwrap();
+        assert_eq!(cordon.holder, "kubectl-cordon");
+        assert_eq!(cordon.since, Stamp::parse("2026-01-02T03:04:05Z"));
+        assert_eq!((cordon.run, cordon.prior_cordoned), (None, None));
     }
 
     #[test]
-    fn a_cordon_of_ours_is_told_by_its_notes_until_another_takes_over() {
-        let notes = json!({"pitstop.dev/run": "reboot-w", "pitstop.dev/holder": "ann@desk",
+    fn uses_cordon_annotations_until_overwritten() {
+        let annotations = json!({"pitstop.dev/run": "reboot-w", "pitstop.dev/holder": "ann@desk",
             "pitstop.dev/since": "2026-01-02T03:04:05Z", "pitstop.dev/reason": "reboot", "pitstop.dev/prior": "schedulable"});
-        let note = cordoned(&notes, "pitstop").cordon.unwrap();
-        assert_eq!(note.holder, "ann@desk");
-        assert_eq!((note.run, note.prior_cordoned), (Some("reboot-w".into()), Some(false)));
-        assert_eq!(cordoned(&notes, "kubectl-cordon").cordon.unwrap().holder, "kubectl-cordon");
-        let mut before = notes;
+        let cordon = cordoned(&annotations, "pitstop").cordon.unwrap();
+        assert_eq!(cordon.holder, "ann@desk");
+        assert_eq!((cordon.run, cordon.prior_cordoned), (Some("reboot-w".into()), Some(false)));
+        assert_eq!(cordoned(&annotations, "kubectl-cordon").cordon.unwrap().holder, "kubectl-cordon");
+        let mut before = annotations;
         before["pitstop.dev/prior"] = json!("cordoned");
-        let note = cordoned(&before, "kubectl-cordon").cordon.unwrap();
-        assert_eq!((note.holder.as_str(), note.prior_cordoned), ("ann@desk", Some(true)));
+        let cordon = cordoned(&before, "kubectl-cordon").cordon.unwrap();
+        assert_eq!((cordon.holder.as_str(), cordon.prior_cordoned), ("ann@desk", Some(true)));
     }
 
     #[test]
-    fn an_empty_node_is_a_row_of_unknowns() {
-        let node = row(json!({"metadata": {"name": "w"}, "spec": null, "status": null}));
+    fn parses_node_without_spec_or_status() {
+        let node = parse_row(json!({"metadata": {"name": "w"}, "spec": null, "status": null}));
         assert_eq!(node.readiness, Readiness::Unknown);
         assert_eq!((node.address, node.pod_capacity, node.heartbeat), (None, None, None));
     }

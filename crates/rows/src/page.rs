@@ -19,8 +19,8 @@ struct ListPage<W: Wire> {
 struct PageRows<W: Wire>(Vec<W::Row>);
 
 impl<'de, W: Wire> Deserialize<'de> for PageRows<W> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_seq(Self(Vec::new()))
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self(Vec::new()))
     }
 }
 
@@ -33,7 +33,7 @@ impl<'de, W: Wire> Visitor<'de> for PageRows<W> {
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut objects: A) -> Result<Self, A::Error> {
         while let Some(object) = objects.next_element::<W>()? {
-            let Some(mut row) = object.row() else { continue };
+            let Some(mut row) = object.into_row() else { continue };
             if let Some(last) = self.0.last() {
                 W::share(&mut row, last);
             }
@@ -54,19 +54,20 @@ pub struct PageMeta {
 impl PageMeta {
     /// Parses the metadata that precedes a page's items, so that the next page can be requested while this one is
     /// parsed. Returns `None` if the metadata does not come first.
-    pub fn of(page: &[u8]) -> Option<Self> {
-        let front = &page[..page.len().min(4096)];
-        let find = |word: &[u8]| front.windows(word.len()).position(|part| part == word);
-        let at = find(br#""metadata":"#).filter(|at| find(br#""items""#).is_none_or(|items| *at < items))?;
-        Self::deserialize(&mut serde_json::Deserializer::from_slice(&page[at + 11..])).ok()
+    pub fn peek(page: &[u8]) -> Option<Self> {
+        let head = &page[..page.len().min(4096)];
+        let find = |needle: &[u8]| head.windows(needle.len()).position(|window| window == needle);
+        let offset = find(br#""metadata":"#)
+            .filter(|offset| find(br#""items""#).is_none_or(|items| *offset < items))?;
+        Self::deserialize(&mut serde_json::Deserializer::from_slice(&page[offset + 11..])).ok()
     }
 }
 
 /// The rows and list metadata of one page.
-pub type PageRead<R> = (Vec<R>, PageMeta);
+pub type ParsedPage<R> = (Vec<R>, PageMeta);
 
 /// Parses one page of a list response. Invalid UTF-8 is replaced.
-pub(super) fn read<W: Wire>(page: &[u8]) -> serde_json::Result<PageRead<W::Row>> {
+pub(super) fn parse_page<W: Wire>(page: &[u8]) -> serde_json::Result<ParsedPage<W::Row>> {
     // Validate UTF-8 once for the whole page rather than for each string.
     let text = std::str::from_utf8(page).map_or_else(|_| String::from_utf8_lossy(page), Cow::Borrowed);
     let page: ListPage<W> = serde_json::from_str(&text)?;

@@ -1,11 +1,11 @@
 //! Converts Pods to rows.
 
-use super::page::{PageRead, read};
-use super::quantity::{Quantities, amounts, greater};
-use super::rules::{AffinityWire, SpreadWire, TolerationWire, rules};
-use super::{Meta, OwnerWire, Wire, WireCondition, nullable, tidy, tidy_all, tidy_map};
+use super::page::{ParsedPage, parse_page};
+use super::quantity::{Quantities, max_amounts, parse_amounts};
+use super::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
+use super::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_map, sanitize_owned};
 use crate::domain::ids::{PodKey, Text};
-use crate::domain::placement::{Amounts, Rules};
+use crate::domain::placement::{ResourceAmounts, SchedulingRules};
 use crate::domain::pod::{Owner, PodPhase, PodRow};
 use crate::domain::shared::Shared;
 use crate::domain::time::Stamp;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodWire {
-    metadata: Meta<PodNotes>,
+    metadata: Meta<StaticPodAnnotations>,
     #[serde(deserialize_with = "nullable")]
     spec: RunningPodSpec,
     #[serde(deserialize_with = "nullable")]
@@ -27,7 +27,7 @@ pub struct PodWire {
 /// The annotations that identify a static pod.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct PodNotes {
+struct StaticPodAnnotations {
     #[serde(rename = "kubernetes.io/config.mirror")]
     mirror: Option<IgnoredAny>,
     #[serde(rename = "kubernetes.io/config.hash")]
@@ -90,7 +90,7 @@ struct HostPath {
 }
 
 /// Host paths that exist on every node and therefore do not hold a pod's own data.
-const OF_EVERY_HOST: [&str; 12] = [
+const SYSTEM_PATHS: [&str; 12] = [
     "/boot",
     "/dev",
     "/etc",
@@ -110,7 +110,7 @@ impl HostPath {
         let is_below = |root: &&str| self.path == **root || self.path.starts_with(&format!("{root}/"));
         matches!(self.kind.as_str(), "" | "Directory" | "DirectoryOrCreate")
             && self.path != "/"
-            && !OF_EVERY_HOST.iter().any(&is_below)
+            && !SYSTEM_PATHS.iter().any(&is_below)
     }
 }
 
@@ -191,59 +191,59 @@ struct WaitingState {
 impl Wire for PodWire {
     type Row = PodRow;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<PodRow> {
+    fn into_row(self) -> Option<PodRow> {
         let Self { metadata, mut spec, status } = self;
-        let requests = spec.requests();
-        let tolerates_cordon = spec.tolerations.iter().any(TolerationWire::covers_cordon);
+        let requests = spec.effective_requests();
+        let tolerates_cordon = spec.tolerations.iter().any(TolerationWire::tolerates_cordon);
         // DaemonSet and static pods belong to their node, so their host paths are not treated as data.
-        let is_of_node =
+        let is_node_agent =
             metadata.owner_references.iter().any(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"));
-        let own = spec.rules(is_of_node);
+        let base_rules = spec.rules(is_node_agent);
         let (tolerations, spread) = (spec.tolerations, spec.topology_spread_constraints);
-        let rules = rules(tolerations, spec.affinity, spread, own, &metadata.labels);
+        let rules = scheduling_rules(tolerations, spec.affinity, spread, base_rules, &metadata.labels);
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
-        let own_grace = spec.termination_grace_period_seconds.unwrap_or(30);
+        let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
         Some(PodRow {
-            node: spec.node_name.take().filter(|node| !node.is_empty()).map(tidy),
-            phase: phase(&status.phase),
+            node: spec.node_name.take().filter(|node| !node.is_empty()).map(sanitize_owned),
+            phase: parse_phase(&status.phase),
             ready: ready.is_some_and(|condition| condition.status == "True"),
             ready_changed: ready.and_then(|condition| condition.last_transition_time),
             deleting: metadata.deletion_timestamp,
-            grace_secs: metadata.deletion_grace_period_seconds.unwrap_or(own_grace),
+            grace_secs: metadata.deletion_grace_period_seconds.unwrap_or(spec_grace),
             owner: metadata
                 .owner_references
                 .into_iter()
                 .find(|owner| owner.controller == Some(true))
-                .map(|wire| owner(wire).into()),
+                .map(|wire| convert_owner(wire).into()),
             mirror: metadata.annotations.mirror.is_some(),
-            manifest: metadata.annotations.hash.map(tidy),
-            claims: tidy_all(spec.volumes.iter().filter_map(|volume| volume.claim(&metadata.name))),
+            manifest: metadata.annotations.hash.map(sanitize_owned),
+            claims: sanitize_all(spec.volumes.iter().filter_map(|volume| volume.claim_name(&metadata.name))),
             tolerates_cordon,
             requests,
             rules,
             priority: spec.priority.unwrap_or(0),
-            priority_class: tidy(spec.priority_class_name),
+            priority_class: sanitize_owned(spec.priority_class_name),
             restarts: status.containers().map(|container| container.restart_count).sum(),
             started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
-            waiting: status.waiting(),
-            empty_dirs: tidy_all(
+            waiting: status.waiting_reason(),
+            empty_dirs: sanitize_all(
                 spec.volumes
                     .into_iter()
                     .filter(|volume| volume.empty_dir.is_some())
                     .map(|volume| volume.name),
             ),
-            labels: tidy_map(metadata.labels).into(),
-            finalizers: tidy_all(metadata.finalizers),
-            node_selector: tidy_map(spec.node_selector).into(),
+            labels: sanitize_map(metadata.labels).into(),
+            finalizers: sanitize_all(metadata.finalizers),
+            node_selector: sanitize_map(spec.node_selector).into(),
             created: metadata.creation_timestamp,
             key: PodKey {
-                namespace: tidy(metadata.namespace),
-                name: tidy(metadata.name),
-                uid: tidy(metadata.uid),
+                namespace: sanitize_owned(metadata.namespace),
+                name: sanitize_owned(metadata.name),
+                uid: sanitize_owned(metadata.uid),
             },
         })
     }
@@ -257,22 +257,22 @@ pub struct SharedPodWire(PodWire);
 impl Wire for SharedPodWire {
     type Row = Shared<PodRow>;
 
-    fn version(&self) -> &str {
-        self.0.version()
+    fn resource_version(&self) -> &str {
+        self.0.resource_version()
     }
 
-    fn row(self) -> Option<Self::Row> {
-        self.0.row().map(Shared::from)
+    fn into_row(self) -> Option<Self::Row> {
+        self.0.into_row().map(Shared::from)
     }
 
     fn share(row: &mut Self::Row, last: &Self::Row) {
-        row.share(last);
+        row.share_with(last);
     }
 
     // Identical to the default, but compiled in this crate because pod lists are by far the largest.
     #[inline(never)]
-    fn page(page: &[u8]) -> serde_json::Result<PageRead<Self::Row>> {
-        read::<Self>(page)
+    fn parse_page(page: &[u8]) -> serde_json::Result<ParsedPage<Self::Row>> {
+        parse_page::<Self>(page)
     }
 }
 
@@ -281,50 +281,50 @@ impl RunningPodSpec {
     ///
     /// This is the sum over all containers or the peak during initialization, whichever is greater, with sidecars
     /// counted in both. Pod-level requests take precedence, and the runtime overhead is added on top.
-    fn requests(&self) -> Amounts {
-        let mut sidecars = Amounts::default();
-        let mut before = Amounts::default();
-        for step in &self.init_containers {
-            let mut now = amounts(&step.resources.requests);
-            if step.restart_policy.as_deref() == Some("Always") {
-                sidecars.add(&now);
-                now = Amounts::default();
+    fn effective_requests(&self) -> ResourceAmounts {
+        let mut sidecars = ResourceAmounts::default();
+        let mut init_peak = ResourceAmounts::default();
+        for init_container in &self.init_containers {
+            let mut current = parse_amounts(&init_container.resources.requests);
+            if init_container.restart_policy.as_deref() == Some("Always") {
+                sidecars.add(&current);
+                current = ResourceAmounts::default();
             }
-            now.add(&sidecars);
-            before = greater(before, now);
+            current.add(&sidecars);
+            init_peak = max_amounts(init_peak, current);
         }
-        let mut all = sidecars;
+        let mut total = sidecars;
         for container in &self.containers {
-            all.add(&amounts(&container.resources.requests));
+            total.add(&parse_amounts(&container.resources.requests));
         }
-        let mut all = greater(all, before);
-        let whole = amounts(&self.resources.requests);
+        let mut total = max_amounts(total, init_peak);
+        let pod_level = parse_amounts(&self.resources.requests);
         if self.resources.requests.contains_key("cpu") {
-            all.cpu_milli = whole.cpu_milli;
+            total.cpu_milli = pod_level.cpu_milli;
         }
         if self.resources.requests.contains_key("memory") {
-            all.memory = whole.memory;
+            total.memory = pod_level.memory;
         }
-        all.add(&amounts(&self.overhead));
-        all
+        total.add(&parse_amounts(&self.overhead));
+        total
     }
 
-    fn rules(&self, is_of_node: bool) -> Rules {
+    fn rules(&self, is_node_agent: bool) -> SchedulingRules {
         let host_paths = self.volumes.iter().filter_map(|volume| volume.host_path.as_ref());
-        let host_paths = host_paths.filter(|path| !is_of_node && path.holds_data());
+        let host_paths = host_paths.filter(|path| !is_node_agent && path.holds_data());
         let ephemeral = self.volumes.iter().filter(|volume| volume.ephemeral.is_some());
-        Rules {
-            ports: self.ports(),
-            devices: tidy_all(self.resource_claims.iter().map(|device| device.name.clone())),
-            host_paths: tidy_all(host_paths.map(|path| path.path.clone())),
-            ephemeral: tidy_all(ephemeral.map(|volume| volume.name.clone())),
-            ..Rules::default()
+        SchedulingRules {
+            ports: self.host_ports(),
+            devices: sanitize_all(self.resource_claims.iter().map(|device| device.name.clone())),
+            host_paths: sanitize_all(host_paths.map(|path| path.path.clone())),
+            ephemeral: sanitize_all(ephemeral.map(|volume| volume.name.clone())),
+            ..SchedulingRules::default()
         }
     }
 
-    fn ports(&self) -> Vec<String> {
+    fn host_ports(&self) -> Vec<String> {
         let ports = self.containers.iter().flat_map(|container| &container.ports);
-        let words = |port: &Port| {
+        let format_port = |port: &Port| {
             let number = port.host_port.filter(|number| *number > 0)?;
             let address = match port.host_ip.as_str() {
                 "" | "0.0.0.0" => String::new(),
@@ -332,13 +332,13 @@ impl RunningPodSpec {
             };
             Some(format!("{address}{number}/{}", port.protocol.as_deref().unwrap_or("TCP")))
         };
-        tidy_all(ports.filter_map(words))
+        sanitize_all(ports.filter_map(format_port))
     }
 }
 
 impl Volume {
     /// Returns the name of the volume's PVC. For a generic ephemeral volume, this is `POD-VOLUME`.
-    fn claim(&self, pod: &str) -> Option<String> {
+    fn claim_name(&self, pod: &str) -> Option<String> {
         match (&self.persistent_volume_claim, &self.ephemeral) {
             (Some(claim), _) => Some(claim.claim_name.clone()),
             (None, Some(_)) => Some(format!("{pod}-{}", self.name)),
@@ -352,32 +352,32 @@ impl PodWireStatus {
         self.init_container_statuses.iter().chain(&self.container_statuses)
     }
 
-    fn waiting(&self) -> Option<String> {
-        let of_container = self.containers().find_map(|container| container.state.waiting.as_ref());
-        if let Some(waiting) = of_container.filter(|waiting| !waiting.reason.is_empty()) {
-            return Some(tidy(waiting.reason.clone()));
+    fn waiting_reason(&self) -> Option<String> {
+        let container_state = self.containers().find_map(|container| container.state.waiting.as_ref());
+        if let Some(waiting) = container_state.filter(|waiting| !waiting.reason.is_empty()) {
+            return Some(sanitize_owned(waiting.reason.clone()));
         }
         let unscheduled = self
             .conditions
             .iter()
             .find(|condition| condition.kind == "PodScheduled" && condition.status == "False")?;
         if unscheduled.message.is_empty() {
-            return Some(tidy(unscheduled.reason.clone()));
+            return Some(sanitize_owned(unscheduled.reason.clone()));
         }
-        Some(tidy(format!("{}: {}", unscheduled.reason, unscheduled.message)))
+        Some(sanitize_owned(format!("{}: {}", unscheduled.reason, unscheduled.message)))
     }
 }
 
-fn owner(wire: OwnerWire) -> Owner {
+fn convert_owner(wire: OwnerWire) -> Owner {
     Owner {
-        api_version: tidy(wire.api_version),
-        kind: tidy(wire.kind),
-        name: tidy(wire.name),
-        uid: tidy(wire.uid),
+        api_version: sanitize_owned(wire.api_version),
+        kind: sanitize_owned(wire.kind),
+        name: sanitize_owned(wire.name),
+        uid: sanitize_owned(wire.uid),
     }
 }
 
-fn phase(text: &str) -> PodPhase {
+fn parse_phase(text: &str) -> PodPhase {
     match text {
         "Running" => PodPhase::Running,
         "Succeeded" => PodPhase::Succeeded,
@@ -393,11 +393,11 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn row(pod: Value) -> PodRow {
-        serde_json::from_value::<PodWire>(pod).unwrap().row().unwrap()
+    fn parse_row(pod: Value) -> PodRow {
+        serde_json::from_value::<PodWire>(pod).unwrap().into_row().unwrap()
     }
 
-    fn typical() -> Value {
+    fn typical_pod() -> Value {
         let fields: serde_json::Map<String, Value> =
             (0..70).map(|i| (format!("f:field-{i}"), json!({}))).collect();
         let env: Vec<Value> =
@@ -429,8 +429,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_as_the_api_sends_it() {
-        let pod = row(typical());
+    fn parses_pod_from_api_json() {
+        let pod = parse_row(typical_pod());
         assert_eq!(pod.node, Some("worker-1".into()));
         assert_eq!((pod.phase, pod.ready, pod.restarts), (PodPhase::Running, true, 5));
         assert_eq!(
@@ -442,57 +442,57 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_named() {
-        let mut pod = typical();
+    fn reports_waiting_reason() {
+        let mut pod = typical_pod();
         pod["status"] = json!({"phase": "Pending", "conditions": [
             {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes\u{7}"}]});
-        assert_eq!(row(pod.clone()).waiting.as_deref(), Some("Unschedulable: 0/3 nodes"));
+        assert_eq!(parse_row(pod.clone()).waiting.as_deref(), Some("Unschedulable: 0/3 nodes"));
         pod["status"]["initContainerStatuses"] =
             json!([{"restartCount": 9, "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]);
-        assert_eq!(row(pod).waiting.as_deref(), Some("CrashLoopBackOff"));
+        assert_eq!(parse_row(pod).waiting.as_deref(), Some("CrashLoopBackOff"));
     }
 
     #[test]
-    fn tolerations_of_a_cordon() {
-        let mut pod = typical();
-        let rules = row(pod.clone()).rules.expect("an ephemeral volume");
-        assert!(!row(pod.clone()).tolerates_cordon && rules.tolerations.is_empty());
+    fn detects_cordon_tolerations() {
+        let mut pod = typical_pod();
+        let rules = parse_row(pod.clone()).rules.expect("an ephemeral volume");
+        assert!(!parse_row(pod.clone()).tolerates_cordon && rules.tolerations.is_empty());
         assert_eq!(rules.ephemeral, ["scratch"]);
         pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
-        assert!(row(pod.clone()).tolerates_cordon);
+        assert!(parse_row(pod.clone()).tolerates_cordon);
         pod["spec"]["tolerations"] =
             json!([{"key": "node.kubernetes.io/unschedulable", "operator": "Exists", "effect": "NoExecute"}]);
-        assert!(!row(pod).tolerates_cordon);
+        assert!(!parse_row(pod).tolerates_cordon);
     }
 
     #[test]
-    fn requests_as_the_scheduler_counts_them() {
-        let asks = |cpu: &str| json!({"resources": {"requests": {"cpu": cpu, "memory": "1Mi"}}});
-        let mut pod = typical();
-        pod["spec"]["containers"] = json!([asks("100m"), asks("200m")]);
-        assert_eq!(row(pod.clone()).requests.cpu_milli, 300);
-        let mut sidecar = asks("50m");
+    fn computes_requests_like_scheduler() {
+        let requesting = |cpu: &str| json!({"resources": {"requests": {"cpu": cpu, "memory": "1Mi"}}});
+        let mut pod = typical_pod();
+        pod["spec"]["containers"] = json!([requesting("100m"), requesting("200m")]);
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 300);
+        let mut sidecar = requesting("50m");
         sidecar["restartPolicy"] = json!("Always");
-        pod["spec"]["initContainers"] = json!([sidecar, asks("250m")]);
-        assert_eq!(row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs beside both");
-        pod["spec"]["initContainers"] = json!([asks("1"), sidecar]);
-        assert_eq!(row(pod.clone()).requests.cpu_milli, 1000, "a step before them may ask for most");
+        pod["spec"]["initContainers"] = json!([sidecar, requesting("250m")]);
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 350, "the sidecar runs beside both");
+        pod["spec"]["initContainers"] = json!([requesting("1"), sidecar]);
+        assert_eq!(parse_row(pod.clone()).requests.cpu_milli, 1000, "a step before them may ask for most");
         pod["spec"]["overhead"] = json!({"cpu": "10m"});
         pod["spec"]["resources"] = json!({"requests": {"cpu": "2"}});
         pod["spec"]["containers"][0]["ports"] =
             json!([{"containerPort": 80, "hostPort": 8080}, {"containerPort": 1}]);
-        let pod = row(pod);
+        let pod = parse_row(pod);
         assert_eq!((pod.requests.cpu_milli, pod.requests.memory), (2010, 3 << 20));
         assert_eq!(pod.rules.map(|rules| rules.ports.clone()), Some(vec!["8080/TCP".to_owned()]));
     }
 
     #[test]
-    fn pods_of_one_owner_share_what_is_equal() {
-        let (first, mut second) = (row(typical()), row(typical()));
-        assert!(!Shared::is_same(&first.labels, &second.labels));
-        second.share(&first);
-        assert!(Shared::is_same(&first.labels, &second.labels));
-        assert!(first.owner.as_ref().zip(second.owner.as_ref()).is_some_and(|(a, b)| Shared::is_same(a, b)));
+    fn pods_with_same_owner_share_data() {
+        let (first, mut second) = (parse_row(typical_pod()), parse_row(typical_pod()));
+        assert!(!Shared::ptr_eq(&first.labels, &second.labels));
+        second.share_with(&first);
+        assert!(Shared::ptr_eq(&first.labels, &second.labels));
+        assert!(first.owner.as_ref().zip(second.owner.as_ref()).is_some_and(|(a, b)| Shared::ptr_eq(a, b)));
         assert!(size_of::<PodRow>() <= 400, "{}", size_of::<PodRow>());
     }
 }

@@ -1,6 +1,6 @@
 //! Parses resource quantities as defined in `apimachinery/pkg/api/resource`.
 
-use crate::domain::placement::Amounts;
+use crate::domain::placement::ResourceAmounts;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ pub(super) type Quantities = BTreeMap<String, Value>;
 
 /// Parses a quantity such as `100m`, `1.5`, `128974848`, `129M`, `123Mi` or `1e3` into thousandths, rounding up.
 /// Returns `None` if it is invalid or out of range.
-pub(super) fn milli(value: &Value) -> Option<u64> {
+pub(super) fn parse_milli(value: &Value) -> Option<u64> {
     if let Some(number) = value.as_u64() {
         return number.checked_mul(1000);
     }
@@ -17,59 +17,59 @@ pub(super) fn milli(value: &Value) -> Option<u64> {
     let text = number.as_deref().or_else(|| value.as_str())?.trim();
     let digits = text.find(|ch: char| !ch.is_ascii_digit() && ch != '.').unwrap_or(text.len());
     let (mantissa, suffix) = text.split_at(digits);
-    let (whole, part) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    if whole.len() + part.len() == 0 || whole.len() + part.len() > 24 {
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    if whole.len() + fraction.len() == 0 || whole.len() + fraction.len() > 24 {
         return None;
     }
-    let mut figures = whole.chars().chain(part.chars());
-    let number = figures.try_fold(0, |sum, figure| Some(sum * 10 + u128::from(figure.to_digit(10)?)))?;
-    let (factor, divisor) = scale(suffix)?;
+    let mut digit_chars = whole.chars().chain(fraction.chars());
+    let number = digit_chars.try_fold(0, |sum, digit| Some(sum * 10 + u128::from(digit.to_digit(10)?)))?;
+    let (factor, divisor) = parse_suffix(suffix)?;
     let scaled = number.checked_mul(1000)?.checked_mul(factor)?;
-    let divisor = divisor.checked_mul(10_u128.checked_pow(u32::try_from(part.len()).ok()?)?)?;
+    let divisor = divisor.checked_mul(10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?)?;
     u64::try_from(scaled.div_ceil(divisor)).ok()
 }
 
 /// Returns the multiplier and divisor for a quantity suffix.
-fn scale(suffix: &str) -> Option<(u128, u128)> {
+fn parse_suffix(suffix: &str) -> Option<(u128, u128)> {
     const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     const DECIMAL: [&str; 6] = ["k", "M", "G", "T", "P", "E"];
     const SMALL: [&str; 3] = ["m", "u", "n"];
-    let place = |list: &[&str]| list.iter().position(|known| *known == suffix);
-    let power = |base: u128, place: usize| base.checked_pow(u32::try_from(place + 1).ok()?);
+    let position = |list: &[&str]| list.iter().position(|candidate| *candidate == suffix);
+    let power = |base: u128, position: usize| base.checked_pow(u32::try_from(position + 1).ok()?);
     if suffix.is_empty() {
         return Some((1, 1));
     }
-    if let Some(place) = place(&BINARY) {
-        return Some((power(1024, place)?, 1));
+    if let Some(position) = position(&BINARY) {
+        return Some((power(1024, position)?, 1));
     }
-    if let Some(place) = place(&DECIMAL) {
-        return Some((power(1000, place)?, 1));
+    if let Some(position) = position(&DECIMAL) {
+        return Some((power(1000, position)?, 1));
     }
-    if let Some(place) = place(&SMALL) {
-        return Some((1, power(1000, place)?));
+    if let Some(position) = position(&SMALL) {
+        return Some((1, power(1000, position)?));
     }
     let exponent: i32 = suffix.strip_prefix(['e', 'E'])?.parse().ok()?;
     let power = 10_u128.checked_pow(exponent.unsigned_abs())?;
     Some(if exponent < 0 { (1, power) } else { (power, 1) })
 }
 
-fn whole(value: &Value) -> u64 {
-    milli(value).unwrap_or(0).div_ceil(1000)
+fn parse_units(value: &Value) -> u64 {
+    parse_milli(value).unwrap_or(0).div_ceil(1000)
 }
 
 /// Converts a resource list to amounts, omitting zero values and `pods`, which is a count rather than a request.
-pub(super) fn amounts(list: &Quantities) -> Amounts {
-    let mut amounts = Amounts::default();
+pub(super) fn parse_amounts(list: &Quantities) -> ResourceAmounts {
+    let mut amounts = ResourceAmounts::default();
     let mut others = BTreeMap::new();
     for (name, value) in list {
         match name.as_str() {
-            "cpu" => amounts.cpu_milli = milli(value).unwrap_or(0),
-            "memory" => amounts.memory = whole(value),
+            "cpu" => amounts.cpu_milli = parse_milli(value).unwrap_or(0),
+            "memory" => amounts.memory = parse_units(value),
             "pods" => {}
             name => {
-                let count = whole(value);
+                let count = parse_units(value);
                 if count > 0 {
-                    others.insert(super::tidy(name.to_owned()), count);
+                    others.insert(super::sanitize_owned(name.to_owned()), count);
                 }
             }
         }
@@ -79,17 +79,17 @@ pub(super) fn amounts(list: &Quantities) -> Amounts {
 }
 
 /// Returns the per-resource maximum of two amounts.
-pub(super) fn greater(one: Amounts, other: Amounts) -> Amounts {
-    let mut most = Amounts {
-        cpu_milli: one.cpu_milli.max(other.cpu_milli),
-        memory: one.memory.max(other.memory),
-        others: one.others,
+pub(super) fn max_amounts(left: ResourceAmounts, right: ResourceAmounts) -> ResourceAmounts {
+    let mut max = ResourceAmounts {
+        cpu_milli: left.cpu_milli.max(right.cpu_milli),
+        memory: left.memory.max(right.memory),
+        others: left.others,
     };
-    for (name, count) in other.others.into_iter().flat_map(|others| *others) {
-        let mine = most.others.get_or_insert_default().entry(name).or_default();
-        *mine = (*mine).max(count);
+    for (name, count) in right.others.into_iter().flat_map(|others| *others) {
+        let current = max.others.get_or_insert_default().entry(name).or_default();
+        *current = (*current).max(count);
     }
-    most
+    max
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn quantities_as_the_api_writes_them() {
+    fn parses_quantity_formats() {
         for (text, thousandths) in [
             (json!("100m"), Some(100)),
             (json!("1"), Some(1000)),
@@ -118,17 +118,17 @@ mod tests {
             (json!("99999999999999999999999999"), None),
             (json!("9e99"), None),
         ] {
-            assert_eq!(milli(&text), thousandths, "{text}");
+            assert_eq!(parse_milli(&text), thousandths, "{text}");
         }
     }
 
     #[test]
-    fn lists_keep_what_is_counted() {
+    fn omits_pod_count_and_zero_amounts() {
         let list: Quantities =
             serde_json::from_value(json!({"cpu": "4", "memory": "1Ki", "pods": "110", "nvidia.com/gpu": "2",
                                           "hugepages-2Mi": "0"}))
             .unwrap();
-        let amounts = amounts(&list);
+        let amounts = parse_amounts(&list);
         assert_eq!((amounts.cpu_milli, amounts.memory, amounts.other("nvidia.com/gpu")), (4000, 1024, 2));
         assert_eq!(amounts.others.as_ref().map(|others| others.len()), Some(1));
     }

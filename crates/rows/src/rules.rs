@@ -1,9 +1,11 @@
 //! Parses the tolerations, affinities and topology spread constraints of pods, and the node affinity of volumes.
 
-use super::selector::{RequirementWire, SelectorWire, selector};
-use super::{nullable, tidy, tidy_map};
+use super::selector::{RequirementWire, SelectorWire, parse_selector};
+use super::{nullable, sanitize_map, sanitize_owned};
 use crate::domain::ids::Text;
-use crate::domain::placement::{NodeTerm, PodTerm, Rules, Spread, StaysFor, Toleration};
+use crate::domain::placement::{
+    NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
+};
 use crate::domain::selector::Selector;
 use crate::domain::shared::Shared;
 use serde::Deserialize;
@@ -11,7 +13,7 @@ use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
 /// Tolerations that admission adds to every pod. They do not affect where it can be scheduled.
-const OF_EVERY_POD: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+const DEFAULT_TOLERATION_KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 /// An entry of a pod's `spec.tolerations`.
 #[derive(Debug, Default, Deserialize)]
@@ -97,53 +99,54 @@ pub(super) struct SpreadWire {
 
 /// Adds a pod's tolerations, affinities and spread constraints to `base`, omitting the default tolerations. Returns
 /// `None` if the pod has no scheduling rules.
-pub(super) fn rules(
+pub(super) fn scheduling_rules(
     tolerations: Vec<TolerationWire>,
     affinity: AffinityWire,
     spread: Vec<SpreadWire>,
-    own: Rules,
+    base: SchedulingRules,
     labels: &BTreeMap<String, String>,
-) -> Option<Shared<Rules>> {
-    let stays_for = stays_for(&tolerations).filter(|stays| *stays != StaysFor::USUAL);
+) -> Option<Shared<SchedulingRules>> {
+    let stays_for =
+        unreachable_toleration(&tolerations).filter(|stays| *stays != UnreachableToleration::DEFAULT);
     let hard = spread.into_iter().filter(|wire| wire.when_unsatisfiable == "DoNotSchedule");
-    let mut tolerations: Vec<Toleration> = tolerations.into_iter().filter_map(TolerationWire::read).collect();
+    let mut tolerations: Vec<Toleration> =
+        tolerations.into_iter().filter_map(TolerationWire::into_toleration).collect();
     // `collect` reuses the allocation of the larger wire type, so release the excess.
     tolerations.shrink_to_fit();
-    let rules = Rules {
+    let rules = SchedulingRules {
         tolerations,
         node_terms: affinity
             .node_affinity
             .required_during_scheduling_ignored_during_execution
-            .map(TermsWire::read),
-        apart: affinity.pod_anti_affinity.read(labels),
-        near: affinity.pod_affinity.read(labels),
-        spread: hard.map(|wire| wire.read(labels)).collect(),
+            .map(TermsWire::into_terms),
+        apart: affinity.pod_anti_affinity.into_terms(labels),
+        near: affinity.pod_affinity.into_terms(labels),
+        spread: hard.map(|wire| wire.into_spread(labels)).collect(),
         stays_for,
-        ..own
+        ..base
     };
     (!rules.is_empty()).then(|| rules.into())
 }
 
 /// Returns how long the pod stays on an unreachable node, which is the shortest matching toleration. Returns `None` if
 /// no toleration matches.
-fn stays_for(tolerations: &[TolerationWire]) -> Option<StaysFor> {
-    let covers = |wire: &&TolerationWire| {
+fn unreachable_toleration(tolerations: &[TolerationWire]) -> Option<UnreachableToleration> {
+    let tolerates = |wire: &&TolerationWire| {
         let key = wire.key.as_deref().unwrap_or_default();
-        (key.is_empty() || key == OF_EVERY_POD[1])
+        (key.is_empty() || key == DEFAULT_TOLERATION_KEYS[1])
             && matches!(wire.effect.as_deref(), None | Some("" | "NoExecute"))
     };
-    let mut covering = tolerations.iter().filter(covers).peekable();
-    covering.peek()?;
-    let least = covering.filter_map(|wire| wire.seconds).min();
-    Some(
-        least
-            .map_or(StaysFor::Ever, |secs| StaysFor::Seconds(u32::try_from(secs.max(0)).unwrap_or(u32::MAX))),
-    )
+    let mut matching = tolerations.iter().filter(tolerates).peekable();
+    matching.peek()?;
+    let shortest = matching.filter_map(|wire| wire.seconds).min();
+    Some(shortest.map_or(UnreachableToleration::Ever, |secs| {
+        UnreachableToleration::Seconds(u32::try_from(secs.max(0)).unwrap_or(u32::MAX))
+    }))
 }
 
 impl TolerationWire {
     /// Returns whether this tolerates the `node.kubernetes.io/unschedulable` taint.
-    pub(super) fn covers_cordon(&self) -> bool {
+    pub(super) fn tolerates_cordon(&self) -> bool {
         let is_exists = self.operator.as_deref() == Some("Exists");
         let has_key = match self.key.as_deref() {
             None | Some("") => is_exists,
@@ -152,30 +155,30 @@ impl TolerationWire {
         has_key && matches!(self.effect.as_deref(), None | Some("" | "NoSchedule"))
     }
 
-    fn read(self) -> Option<Toleration> {
+    fn into_toleration(self) -> Option<Toleration> {
         let key = self.key.unwrap_or_default();
         let effect = self.effect.unwrap_or_default();
-        if OF_EVERY_POD.contains(&key.as_str()) && effect == "NoExecute" {
+        if DEFAULT_TOLERATION_KEYS.contains(&key.as_str()) && effect == "NoExecute" {
             return None;
         }
         Some(Toleration {
-            key: tidy(key),
-            value: tidy(self.value.unwrap_or_default()),
+            key: sanitize_owned(key),
+            value: sanitize_owned(self.value.unwrap_or_default()),
             exists: self.operator.as_deref() == Some("Exists"),
-            effect: tidy(effect),
+            effect: sanitize_owned(effect),
         })
     }
 }
 
 impl TermsWire {
     /// Converts the selector's terms. A term with an unknown operator matches no node.
-    pub(super) fn read(self) -> Vec<NodeTerm> {
-        let needs = |wires: Vec<RequirementWire>| {
-            wires.into_iter().map(RequirementWire::read).collect::<Option<Vec<_>>>()
+    pub(super) fn into_terms(self) -> Vec<NodeTerm> {
+        let convert = |wires: Vec<RequirementWire>| {
+            wires.into_iter().map(RequirementWire::into_requirement).collect::<Option<Vec<_>>>()
         };
         self.node_selector_terms
             .into_iter()
-            .map(|term| match (needs(term.match_expressions), needs(term.match_fields)) {
+            .map(|term| match (convert(term.match_expressions), convert(term.match_fields)) {
                 (Some(expressions), Some(fields)) => NodeTerm { expressions, fields },
                 // An invalid term matches no node.
                 _ => NodeTerm::default(),
@@ -185,24 +188,24 @@ impl TermsWire {
 }
 
 impl PodAffinity {
-    fn read(self, labels: &BTreeMap<String, String>) -> Vec<PodTerm> {
+    fn into_terms(self, labels: &BTreeMap<String, String>) -> Vec<PodTerm> {
         self.required_during_scheduling_ignored_during_execution
             .into_iter()
             .map(|term| PodTerm {
-                selector: joined(term.label_selector, term.match_label_keys, labels),
-                namespaces: term.namespaces.into_iter().map(tidy).collect(),
+                selector: selector_with_label_keys(term.label_selector, term.match_label_keys, labels),
+                namespaces: term.namespaces.into_iter().map(sanitize_owned).collect(),
                 everywhere: term.namespace_selector.is_some(),
-                topology: tidy(term.topology_key),
+                topology: sanitize_owned(term.topology_key),
             })
             .collect()
     }
 }
 
 impl SpreadWire {
-    fn read(self, labels: &BTreeMap<String, String>) -> Spread {
+    fn into_spread(self, labels: &BTreeMap<String, String>) -> Spread {
         Spread {
-            selector: joined(self.label_selector, self.match_label_keys, labels),
-            topology: tidy(self.topology_key),
+            selector: selector_with_label_keys(self.label_selector, self.match_label_keys, labels),
+            topology: sanitize_owned(self.topology_key),
             skew: self.max_skew.max(1),
             least_places: self.min_domains.unwrap_or(1),
             honors_taints: self.node_taints_policy.as_deref() == Some("Honor"),
@@ -212,10 +215,16 @@ impl SpreadWire {
 }
 
 /// Extends a selector with the pod's own values for `matchLabelKeys`.
-fn joined(wire: Option<SelectorWire>, keys: Vec<String>, labels: &BTreeMap<String, String>) -> Selector {
-    let mut selector = selector(wire);
-    let own = keys.into_iter().filter_map(|key| labels.get_key_value(&key));
-    selector.labels.extend(tidy_map(own.map(|(key, value)| (key.clone(), value.clone())).collect()));
+fn selector_with_label_keys(
+    wire: Option<SelectorWire>,
+    keys: Vec<String>,
+    labels: &BTreeMap<String, String>,
+) -> Selector {
+    let mut selector = parse_selector(wire);
+    let pod_labels = keys.into_iter().filter_map(|key| labels.get_key_value(&key));
+    selector
+        .labels
+        .extend(sanitize_map(pod_labels.map(|(key, value)| (key.clone(), value.clone())).collect()));
     selector
 }
 
@@ -225,44 +234,45 @@ mod tests {
     use crate::domain::selector::SelectorOperator;
     use serde_json::{Value, json};
 
-    fn read(tolerations: Value, affinity: Value, spread: Value) -> Option<Shared<Rules>> {
+    fn parse_rules(tolerations: Value, affinity: Value, spread: Value) -> Option<Shared<SchedulingRules>> {
         let labels = BTreeMap::from([("hash".to_owned(), "h1".to_owned())]);
-        rules(
+        scheduling_rules(
             serde_json::from_value(tolerations).unwrap(),
             serde_json::from_value(affinity).unwrap(),
             serde_json::from_value(spread).unwrap(),
-            Rules::default(),
+            SchedulingRules::default(),
             &labels,
         )
     }
 
     #[test]
-    fn a_pod_as_most_are_has_no_rules() {
-        let usual = json!([
+    fn typical_pod_has_no_rules() {
+        let defaults = json!([
             {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300},
             {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300},
         ]);
         let soft = json!([{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"}]);
-        assert_eq!(read(usual, json!({"nodeAffinity": null}), soft), None);
+        assert_eq!(parse_rules(defaults, json!({"nodeAffinity": null}), soft), None);
     }
 
     #[test]
-    fn how_long_a_pod_stays_with_a_silent_node_is_read() {
-        let of = |text: Value| read(text, json!({}), json!([])).and_then(|rules| rules.stays_for);
-        let on = |secs: Option<u32>| {
+    fn parses_unreachable_toleration_seconds() {
+        let toleration_for =
+            |text: Value| parse_rules(text, json!({}), json!([])).and_then(|rules| rules.stays_for);
+        let unreachable_for = |secs: Option<u32>| {
             json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute",
                     "tolerationSeconds": secs}])
         };
-        assert_eq!(of(on(Some(300))), None, "as usual");
-        assert_eq!(of(on(Some(20))), Some(StaysFor::Seconds(20)));
-        assert_eq!(of(on(None)), Some(StaysFor::Ever));
-        assert_eq!(of(json!([{"operator": "Exists"}])), Some(StaysFor::Ever));
-        assert_eq!(of(json!([{"key": "gpu", "operator": "Exists"}])), None);
+        assert_eq!(toleration_for(unreachable_for(Some(300))), None, "as usual");
+        assert_eq!(toleration_for(unreachable_for(Some(20))), Some(UnreachableToleration::Seconds(20)));
+        assert_eq!(toleration_for(unreachable_for(None)), Some(UnreachableToleration::Ever));
+        assert_eq!(toleration_for(json!([{"operator": "Exists"}])), Some(UnreachableToleration::Ever));
+        assert_eq!(toleration_for(json!([{"key": "gpu", "operator": "Exists"}])), None);
     }
 
     #[test]
-    fn rules_are_read_in_full() {
-        let rules = read(
+    fn parses_all_scheduling_rules() {
+        let rules = parse_rules(
             json!([{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]),
             json!({
                 "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [

@@ -1,6 +1,6 @@
 //! Parses label selectors and the requirements that they share with node affinity.
 
-use super::{nullable, tidy, tidy_all, tidy_map};
+use super::{nullable, sanitize_all, sanitize_map, sanitize_owned};
 use crate::domain::selector::{Requirement, Selector, SelectorOperator};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub struct RequirementWire {
 impl RequirementWire {
     /// Converts the requirement, or returns `None` for an unknown operator, which the API server cannot evaluate
     /// either.
-    pub fn read(self) -> Option<Requirement> {
+    pub fn into_requirement(self) -> Option<Requirement> {
         let operator = match self.operator.as_str() {
             "In" => SelectorOperator::In,
             "NotIn" => SelectorOperator::NotIn,
@@ -38,18 +38,22 @@ impl RequirementWire {
             "Lt" => SelectorOperator::Lt,
             _ => return None,
         };
-        Some(Requirement { key: tidy(self.key), operator, values: tidy_all(self.values) })
+        Some(Requirement { key: sanitize_owned(self.key), operator, values: sanitize_all(self.values) })
     }
 }
 
 /// Converts a label selector. As on the API server, a missing or invalid selector matches nothing.
-pub fn selector(wire: Option<SelectorWire>) -> Selector {
-    let read = |wire: SelectorWire| {
-        let is_of_labels =
-            |need: &Requirement| !matches!(need.operator, SelectorOperator::Gt | SelectorOperator::Lt);
-        let needs = wire.match_expressions.into_iter().map(|need| need.read().filter(is_of_labels));
-        let expressions = needs.collect::<Option<Vec<_>>>()?;
-        Some(Selector { labels: tidy_map(wire.match_labels), expressions, ..Selector::default() })
+pub fn parse_selector(wire: Option<SelectorWire>) -> Selector {
+    let convert = |wire: SelectorWire| {
+        let is_label_operator = |requirement: &Requirement| {
+            !matches!(requirement.operator, SelectorOperator::Gt | SelectorOperator::Lt)
+        };
+        let requirements = wire
+            .match_expressions
+            .into_iter()
+            .map(|requirement| requirement.into_requirement().filter(is_label_operator));
+        let expressions = requirements.collect::<Option<Vec<_>>>()?;
+        Some(Selector { labels: sanitize_map(wire.match_labels), expressions, ..Selector::default() })
     };
-    wire.and_then(read).unwrap_or_else(|| Selector { absent: true, ..Selector::default() })
+    wire.and_then(convert).unwrap_or_else(|| Selector { absent: true, ..Selector::default() })
 }

@@ -2,7 +2,7 @@
 //! attachments per node.
 
 use super::rules::TermsWire;
-use super::{Meta, Wire, nullable, tidy};
+use super::{Meta, Wire, nullable, sanitize_owned};
 use crate::domain::placement::VolumeRow;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -40,16 +40,16 @@ impl VolumeSpec {
     /// Returns the CSI driver that attaches the volume. In-tree volume types map to the driver that they were migrated
     /// to.
     fn driver(&self) -> Option<String> {
-        let old = [
+        let in_tree = [
             (&self.aws_elastic_block_store, "ebs.csi.aws.com"),
             (&self.azure_disk, "disk.csi.azure.com"),
             (&self.cinder, "cinder.csi.openstack.org"),
             (&self.gce_persistent_disk, "pd.csi.storage.gke.io"),
             (&self.vsphere_volume, "csi.vsphere.vmware.com"),
         ];
-        let of_old =
-            || old.iter().find(|(volume, _)| volume.is_some()).map(|(_, driver)| (*driver).to_owned());
-        self.csi.as_ref().map(|csi| tidy(csi.driver.clone())).or_else(of_old)
+        let migrated_driver =
+            || in_tree.iter().find(|(volume, _)| volume.is_some()).map(|(_, driver)| (*driver).to_owned());
+        self.csi.as_ref().map(|csi| sanitize_owned(csi.driver.clone())).or_else(migrated_driver)
     }
 }
 
@@ -69,16 +69,19 @@ struct Affinity {
 impl Wire for VolumeWire {
     type Row = VolumeRow;
 
-    fn version(&self) -> &str {
+    fn resource_version(&self) -> &str {
         &self.metadata.resource_version
     }
 
-    fn row(self) -> Option<VolumeRow> {
+    fn into_row(self) -> Option<VolumeRow> {
         let driver = self.spec.driver();
-        let terms = self.spec.node_affinity.required.map(TermsWire::read).unwrap_or_default();
+        let terms = self.spec.node_affinity.required.map(TermsWire::into_terms).unwrap_or_default();
         (driver.is_some() || !terms.is_empty()).then(|| VolumeRow {
-            name: tidy(self.metadata.name),
-            claim: self.spec.claim_ref.map(|claim| (tidy(claim.namespace), tidy(claim.name))),
+            name: sanitize_owned(self.metadata.name),
+            claim: self
+                .spec
+                .claim_ref
+                .map(|claim| (sanitize_owned(claim.namespace), sanitize_owned(claim.name))),
             terms,
             driver,
         })
@@ -91,19 +94,19 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_volumes_that_decide_where_pods_run_are_rows() {
+    fn keeps_only_volumes_that_constrain_scheduling() {
         let row = |spec| {
             let object = json!({"metadata": {"name": "pv"}, "spec": spec});
-            serde_json::from_value::<VolumeWire>(object).unwrap().row()
+            serde_json::from_value::<VolumeWire>(object).unwrap().into_row()
         };
         assert!(row(json!({"claimRef": {"namespace": "a", "name": "d"}})).is_none());
-        let tied = row(json!({"claimRef": {"namespace": "a", "name": "d"}, "nodeAffinity": {"required": {
+        let pinned = row(json!({"claimRef": {"namespace": "a", "name": "d"}, "nodeAffinity": {"required": {
             "nodeSelectorTerms": [{"matchExpressions": [
                 {"key": "kubernetes.io/hostname", "operator": "In", "values": ["w1"]}]}]}}}))
         .expect("a row");
-        assert_eq!(tied.claim, Some(("a".into(), "d".into())));
+        assert_eq!(pinned.claim, Some(("a".into(), "d".into())));
         let labels = std::collections::BTreeMap::from([("kubernetes.io/hostname".into(), "w1".into())]);
-        assert!(tied.terms[0].holds("w1", &labels));
+        assert!(pinned.terms[0].matches("w1", &labels));
         let driver = |spec| row(spec).and_then(|volume| volume.driver);
         assert_eq!(driver(json!({"csi": {"driver": "ebs.csi.aws.com"}})).as_deref(), Some("ebs.csi.aws.com"));
         assert_eq!(

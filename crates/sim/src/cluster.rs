@@ -12,24 +12,24 @@ use tokio::io::DuplexStream;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::actors::{self, Yard};
+use super::actors::{self, Infrastructure};
 use super::api::faults::Connection;
 use super::api::{Api, Endpoint, Faults, Network, Options, Provisioner};
-use super::apiserver::{ApiDoor, ApiProcess, Condition, Line};
+use super::apiserver::{ApiListener, ApiProcess, BalancedConnection, ProcessState};
 use super::credentials::Credentials;
 use super::error::Error;
-use super::etcd::{Door, Ensemble, MemberFaults, http};
+use super::etcd::{Ensemble, EtcdListener, MemberFaults, http};
+use super::fault_injector::{FaultInjector, SharedFaults};
 use super::host::{Files, Host};
-use super::hosts::{Furniture, Hosts};
+use super::hosts::{HostContents, Hosts};
 use super::machine::{Machine, MachineSpec};
 use super::pace::Pace;
 use super::pki::ControlPlanePki;
 use super::scenario::{self, Action, NodeSpec, Scenario};
 use super::store::Store;
 use super::store::resources::SERVICES;
-use super::tls::{Clients, server_config};
-use super::trouble::{SharedFaults, Trouble};
-use super::wire::{self, Dial, refused};
+use super::tls::{ClientAuth, server_config};
+use super::wire::{self, Dial, connection_refused};
 use super::world::{self, World};
 
 /// The TLS port of each API server.
@@ -41,7 +41,7 @@ pub const HEALTH_PORT: u16 = 2381;
 /// The SSH port of each host.
 pub const SSH_PORT: u16 = 22;
 /// The additional subject alternative names that kubeadm puts in an API server's certificate.
-const API_NAMES: &[&str] = &[
+const API_SERVER_SANS: &[&str] = &[
     "kubernetes",
     "kubernetes.default",
     "kubernetes.default.svc",
@@ -62,31 +62,31 @@ pub struct Cluster {
     /// The number of in-memory connections so far, used to pick API servers in round-robin order.
     connections: AtomicUsize,
     world: World,
-    trouble: Trouble,
-    yard: Yard,
+    fault_injector: FaultInjector,
+    infra: Infrastructure,
     /// The credentials to use unless others are adopted first.
-    fresh: Arc<Credentials>,
+    generated_credentials: Arc<Credentials>,
     credentials: OnceLock<Arc<Credentials>>,
     control_planes: Mutex<BTreeMap<String, ControlPlane>>,
     hosts: Hosts,
     stop: CancellationToken,
-    _end: DropGuard,
+    _stop_guard: DropGuard,
 }
 
 /// The certificates and listeners of one control-plane node.
 #[derive(Clone)]
 pub(super) struct ControlPlane {
     pki: ControlPlanePki,
-    pub(super) api: ApiDoor,
-    pub(super) etcd: Door,
+    pub(super) api: ApiListener,
+    pub(super) etcd: EtcdListener,
 }
 
-fn machines(specs: &[NodeSpec], boot: Duration, pace: Pace, stop: &CancellationToken) -> Vec<Machine> {
+fn start_machines(specs: &[NodeSpec], boot: Duration, pace: Pace, stop: &CancellationToken) -> Vec<Machine> {
     let machine = |spec: &NodeSpec| MachineSpec { boot, ..spec.machine() };
     specs.iter().map(|spec| Machine::new(machine(spec), pace, stop.clone())).collect()
 }
 
-fn ensemble(
+fn start_etcd(
     scenario: &Scenario,
     machines: &[Machine],
     specs: &[NodeSpec],
@@ -103,23 +103,27 @@ fn ensemble(
 impl Cluster {
     /// Builds the cluster that `scenario` describes and runs it at `pace` on the current Tokio runtime.
     pub fn start(scenario: Scenario, pace: Pace) -> Result<Self, Error> {
-        Self::start_telling(scenario, pace, &|_| ())
+        Self::start_with_progress(scenario, pace, &|_| ())
     }
 
     /// Starts the cluster like `start`, and periodically calls `on_progress` with the number of pods created so far.
     /// Large clusters take a while to build.
-    pub fn start_telling(scenario: Scenario, pace: Pace, tell: &dyn Fn(usize)) -> Result<Self, Error> {
+    pub fn start_with_progress(
+        scenario: Scenario,
+        pace: Pace,
+        on_progress: &dyn Fn(usize),
+    ) -> Result<Self, Error> {
         let stop = CancellationToken::new();
         let specs = scenario.node_specs();
-        let machines = machines(&specs, scenario.timings.boot.0, pace, &stop);
-        let ensemble = ensemble(&scenario, &machines, &specs, pace, &stop);
+        let machines = start_machines(&specs, scenario.timings.boot.0, pace, &stop);
+        let ensemble = start_etcd(&scenario, &machines, &specs, pace, &stop);
         let control_planes = machines.iter().filter(|machine| machine.is_control_plane());
         let processes: Vec<ApiProcess> =
             control_planes.map(|machine| ApiProcess::start(machine, &ensemble, pace, &stop)).collect();
         let store = Store::new();
-        scenario::populate(&store, &scenario, &machines, tell);
+        scenario::populate(&store, &scenario, &machines, on_progress);
         let faults = Faults::new();
-        scenario.webhooks.iter().cloned().for_each(|webhook| faults.deny(webhook));
+        scenario.webhooks.iter().cloned().for_each(|webhook| faults.add_webhook(webhook));
         let world = world::start(
             store.clone(),
             &machines,
@@ -130,22 +134,22 @@ impl Cluster {
             stop.clone(),
         );
         let hosts = specs.iter().map(|spec| (spec.name.clone(), SharedFaults::new(spec.host.clone().into())));
-        let trouble = Trouble::new(ensemble.clone(), hosts.collect());
-        trouble.schedule(&scenario.events, pace, &stop);
-        let yard = Yard::new(&machines, &ensemble, &world, &trouble, &store);
-        let hosts = Hosts::new(specs, &scenario.cluster, &yard, pace, &stop);
+        let fault_injector = FaultInjector::new(ensemble.clone(), hosts.collect());
+        fault_injector.schedule(&scenario.events, pace, &stop);
+        let infra = Infrastructure::new(&machines, &ensemble, &world, &fault_injector, &store);
+        let hosts = Hosts::new(specs, &scenario.cluster, &infra, pace, &stop);
         let options = Options {
             version: scenario.cluster.version.clone(),
-            quorum: Some(ensemble.serving()),
+            quorum: Some(ensemble.watch_serving()),
             writable: Some(ensemble.writable()),
-            etcd_timeout: pace.of(Options::default().etcd_timeout),
+            etcd_timeout: pace.scale(Options::default().etcd_timeout),
             network: network(&machines, pace),
-            provisioner: provisioner(&yard),
+            provisioner: provisioner(&infra),
             ..Options::default()
         };
         let api = Api::new(store.clone(), faults.clone(), options);
-        actors::start(&scenario, &api.endpoint(), &yard, pace, &stop);
-        let bridge = follow_connection(faults, world.api_down(), processes.clone());
+        actors::start(&scenario, &api.endpoint(), &infra, pace, &stop);
+        let bridge = sync_connection_state(faults, world.api_down(), processes.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(bridge));
         Ok(Self {
             scenario,
@@ -157,13 +161,13 @@ impl Cluster {
             api,
             connections: AtomicUsize::default(),
             world,
-            trouble,
-            yard,
+            fault_injector,
+            infra,
             hosts,
-            fresh: Arc::new(Credentials::generate()?),
+            generated_credentials: Arc::new(Credentials::generate()?),
             credentials: OnceLock::new(),
             control_planes: Mutex::default(),
-            _end: stop.clone().drop_guard(),
+            _stop_guard: stop.clone().drop_guard(),
             stop,
         })
     }
@@ -195,7 +199,7 @@ impl Cluster {
 
     /// Performs `action` immediately, as if it were a scenario event.
     pub async fn act(&self, action: Action) {
-        if !self.trouble.act(&action) {
+        if !self.fault_injector.apply(&action) {
             self.world.act(action).await;
         }
     }
@@ -205,7 +209,7 @@ impl Cluster {
     /// # Errors
     /// Returns a message if the cluster still depends on the old machine.
     pub fn replace(&self, node: &str) -> Result<(), String> {
-        self.yard.replace(node)
+        self.infra.replace(node)
     }
 
     /// Returns the faults injected into the API server.
@@ -227,26 +231,26 @@ impl Cluster {
     /// round-robin order. Requests fail while no server is listening.
     pub fn endpoint(&self) -> Endpoint {
         let first = self.connections.fetch_add(1, Ordering::Relaxed);
-        self.api.endpoint().through(Line::new(&self.processes, first))
+        self.api.endpoint().through(BalancedConnection::new(&self.processes, first))
     }
 
     /// Returns the number of API requests by client, verb, resource and status code.
-    pub fn tally(&self) -> Vec<super::api::Counted> {
-        self.api.tally()
+    pub fn request_counts(&self) -> Vec<super::api::RequestCount> {
+        self.api.request_counts()
     }
 
     /// Returns the cluster's credentials. After the first call, they can no longer be replaced.
     pub fn credentials(&self) -> &Arc<Credentials> {
-        self.credentials.get_or_init(|| self.fresh.clone())
+        self.credentials.get_or_init(|| self.generated_credentials.clone())
     }
 
     /// Reuses the credentials of an earlier run. Returns `false` if other credentials are already in use.
-    pub fn adopt(&self, credentials: Credentials) -> bool {
+    pub fn adopt_credentials(&self, credentials: Credentials) -> bool {
         self.credentials.set(Arc::new(credentials)).is_ok()
     }
 
     /// Sets the target port of the `kubernetes` Service to the port that the API servers listen on.
-    pub(super) fn name_api_port(&self, port: u16) {
+    pub(super) fn set_api_target_port(&self, port: u16) {
         // Only a scenario can remove this Service, and then there is nothing to update.
         let _ = self.store.modify(&SERVICES, "default", "kubernetes", |service| {
             service["spec"]["ports"][0]["targetPort"] = port.into();
@@ -254,7 +258,7 @@ impl Cluster {
     }
 
     /// Returns the token that is cancelled when the cluster is dropped.
-    pub(super) fn stop(&self) -> &CancellationToken {
+    pub(super) fn stop_token(&self) -> &CancellationToken {
         &self.stop
     }
 
@@ -267,52 +271,52 @@ impl Cluster {
         let (name, port) =
             address.rsplit_once(':').ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
         let port: u16 = port.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-        let is_asked = |machine: &&Machine| machine.name() == name || machine.address() == name;
+        let is_target = |machine: &&Machine| machine.name() == name || machine.address() == name;
         let machine = self
             .machines
             .iter()
-            .find(is_asked)
+            .find(is_target)
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no such host: {name}")))?;
         if !machine.is_on() {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
-        let (near, far) = wire::pair();
+        let (client, server) = wire::pair();
         match port {
-            SSH_PORT => self.host(machine.name()).map_err(io::Error::other)?.accept(far)?,
-            ETCD_PORT if machine.is_control_plane() => self.plane(machine)?.etcd.accept(far)?,
-            API_PORT if machine.is_control_plane() => self.plane(machine)?.api.accept(far)?,
-            _ => return Err(refused()),
+            SSH_PORT => self.host(machine.name()).map_err(io::Error::other)?.accept(server)?,
+            ETCD_PORT if machine.is_control_plane() => self.control_plane_io(machine)?.etcd.accept(server)?,
+            API_PORT if machine.is_control_plane() => self.control_plane_io(machine)?.api.accept(server)?,
+            _ => return Err(connection_refused()),
         }
-        Ok(near)
+        Ok(client)
     }
 
-    fn plane(&self, machine: &Machine) -> io::Result<ControlPlane> {
+    fn control_plane_io(&self, machine: &Machine) -> io::Result<ControlPlane> {
         self.control_plane(machine).map_err(io::Error::other)
     }
 
     /// Returns the services of a control-plane node, creating them on first use.
     pub(super) fn control_plane(&self, machine: &Machine) -> Result<ControlPlane, Error> {
-        let mut known = self.control_planes.lock();
-        if let Some(plane) = known.get(machine.name()) {
+        let mut cache = self.control_planes.lock();
+        if let Some(plane) = cache.get(machine.name()) {
             return Ok(plane.clone());
         }
         let plane = self.new_control_plane(machine)?;
-        known.insert(machine.name().to_owned(), plane.clone());
+        cache.insert(machine.name().to_owned(), plane.clone());
         Ok(plane)
     }
 
     fn new_control_plane(&self, machine: &Machine) -> Result<ControlPlane, Error> {
-        let no_member = || Error::Unknown(machine.name().to_owned());
+        let no_member = || Error::UnknownMachine(machine.name().to_owned());
         let credentials = self.credentials();
-        let names: Vec<String> = API_NAMES.iter().map(|name| (*name).to_owned()).collect();
+        let names: Vec<String> = API_SERVER_SANS.iter().map(|name| (*name).to_owned()).collect();
         let pki = ControlPlanePki::issue(credentials, machine.name(), machine.address(), &names)?;
-        let tls = server_config(&pki.etcd_server, credentials.etcd_ca(), Clients::Required, &[b"h2"])?;
-        let etcd = Door::new(&self.ensemble, machine.name(), tls, self.stop.clone());
+        let tls = server_config(&pki.etcd_server, credentials.etcd_ca(), ClientAuth::Required, &[b"h2"])?;
+        let etcd = EtcdListener::new(&self.ensemble, machine.name(), tls, self.stop.clone());
         let alpn: &[&[u8]] = &[b"h2", b"http/1.1"];
-        let tls = server_config(&pki.apiserver, credentials.api_ca(), Clients::Optional, alpn)?;
+        let tls = server_config(&pki.apiserver, credentials.api_ca(), ClientAuth::Optional, alpn)?;
         let process = self.processes.iter().find(|process| process.node() == machine.name());
         let process = process.ok_or_else(no_member)?.clone();
-        let api = ApiDoor::new(process, self.router(), self.faults().clone(), tls, self.stop.clone());
+        let api = ApiListener::new(process, self.router(), self.faults().clone(), tls, self.stop.clone());
         let plane = ControlPlane { pki, api, etcd };
         self.api.loopbacks().listen(machine.name(), &self.local_ports(machine, plane.clone()));
         Ok(plane)
@@ -321,40 +325,40 @@ impl Cluster {
     /// Returns the services on a control-plane node's loopback interface, by port.
     fn local_ports(&self, machine: &Machine, plane: ControlPlane) -> BTreeMap<u16, Dial> {
         let (etcd, api) = (plane.etcd, plane.api);
-        let to_etcd: Dial = Arc::new(move || {
-            let (near, far) = wire::pair();
-            etcd.accept(far).map(|()| near)
+        let dial_etcd: Dial = Arc::new(move || {
+            let (client, server) = wire::pair();
+            etcd.accept(server).map(|()| client)
         });
-        let to_api: Dial = Arc::new(move || {
-            let (near, far) = wire::pair();
-            api.accept(far).map(|()| near)
+        let dial_api: Dial = Arc::new(move || {
+            let (client, server) = wire::pair();
+            api.accept(server).map(|()| client)
         });
         let (ensemble, node, stop) = (self.ensemble.clone(), machine.name().to_owned(), self.stop.clone());
-        let to_health: Dial = Arc::new(move || {
+        let dial_health: Dial = Arc::new(move || {
             if !ensemble.is_up(&node) {
-                return Err(refused());
+                return Err(connection_refused());
             }
-            let (near, far) = wire::pair();
-            let serving = http::serve(far, ensemble.clone(), node.clone());
+            let (client, server) = wire::pair();
+            let serving = http::serve(server, ensemble.clone(), node.clone());
             tokio::spawn(stop.clone().run_until_cancelled_owned(serving));
-            Ok(near)
+            Ok(client)
         });
-        BTreeMap::from([(ETCD_PORT, to_etcd), (HEALTH_PORT, to_health), (API_PORT, to_api)])
+        BTreeMap::from([(ETCD_PORT, dial_etcd), (HEALTH_PORT, dial_health), (API_PORT, dial_api)])
     }
 
     /// Returns the host of a node, creating it on first use.
     pub fn host(&self, name: &str) -> Result<Host, Error> {
-        let machine = self.machine(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
+        let machine = self.machine(name).ok_or_else(|| Error::UnknownMachine(name.to_owned()))?;
         let credentials = self.credentials();
         if !machine.is_control_plane() {
             return self.hosts.worker(machine, credentials);
         }
-        self.hosts.host(machine, credentials, || {
+        self.hosts.get_or_create(machine, credentials, || {
             let plane = self.control_plane(machine)?;
             let cluster = &self.scenario.cluster;
             let files =
-                Files::of_control_plane(credentials, &plane.pki, machine, &cluster.etcd, &cluster.version)?;
-            Ok(Furniture {
+                Files::for_control_plane(credentials, &plane.pki, machine, &cluster.etcd, &cluster.version)?;
+            Ok(HostContents {
                 files,
                 etcd: Some(self.ensemble.clone()),
                 ports: self.local_ports(machine, plane),
@@ -369,9 +373,9 @@ impl Cluster {
 }
 
 /// Returns the provisioner that the API server calls to replace a machine.
-fn provisioner(yard: &Yard) -> Provisioner {
-    let yard = yard.clone();
-    Provisioner::new(move |node| yard.replace(node))
+fn provisioner(infra: &Infrastructure) -> Provisioner {
+    let infra = infra.clone();
+    Provisioner::new(move |node| infra.replace(node))
 }
 
 /// Returns the network to the nodes, in which machines that are off are unreachable.
@@ -382,13 +386,17 @@ fn network(machines: &[Machine], pace: Pace) -> Network {
 }
 
 /// Makes in-memory connections fail while the scenario takes the API down or no API server is running.
-async fn follow_connection(faults: Faults, mut api_down: watch::Receiver<bool>, processes: Vec<ApiProcess>) {
+async fn sync_connection_state(
+    faults: Faults,
+    mut api_down: watch::Receiver<bool>,
+    processes: Vec<ApiProcess>,
+) {
     let mut servers: Vec<_> = processes.iter().map(ApiProcess::watch).collect();
     let mut was_down = false;
     loop {
         // Mark every server's state as seen, so that an old change does not wake this task again.
-        let conditions = servers.iter_mut().map(|server| *server.borrow_and_update());
-        let listening = conditions.filter(|condition| *condition != Condition::Down).count();
+        let states = servers.iter_mut().map(|server| *server.borrow_and_update());
+        let listening = states.filter(|state| *state != ProcessState::Down).count();
         let is_down = *api_down.borrow_and_update() || listening == 0;
         if is_down != was_down {
             faults.set_connection(if is_down { Connection::Down } else { Connection::Open });
@@ -396,7 +404,7 @@ async fn follow_connection(faults: Faults, mut api_down: watch::Receiver<bool>, 
         }
         let changes = servers.iter_mut().map(|server| Box::pin(server.changed()));
         tokio::select! {
-            told = api_down.changed() => if told.is_err() { return },
+            changed = api_down.changed() => if changed.is_err() { return },
             _ = futures::future::select_all(changes) => {}
         }
     }

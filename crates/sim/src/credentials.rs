@@ -56,7 +56,9 @@ impl Credentials {
             front_proxy_authority: Authority::generate("front-proxy-ca")?,
             api_authority,
             etcd_authority,
-            ssh_key: ssh_key(&rand::random(), "ops@pitstop-sim")?.to_openssh(LineEnding::LF)?.to_string(),
+            ssh_key: ssh_key_from_seed(&rand::random(), "ops@pitstop-sim")?
+                .to_openssh(LineEnding::LF)?
+                .to_string(),
             host_seed: rand::random(),
         })
     }
@@ -74,7 +76,7 @@ impl Credentials {
     /// Returns a node's private SSH host key, derived deterministically from its name.
     pub fn host_key(&self, node: &str) -> Result<PrivateKey, Error> {
         let seed = Sha256::new().chain_update(self.host_seed).chain_update(node).finalize();
-        ssh_key(&seed.into(), node)
+        ssh_key_from_seed(&seed.into(), node)
     }
 
     /// Parses the operator's private SSH key.
@@ -98,7 +100,7 @@ impl Credentials {
     }
 }
 
-fn ssh_key(seed: &[u8; 32], comment: &str) -> Result<PrivateKey, Error> {
+fn ssh_key_from_seed(seed: &[u8; 32], comment: &str) -> Result<PrivateKey, Error> {
     let pair = Ed25519Keypair::from_seed(seed);
     Ok(PrivateKey::new(KeypairData::Ed25519(pair), comment)?)
 }
@@ -108,16 +110,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survive_being_stored_and_fit_any_host() {
-        let first = Credentials::generate().unwrap();
-        let again: Credentials = serde_json::from_str(&serde_json::to_string(&first).unwrap()).unwrap();
+    fn host_keys_are_distinct_and_survive_serialization() {
+        let original = Credentials::generate().unwrap();
+        let restored: Credentials = serde_json::from_str(&serde_json::to_string(&original).unwrap()).unwrap();
         let public = |credentials: &Credentials, node| {
             credentials.host_key(node).unwrap().public_key().to_openssh().unwrap()
         };
-        assert_eq!(public(&first, "cp-1"), public(&again, "cp-1"));
-        assert_ne!(public(&first, "cp-1"), public(&first, "cp-2"));
-        let known = again.known_hosts([("worker-1", "[127.0.0.1]:4001".to_owned())]).unwrap();
-        assert!(known.starts_with("[127.0.0.1]:4001 ssh-ed25519 AAAA"), "{known}");
-        assert!(again.ssh_key.starts_with("-----BEGIN OPENSSH PRIVATE KEY-----"));
+        assert_eq!(public(&original, "cp-1"), public(&restored, "cp-1"));
+        assert_ne!(public(&original, "cp-1"), public(&original, "cp-2"));
+        let known_hosts = restored.known_hosts([("worker-1", "[127.0.0.1]:4001".to_owned())]).unwrap();
+        assert!(known_hosts.starts_with("[127.0.0.1]:4001 ssh-ed25519 AAAA"), "{known_hosts}");
+        assert!(restored.ssh_key.starts_with("-----BEGIN OPENSSH PRIVATE KEY-----"));
     }
 }

@@ -25,17 +25,17 @@ pub type Ports = BTreeMap<String, u16>;
 pub type Addresses = BTreeMap<String, SocketAddr>;
 
 /// The file that holds the state for the next run.
-const MEMORY: &str = ".sim.json";
+const STATE_FILE: &str = ".sim.json";
 
 /// The credentials and ports saved by an earlier run.
 #[derive(Deserialize)]
-pub struct Remembered {
+pub struct SavedState {
     pub credentials: Credentials,
     pub ports: Ports,
 }
 
 #[derive(Serialize)]
-struct Memory<'a> {
+struct SavedStateRef<'a> {
     credentials: &'a Credentials,
     ports: Ports,
 }
@@ -62,73 +62,70 @@ impl Directory {
     }
 
     /// Loads the state saved by an earlier run. Returns `None` if it is missing or unreadable.
-    pub fn recall(&self) -> Option<Remembered> {
-        let text = fs::read(self.path.join(MEMORY)).ok()?;
+    pub fn load_state(&self) -> Option<SavedState> {
+        let text = fs::read(self.path.join(STATE_FILE)).ok()?;
         serde_json::from_slice(&text).ok()
     }
 
     /// Saves the credentials and ports for the next run.
-    pub fn remember(&self, credentials: &Credentials, addresses: &Addresses) -> Result<(), Error> {
+    pub fn save_state(&self, credentials: &Credentials, addresses: &Addresses) -> Result<(), Error> {
         let ports = addresses.iter().map(|(name, address)| (name.clone(), address.port())).collect();
-        let text = serde_json::to_string(&Memory { credentials, ports })
+        let text = serde_json::to_string(&SavedStateRef { credentials, ports })
             .map_err(|error| Error::Certificate(error.to_string()))?;
-        self.write(MEMORY, &text).map(drop)
+        self.write(STATE_FILE, &text).map(drop)
     }
 
     /// Writes the kubeconfig, pitstop configuration, SSH files and etcd client certificates.
-    pub fn write_clients_files(
-        &self,
-        cluster: &Cluster,
-        addresses: &Addresses,
-    ) -> Result<ClientFiles, Error> {
+    pub fn write_client_files(&self, cluster: &Cluster, addresses: &Addresses) -> Result<ClientFiles, Error> {
         let credentials = cluster.credentials();
         let etcd = self.path.join("etcd");
-        let private = fs::DirBuilder::new().recursive(true).mode(0o700).create(&etcd);
-        private.map_err(|source| Error::File { path: etcd.display().to_string(), source })?;
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&etcd);
+        created.map_err(|source| Error::File { path: etcd.display().to_string(), source })?;
         self.write("etcd/ca.crt", credentials.etcd_ca())?;
         self.write("etcd/client.crt", &credentials.etcd_client.cert)?;
         self.write("etcd/client.key", &credentials.etcd_client.key)?;
-        let hosts = of_service(addresses, "ssh/").map(|(node, at)| {
-            let pattern = if at.port() == SSH_PORT {
-                at.ip().to_string()
+        let hosts = service_addresses(addresses, "ssh/").map(|(node, address)| {
+            let pattern = if address.port() == SSH_PORT {
+                address.ip().to_string()
             } else {
-                format!("[{}]:{}", at.ip(), at.port())
+                format!("[{}]:{}", address.ip(), address.port())
             };
             (node, pattern)
         });
         Ok(ClientFiles {
-            kubeconfig: self.write("kubeconfig", &kubeconfig(credentials, addresses))?,
+            kubeconfig: self.write("kubeconfig", &render_kubeconfig(credentials, addresses))?,
             known_hosts: self.write("known_hosts", &credentials.known_hosts(hosts)?)?,
             identity: self.write("id_ed25519", &credentials.ssh_key)?,
-            config: self.write("config.toml", &self.config(cluster, addresses)?)?,
+            config: self.write("config.toml", &self.render_config(cluster, addresses)?)?,
         })
     }
 
     /// Atomically replaces the file `name`, with mode 0600.
     fn write(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         let path = self.path.join(name);
-        let fresh = path.with_added_extension("new");
+        let temp_path = path.with_added_extension("new");
         let write = || -> std::io::Result<()> {
             let mut file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
+                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
             file.write_all(text.as_bytes())?;
-            fs::rename(&fresh, &path)
+            fs::rename(&temp_path, &path)
         };
         write().map_err(|source| Error::File { path: path.display().to_string(), source })?;
         Ok(path)
     }
 
     /// Returns the command that replaces a machine in this cluster.
-    fn provisioner(&self) -> Vec<String> {
+    fn provisioner_command(&self) -> Vec<String> {
         let program = std::env::current_exe().map_or("pitstop".into(), |path| path.display().to_string());
         let dir = self.path.display().to_string();
         vec![program, "sim".to_owned(), "--dir".to_owned(), dir, "--replace".to_owned(), "{node}".to_owned()]
     }
 
-    fn config(&self, cluster: &Cluster, addresses: &Addresses) -> Result<String, Error> {
+    fn render_config(&self, cluster: &Cluster, addresses: &Addresses) -> Result<String, Error> {
         let path = |name: &str| self.path.join(name).display().to_string();
-        let named =
-            |service| of_service(addresses, service).map(|(node, at)| (node, at.to_string())).collect();
+        let addresses_by_node = |service| {
+            service_addresses(addresses, service).map(|(node, address)| (node, address.to_string())).collect()
+        };
         let context = ContextConfig {
             etcd: EtcdConfig {
                 access: "direct",
@@ -136,18 +133,18 @@ impl Directory {
                 cert: path("etcd/client.crt"),
                 key: path("etcd/client.key"),
                 server_name: "127.0.0.1",
-                endpoints: named("etcd/"),
+                endpoints: addresses_by_node("etcd/"),
             },
             ssh: SshConfig {
                 user: SSH_USER,
                 identity_files: [path("id_ed25519")],
                 known_hosts: [path("known_hosts")],
                 agent: false,
-                addresses: named("ssh/"),
+                addresses: addresses_by_node("ssh/"),
             },
-            replace: ReplaceConfig { command: self.provisioner() },
+            replace: ReplaceConfig { command: self.provisioner_command() },
             snapshot: SnapshotConfig { dir: path("snapshots") },
-            timing: TimingConfig::at(cluster.pace()),
+            timing: TimingConfig::for_pace(cluster.pace()),
         };
         let config = Config { cluster: BTreeMap::from([(CONTEXT, context)]) };
         toml::to_string(&config).map_err(|error| Error::Certificate(error.to_string()))
@@ -155,8 +152,11 @@ impl Directory {
 }
 
 /// Returns the node and address of each service whose name starts with `prefix`.
-fn of_service<'a>(addresses: &'a Addresses, prefix: &'a str) -> impl Iterator<Item = (&'a str, SocketAddr)> {
-    addresses.iter().filter_map(move |(name, at)| name.strip_prefix(prefix).map(|node| (node, *at)))
+fn service_addresses<'a>(
+    addresses: &'a Addresses,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a str, SocketAddr)> {
+    addresses.iter().filter_map(move |(name, address)| name.strip_prefix(prefix).map(|node| (node, *address)))
 }
 
 #[derive(Serialize)]
@@ -213,31 +213,33 @@ struct TimingConfig {
 }
 
 impl TimingConfig {
-    fn at(pace: Pace) -> Self {
-        let short = |seconds| format!("{}ms", pace.of(Duration::from_secs(seconds)).as_millis().max(50));
+    fn for_pace(pace: Pace) -> Self {
+        let scaled = |seconds| format!("{}ms", pace.scale(Duration::from_secs(seconds)).as_millis().max(50));
         Self {
-            settle: short(10),
-            settle_control_plane: short(10),
-            verify_interval: short(10),
-            etcd_sample_interval: short(5),
-            poll: short(1),
+            settle: scaled(10),
+            settle_control_plane: scaled(10),
+            verify_interval: scaled(10),
+            etcd_sample_interval: scaled(5),
+            poll: scaled(1),
         }
     }
 }
 
 /// Renders a kubeconfig with one context for the load-balanced endpoint and one (`CONTEXT-NODE`) per API server.
-fn kubeconfig(credentials: &Credentials, addresses: &Addresses) -> String {
+fn render_kubeconfig(credentials: &Credentials, addresses: &Addresses) -> String {
     let ca = STANDARD.encode(credentials.api_ca());
     let cert = STANDARD.encode(&credentials.api_client.cert);
     let key = STANDARD.encode(&credentials.api_client.key);
     let mut endpoints: Vec<(String, SocketAddr)> =
-        addresses.get("api").map(|at| (CONTEXT.to_owned(), *at)).into_iter().collect();
-    endpoints.extend(of_service(addresses, "api/").map(|(node, at)| (format!("{CONTEXT}-{node}"), at)));
+        addresses.get("api").map(|address| (CONTEXT.to_owned(), *address)).into_iter().collect();
+    endpoints.extend(
+        service_addresses(addresses, "api/").map(|(node, address)| (format!("{CONTEXT}-{node}"), address)),
+    );
     let clusters: Vec<String> = endpoints
         .iter()
-        .map(|(name, at)| {
+        .map(|(name, address)| {
             format!(
-                "- name: {name}\n  cluster:\n    server: https://{at}\n    \
+                "- name: {name}\n  cluster:\n    server: https://{address}\n    \
                  certificate-authority-data: {ca}\n"
             )
         })

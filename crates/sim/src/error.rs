@@ -17,7 +17,7 @@ pub enum Error {
     },
     /// No machine has this name, or the machine does not run the requested service.
     #[error("the simulated cluster has no control plane or machine {0:?}")]
-    Unknown(String),
+    UnknownMachine(String),
     /// No port could be bound on the loopback interface.
     #[error("cannot listen on the loopback interface")]
     Listen(#[source] std::io::Error),

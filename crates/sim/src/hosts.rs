@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::actors::Yard;
+use super::actors::Infrastructure;
 use super::credentials::Credentials;
 use super::error::Error;
 use super::etcd::Ensemble;
@@ -25,14 +25,14 @@ pub struct Hosts {
 struct Inner {
     specs: HashMap<String, NodeSpec>,
     cluster: ClusterSpec,
-    yard: Yard,
+    infra: Infrastructure,
     pace: Pace,
     stop: CancellationToken,
-    made: Mutex<HashMap<String, Host>>,
+    cache: Mutex<HashMap<String, Host>>,
 }
 
 /// The files and services of a host that depend on its role in the cluster.
-pub struct Furniture {
+pub struct HostContents {
     pub files: Files,
     /// The etcd cluster that has a member on this host, if any.
     pub etcd: Option<Ensemble>,
@@ -45,37 +45,37 @@ impl Hosts {
     pub fn new(
         specs: Vec<NodeSpec>,
         cluster: &ClusterSpec,
-        yard: &Yard,
+        infra: &Infrastructure,
         pace: Pace,
         stop: &CancellationToken,
     ) -> Self {
         let specs = specs.into_iter().map(|spec| (spec.name.clone(), spec)).collect();
-        let (cluster, yard, stop) = (cluster.clone(), yard.clone(), stop.clone());
-        Self { inner: Arc::new(Inner { specs, cluster, yard, pace, stop, made: Mutex::default() }) }
+        let (cluster, infra, stop) = (cluster.clone(), infra.clone(), stop.clone());
+        Self { inner: Arc::new(Inner { specs, cluster, infra, pace, stop, cache: Mutex::default() }) }
     }
 
     /// Returns the host of a worker machine, creating it on first use.
     pub fn worker(&self, machine: &Machine, credentials: &Credentials) -> Result<Host, Error> {
-        self.host(machine, credentials, || {
-            let files = Files::of_worker(credentials, machine)?;
-            Ok(Furniture { files, etcd: None, ports: BTreeMap::new() })
+        self.get_or_create(machine, credentials, || {
+            let files = Files::for_worker(credentials, machine)?;
+            Ok(HostContents { files, etcd: None, ports: BTreeMap::new() })
         })
     }
 
     /// Returns a machine's host. On first use, creates it with the result of `make_contents`.
-    pub fn host(
+    pub fn get_or_create(
         &self,
         machine: &Machine,
         credentials: &Credentials,
-        furnish: impl FnOnce() -> Result<Furniture, Error>,
+        make_contents: impl FnOnce() -> Result<HostContents, Error>,
     ) -> Result<Host, Error> {
-        let made = || self.inner.made.lock();
-        if let Some(host) = made().get(machine.name()) {
+        let cache = || self.inner.cache.lock();
+        if let Some(host) = cache().get(machine.name()) {
             return Ok(host.clone());
         }
-        let Furniture { files, etcd, ports } = furnish()?;
+        let HostContents { files, etcd, ports } = make_contents()?;
         let facts = self.facts(machine.name());
-        let faults = self.inner.yard.trouble().of_host(machine.name());
+        let faults = self.inner.infra.faults().host_faults(machine.name());
         let parts = HostParts {
             machine: machine.clone(),
             facts,
@@ -83,10 +83,10 @@ impl Hosts {
             files,
             etcd,
             ports,
-            yard: Some(self.inner.yard.clone()),
+            infra: Some(self.inner.infra.clone()),
         };
         let host = Host::new(parts, credentials, self.inner.pace, self.inner.stop.clone())?;
-        Ok(made().entry(machine.name().to_owned()).or_insert(host).clone())
+        Ok(cache().entry(machine.name().to_owned()).or_insert(host).clone())
     }
 
     fn facts(&self, name: &str) -> Facts {

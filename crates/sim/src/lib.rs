@@ -9,6 +9,7 @@ pub mod credentials;
 mod directory;
 pub mod error;
 pub mod etcd;
+pub mod fault_injector;
 pub mod host;
 mod hosts;
 pub mod machine;
@@ -21,7 +22,6 @@ pub mod subject;
 #[cfg(test)]
 mod tests;
 pub mod tls;
-pub mod trouble;
 pub mod wire;
 pub mod world;
 
@@ -30,4 +30,4 @@ pub use credentials::Credentials;
 pub use error::Error;
 pub use pace::Pace;
 pub use scenario::Scenario;
-pub use serve::{Served, serve};
+pub use serve::{ServedCluster, serve};

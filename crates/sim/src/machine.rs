@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use super::pace::Pace;
 
 /// The time from a reboot request until the machine is off, at speed 1.
-pub const SHUTDOWN: Duration = Duration::from_secs(6);
+pub const SHUTDOWN_DURATION: Duration = Duration::from_secs(6);
 /// The default time from power-off until the kernel runs again, at speed 1.
-pub const BOOT: Duration = Duration::from_secs(20);
+pub const BOOT_DURATION: Duration = Duration::from_secs(20);
 
 /// A machine's power state and current boot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct Power {
     /// The number of boots, starting at 1.
     pub boots: u32,
     /// Counts the machines that have had this name, starting at 1. Each replacement has a fresh disk.
-    pub computer: u32,
+    pub generation: u32,
 }
 
 impl Power {
@@ -92,10 +92,10 @@ impl Machine {
         let power = Power {
             on: !spec.off,
             stopping: false,
-            boot_id: boot_id(seed, 1),
+            boot_id: derive_boot_id(seed, 1),
             since: Instant::now(),
             boots: 1,
-            computer: 1,
+            generation: 1,
         };
         let outcome = Mutex::new(spec.reboot);
         let inner = Inner { spec, seed, pace, power: watch::Sender::new(power), outcome, stop };
@@ -118,10 +118,10 @@ impl Machine {
 
     /// Returns the content of `/etc/machine-id`: 32 hexadecimal digits that change only when the machine is replaced.
     pub fn machine_id(&self) -> String {
-        let computer = self.inner.power.borrow().computer;
-        let further = (computer > 1).then(|| computer.to_string());
+        let generation = self.inner.power.borrow().generation;
+        let suffix = (generation > 1).then(|| generation.to_string());
         let seed = self.inner.seed.to_string();
-        let parts: Vec<&str> = ["machine", &seed].into_iter().chain(further.as_deref()).collect();
+        let parts: Vec<&str> = ["machine", &seed].into_iter().chain(suffix.as_deref()).collect();
         hex(&digest(&parts)[..16])
     }
 
@@ -152,13 +152,13 @@ impl Machine {
     /// Starts a graceful reboot and returns immediately. Does nothing while the machine is off or shutting down.
     pub fn reboot(&self) {
         let outcome = *self.inner.outcome.lock();
-        if outcome == RebootOutcome::Ignored || !self.begin_stopping() {
+        if outcome == RebootOutcome::Ignored || !self.begin_shutdown() {
             return;
         }
         let machine = self.clone();
         let stop = self.inner.stop.clone();
         tokio::spawn(async move {
-            stop.run_until_cancelled(machine.go_down_and_up(outcome)).await;
+            stop.run_until_cancelled(machine.run_reboot(outcome)).await;
         });
     }
 
@@ -175,7 +175,7 @@ impl Machine {
 
     /// Boots the machine immediately with a new boot ID. Does nothing if it is already on.
     pub fn power_on(&self) {
-        self.come_up(None, true);
+        self.boot(None, true);
     }
 
     /// Replaces the machine with one that has a fresh disk and the same name and address. Returns immediately while the
@@ -183,30 +183,30 @@ impl Machine {
     pub fn replace(&self) {
         self.set_reboot_outcome(RebootOutcome::Normal);
         self.power_off();
-        self.inner.power.send_modify(|power| power.computer += 1);
+        self.inner.power.send_modify(|power| power.generation += 1);
         let off_since = self.inner.power.borrow().since;
         let (machine, stop) = (self.clone(), self.inner.stop.clone());
         let start = async move {
-            tokio::time::sleep(machine.inner.pace.of(machine.inner.spec.boot)).await;
-            machine.come_up(Some(off_since), true);
+            tokio::time::sleep(machine.inner.pace.scale(machine.inner.spec.boot)).await;
+            machine.boot(Some(off_since), true);
         };
         tokio::spawn(async move {
             stop.run_until_cancelled(start).await;
         });
     }
 
-    fn begin_stopping(&self) -> bool {
+    fn begin_shutdown(&self) -> bool {
         self.inner.power.send_if_modified(|power| {
-            let begins = power.is_serving();
-            power.stopping |= begins;
-            begins
+            let can_stop = power.is_serving();
+            power.stopping |= can_stop;
+            can_stop
         })
     }
 
-    async fn go_down_and_up(&self, outcome: RebootOutcome) {
-        let began = self.inner.power.borrow().boots;
-        tokio::time::sleep(self.inner.pace.of(SHUTDOWN)).await;
-        if self.inner.power.borrow().boots != began || !self.is_on() {
+    async fn run_reboot(&self, outcome: RebootOutcome) {
+        let boots_before = self.inner.power.borrow().boots;
+        tokio::time::sleep(self.inner.pace.scale(SHUTDOWN_DURATION)).await;
+        if self.inner.power.borrow().boots != boots_before || !self.is_on() {
             return; // somebody cut the power meanwhile
         }
         self.power_off();
@@ -214,27 +214,27 @@ impl Machine {
             return;
         }
         let off_since = self.inner.power.borrow().since;
-        tokio::time::sleep(self.inner.pace.of(self.inner.spec.boot)).await;
-        self.come_up(Some(off_since), outcome != RebootOutcome::KeepsBootId);
+        tokio::time::sleep(self.inner.pace.scale(self.inner.spec.boot)).await;
+        self.boot(Some(off_since), outcome != RebootOutcome::KeepsBootId);
     }
 
     /// Turns the machine on. If `off_since` is given, does nothing if the machine was power-cycled after that time.
-    fn come_up(&self, off_since: Option<Instant>, new_kernel: bool) {
+    fn boot(&self, off_since: Option<Instant>, new_kernel: bool) {
         self.inner.power.send_if_modified(|power| {
             if power.on || off_since.is_some_and(|since| since != power.since) {
                 return false;
             }
             let boots = if new_kernel { power.boots + 1 } else { power.boots };
             let since = Instant::now();
-            let boot_id = boot_id(self.inner.seed, boots);
-            *power = Power { on: true, stopping: false, boot_id, since, boots, computer: power.computer };
+            let boot_id = derive_boot_id(self.inner.seed, boots);
+            *power = Power { on: true, stopping: false, boot_id, since, boots, generation: power.generation };
             true
         });
     }
 }
 
 /// Derives a boot ID in UUID version 4 format from the machine's seed and boot count.
-fn boot_id(seed: u64, boots: u32) -> String {
+fn derive_boot_id(seed: u64, boots: u32) -> String {
     let mut bytes = digest(&["boot", &seed.to_string(), &boots.to_string()]);
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
@@ -265,13 +265,13 @@ mod tests {
             control_plane: true,
             off: false,
             reboot,
-            boot: BOOT,
+            boot: BOOT_DURATION,
         };
         Machine::new(spec, Pace::new(1.0), CancellationToken::new())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reboot_changes_the_boot_id_once() {
+    async fn repeated_reboot_requests_boot_once() {
         let machine = machine(RebootOutcome::Normal);
         let mut power = machine.power();
         let before = machine.boot_id();
@@ -280,34 +280,34 @@ mod tests {
         let down = power.wait_for(|p| !p.on).await.unwrap().since;
         machine.reboot();
         let up = power.wait_for(|p| p.on).await.unwrap().clone();
-        assert_eq!(up.since - down, BOOT);
+        assert_eq!(up.since - down, BOOT_DURATION);
         assert_ne!(up.boot_id, before);
         assert_eq!((up.boots, machine.reboots()), (2, 1));
-        tokio::time::sleep(SHUTDOWN + BOOT).await;
+        tokio::time::sleep(SHUTDOWN_DURATION + BOOT_DURATION).await;
         assert_eq!(machine.reboots(), 1);
     }
 
     #[tokio::test]
-    async fn machines_of_one_name_in_two_clusters_are_two() {
-        let (one, other) = (machine(RebootOutcome::Normal), machine(RebootOutcome::Normal));
-        assert!(one.boot_id() != other.boot_id() && one.machine_id() != other.machine_id());
+    async fn same_name_machines_have_distinct_ids() {
+        let (first, second) = (machine(RebootOutcome::Normal), machine(RebootOutcome::Normal));
+        assert!(first.boot_id() != second.boot_id() && first.machine_id() != second.machine_id());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_soft_reboot_keeps_the_boot_id() {
+    async fn soft_reboot_keeps_boot_id() {
         let machine = machine(RebootOutcome::KeepsBootId);
         let before = machine.boot_id();
         machine.reboot();
-        tokio::time::sleep(SHUTDOWN + BOOT + Duration::from_secs(1)).await;
+        tokio::time::sleep(SHUTDOWN_DURATION + BOOT_DURATION + Duration::from_secs(1)).await;
         assert!(machine.is_on());
         assert_eq!(machine.boot_id(), before);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_machine_that_never_returns_comes_up_by_power_on() {
+    async fn power_on_recovers_machine_that_never_returns() {
         let machine = machine(RebootOutcome::NeverReturns);
         machine.reboot();
-        tokio::time::sleep(10 * BOOT).await;
+        tokio::time::sleep(10 * BOOT_DURATION).await;
         assert!(!machine.is_on());
         machine.power_on();
         assert!(machine.is_on());
@@ -315,12 +315,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn power_cut_in_mid_shutdown_is_not_followed_by_a_boot() {
+    async fn power_off_during_shutdown_cancels_reboot() {
         let machine = machine(RebootOutcome::Normal);
         machine.reboot();
-        tokio::time::sleep(SHUTDOWN / 2).await;
+        tokio::time::sleep(SHUTDOWN_DURATION / 2).await;
         machine.power_off();
-        tokio::time::sleep(10 * BOOT).await;
+        tokio::time::sleep(10 * BOOT_DURATION).await;
         assert!(!machine.is_on());
     }
 }

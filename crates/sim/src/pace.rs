@@ -12,13 +12,13 @@ impl Pace {
     /// Creates a pace of `speed` simulated seconds per real second. Falls back to 1 unless `speed` is finite and
     /// positive.
     pub fn new(speed: f64) -> Self {
-        let is_usable = speed.is_finite() && speed > 0.0;
-        Self { speed: if is_usable { speed } else { 1.0 } }
+        let is_valid = speed.is_finite() && speed > 0.0;
+        Self { speed: if is_valid { speed } else { 1.0 } }
     }
 
     /// Converts a simulated `duration` to real time.
     #[must_use]
-    pub fn of(self, duration: Duration) -> Duration {
+    pub fn scale(self, duration: Duration) -> Duration {
         Duration::try_from_secs_f64(duration.as_secs_f64() / self.speed).unwrap_or(Duration::MAX)
     }
 }
@@ -34,8 +34,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn speed_divides_a_delay() {
-        assert_eq!(Pace::new(4.0).of(Duration::from_secs(2)), Duration::from_millis(500));
-        assert_eq!(Pace::new(0.0).of(Duration::from_secs(2)), Duration::from_secs(2));
+    fn divides_duration_by_speed() {
+        assert_eq!(Pace::new(4.0).scale(Duration::from_secs(2)), Duration::from_millis(500));
+        assert_eq!(Pace::new(0.0).scale(Duration::from_secs(2)), Duration::from_secs(2));
     }
 }

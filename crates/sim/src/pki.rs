@@ -24,8 +24,9 @@ impl ControlPlanePki {
         address: &str,
         api_names: &[String],
     ) -> Result<Self, Error> {
-        let own: Vec<String> = ["localhost", "127.0.0.1", "::1", name, address].map(str::to_owned).to_vec();
-        let api: Vec<String> = own.iter().chain(api_names).cloned().collect();
+        let node_sans: Vec<String> =
+            ["localhost", "127.0.0.1", "::1", name, address].map(str::to_owned).to_vec();
+        let api_sans: Vec<String> = node_sans.iter().chain(api_names).cloned().collect();
         let server = |common_name, names, client| Subject {
             common_name,
             organization: None,
@@ -43,14 +44,14 @@ impl ControlPlanePki {
         let (api_ca, etcd_ca) = (&credentials.api_authority, &credentials.etcd_authority);
         let masters = Some("system:masters");
         Ok(Self {
-            apiserver: api_ca.issue(&server("kube-apiserver", &api, false))?,
+            apiserver: api_ca.issue(&server("kube-apiserver", &api_sans, false))?,
             apiserver_kubelet_client: api_ca.issue(&client("kube-apiserver-kubelet-client", masters))?,
             apiserver_etcd_client: etcd_ca.issue(&client("kube-apiserver-etcd-client", None))?,
             front_proxy_client: credentials
                 .front_proxy_authority
                 .issue(&client("front-proxy-client", None))?,
-            etcd_server: etcd_ca.issue(&server(name, &own, true))?,
-            etcd_peer: etcd_ca.issue(&server(name, &own, true))?,
+            etcd_server: etcd_ca.issue(&server(name, &node_sans, true))?,
+            etcd_peer: etcd_ca.issue(&server(name, &node_sans, true))?,
             etcd_healthcheck_client: etcd_ca.issue(&client("kube-etcd-healthcheck-client", None))?,
         })
     }

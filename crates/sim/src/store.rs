@@ -22,8 +22,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-pub use audit::Audit;
-pub use deletion::{Deletion, Propagation};
+pub use audit::AuditEntry;
+pub use deletion::{DeleteOptions, Propagation};
 pub use feed::{Change, ChangeKind, Gone, Subscription};
 pub use kinds::Kinds;
 pub use resources::Resource;
@@ -35,7 +35,7 @@ pub type Object = Arc<Value>;
 /// An object's namespace and name.
 type Key = (String, String);
 /// A resource's API group and plural name.
-type Table = (&'static str, &'static str);
+type GroupResource = (&'static str, &'static str);
 
 /// A handle to the object store. Clones share the same store.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ pub struct Store {
 
 struct Shared {
     state: Mutex<State>,
-    news: watch::Sender<u64>,
+    revision_tx: watch::Sender<u64>,
     clock: clock::Clock,
 }
 
@@ -53,13 +53,13 @@ struct Shared {
 struct State {
     revision: u64,
     kinds: Arc<Kinds>,
-    objects: BTreeMap<Table, BTreeMap<Key, Object>>,
+    objects: BTreeMap<GroupResource, BTreeMap<Key, Object>>,
     uids: HashMap<String, (&'static Resource, Key)>,
     /// The UIDs of each owner's dependents, by the owner's UID.
     dependents: HashMap<String, BTreeSet<String>>,
     history: feed::History,
     /// Notifies the subscribers of each resource.
-    news: HashMap<Table, watch::Sender<u64>>,
+    notifiers: HashMap<GroupResource, watch::Sender<u64>>,
     audit: audit::AuditLog,
 }
 
@@ -78,9 +78,9 @@ impl Default for Store {
 impl Store {
     /// Creates an empty store whose clock starts now.
     pub fn new() -> Store {
-        let (news, _) = watch::channel(0);
+        let (notifier, _) = watch::channel(0);
         let clock = clock::Clock::new();
-        Store { shared: Arc::new(Shared { state: Mutex::default(), news, clock }) }
+        Store { shared: Arc::new(Shared { state: Mutex::default(), revision_tx: notifier, clock }) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -93,7 +93,7 @@ impl Store {
         let result = f(&mut state);
         let revision = state.revision;
         drop(state);
-        self.shared.news.send_if_modified(|seen| std::mem::replace(seen, revision) != revision);
+        self.shared.revision_tx.send_if_modified(|seen| std::mem::replace(seen, revision) != revision);
         result
     }
 
@@ -104,17 +104,17 @@ impl Store {
 
     /// Returns the current time in RFC 3339 format, with second precision.
     pub fn now(&self) -> String {
-        clock::seconds(self.shared.clock.timestamp())
+        clock::format_seconds(self.shared.clock.timestamp())
     }
 
     /// Returns the current time in RFC 3339 format, with microsecond precision.
     pub fn now_micro(&self) -> String {
-        clock::micros(self.shared.clock.timestamp())
+        clock::format_micros(self.shared.clock.timestamp())
     }
 
     /// Returns the revision of the last write, or 1 if there has been none.
     pub fn revision(&self) -> u64 {
-        self.state().current()
+        self.state().current_revision()
     }
 
     /// Returns the built-in and custom resource kinds.
@@ -123,67 +123,71 @@ impl Store {
     }
 
     /// Returns an object if it exists. `namespace` is empty for cluster-scoped kinds.
-    pub fn get(&self, r: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
-        self.state().get(r, &key(namespace, name)).cloned()
+    pub fn get(&self, resource: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
+        self.state().get(resource, &key(namespace, name)).cloned()
     }
 
     /// Lists the objects of a kind in one namespace or in all, sorted by namespace and name.
-    pub fn list(&self, r: &'static Resource, namespace: Option<&str>) -> Vec<Object> {
-        self.list_at(r, namespace).1
+    pub fn list(&self, resource: &'static Resource, namespace: Option<&str>) -> Vec<Object> {
+        self.list_with_revision(resource, namespace).1
     }
 
     /// Lists objects like `list`, and also returns the store's revision.
-    pub fn list_at(&self, r: &'static Resource, namespace: Option<&str>) -> (u64, Vec<Object>) {
+    pub fn list_with_revision(
+        &self,
+        resource: &'static Resource,
+        namespace: Option<&str>,
+    ) -> (u64, Vec<Object>) {
         let state = self.state();
-        (state.current(), state.list(r, namespace))
+        (state.current_revision(), state.list(resource, namespace))
     }
 
     /// Lists objects as they were at `revision`. Fails if the history no longer reaches back that far.
     pub fn list_exact(
         &self,
-        r: &'static Resource,
+        resource: &'static Resource,
         namespace: Option<&str>,
         revision: u64,
     ) -> Result<Vec<Object>, Gone> {
         let state = self.state();
-        let later = state.history.newest_down_to(r, revision)?;
+        let later = state.history.newest_first_since(resource, revision)?;
         let mut objects: BTreeMap<Key, Object> = BTreeMap::new();
-        for object in state.list(r, namespace) {
+        for object in state.list(resource, namespace) {
             objects.insert(key(meta::namespace(&object), meta::name(&object)), object);
         }
         for change in later {
-            let place = meta::namespace(&change.object);
-            if namespace.is_some_and(|namespace| namespace != place) {
+            let location = meta::namespace(&change.object);
+            if namespace.is_some_and(|namespace| namespace != location) {
                 continue;
             }
-            let place = key(place, meta::name(&change.object));
+            let location = key(location, meta::name(&change.object));
             match &change.previous {
-                Some(previous) => objects.insert(place, previous.clone()),
-                None => objects.remove(&place),
+                Some(previous) => objects.insert(location, previous.clone()),
+                None => objects.remove(&location),
             };
         }
         Ok(objects.into_values().collect())
     }
 
     /// Creates an object, setting its UID, resource version, creation timestamp, generation and generated name.
-    pub fn create(&self, r: &'static Resource, object: Value) -> Result<Object, Status> {
+    pub fn create(&self, resource: &'static Resource, object: Value) -> Result<Object, Status> {
         let clock = self.shared.clock;
-        self.write(|state| state.create(r, object, clock))
+        self.write(|state| state.create(resource, object, clock))
     }
 
     /// Returns the object that `create` would store, without storing it.
-    pub fn preview_create(&self, r: &'static Resource, object: Value) -> Result<Value, Status> {
-        self.state().prepare(r, object, self.shared.clock)
+    pub fn dry_run_create(&self, resource: &'static Resource, object: Value) -> Result<Value, Status> {
+        self.state().prepare_create(resource, object, self.shared.clock)
     }
 
     /// Replaces an object. Fails with a conflict if it has a stale `resourceVersion`. A changed `spec` increments the
     /// generation.
-    pub fn replace(&self, r: &'static Resource, object: Value) -> Result<Object, Status> {
+    pub fn replace(&self, resource: &'static Resource, object: Value) -> Result<Object, Status> {
         let (namespace, name) = (meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
-        self.try_modify(r, &namespace, &name, |current| {
+        self.try_modify(resource, &namespace, &name, |current| {
             let expected = meta::text(&object, "resourceVersion");
             if !expected.is_empty() && expected != meta::text(current, "resourceVersion") {
-                return Err(Status::modified(r, &name));
+                return Err(Status::modified(resource, &name));
             }
             *current = object;
             Ok(())
@@ -193,12 +197,12 @@ impl Store {
     /// Atomically reads, changes and writes an object. Nothing is written if the object is unchanged.
     pub fn modify(
         &self,
-        r: &'static Resource,
+        resource: &'static Resource,
         namespace: &str,
         name: &str,
         change: impl FnOnce(&mut Value),
     ) -> Result<Object, Status> {
-        self.try_modify(r, namespace, name, |object| {
+        self.try_modify(resource, namespace, name, |object| {
             change(object);
             Ok(())
         })
@@ -207,28 +211,29 @@ impl Store {
     /// Modifies an object like `modify`, but writes nothing if `change` fails.
     pub fn try_modify(
         &self,
-        r: &'static Resource,
+        resource: &'static Resource,
         namespace: &str,
         name: &str,
         change: impl FnOnce(&mut Value) -> Result<(), Status>,
     ) -> Result<Object, Status> {
         let clock = self.shared.clock;
-        self.write(|state| state.modify(r, &key(namespace, name), change, clock))
+        self.write(|state| state.modify(resource, &key(namespace, name), change, clock))
     }
 
     /// Returns the object that `try_modify` would store, without storing it.
-    pub fn preview_modify(
+    pub fn dry_run_modify(
         &self,
-        r: &'static Resource,
+        resource: &'static Resource,
         namespace: &str,
         name: &str,
         change: impl FnOnce(&mut Value) -> Result<(), Status>,
     ) -> Result<Value, Status> {
         let state = self.state();
-        let current = state.get(r, &key(namespace, name)).ok_or_else(|| Status::not_found(r, name))?;
+        let current =
+            state.get(resource, &key(namespace, name)).ok_or_else(|| Status::not_found(resource, name))?;
         let mut next = Value::clone(current);
         change(&mut next)?;
-        keep_identity(r, current, &mut next);
+        preserve_identity(resource, current, &mut next);
         Ok(next)
     }
 
@@ -238,80 +243,80 @@ impl Store {
     /// Kubelets remove a stopped pod with `DeleteOptions::now`, which still respects finalizers.
     pub fn delete(
         &self,
-        r: &'static Resource,
+        resource: &'static Resource,
         namespace: &str,
         name: &str,
-        how: &Deletion,
+        options: &DeleteOptions,
     ) -> Result<Object, Status> {
-        self.delete_reporting(r, namespace, name, how).map(|(object, _)| object)
+        self.delete_with_outcome(resource, namespace, name, options).map(|(object, _)| object)
     }
 
     /// Deletes an object like `delete`, and also returns whether it was removed.
-    pub fn delete_reporting(
+    pub fn delete_with_outcome(
         &self,
-        r: &'static Resource,
+        resource: &'static Resource,
         namespace: &str,
         name: &str,
-        how: &Deletion,
+        options: &DeleteOptions,
     ) -> Result<(Object, bool), Status> {
         let now = self.shared.clock.timestamp();
-        self.write(|state| state.delete(r, &key(namespace, name), how, now))
+        self.write(|state| state.delete(resource, &key(namespace, name), options, now))
     }
 
     /// Removes an object immediately, ignoring its grace period and finalizers, and garbage-collects its dependents.
-    pub fn remove(&self, r: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
+    pub fn remove(&self, resource: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
         let now = self.shared.clock.timestamp();
-        self.write(|state| state.remove(r, &key(namespace, name), now))
+        self.write(|state| state.remove(resource, &key(namespace, name), now))
     }
 
     /// Subscribes to all changes after `since`, or from now on. Fails if the history no longer reaches back that far.
     pub fn subscribe(&self, since: Option<u64>) -> Result<Subscription, Gone> {
         let state = self.state();
-        let since = since.unwrap_or(state.current());
-        state.history.after(None, since)?;
-        Ok(Subscription::new(self.clone(), None, since, self.shared.news.subscribe()))
+        let since = since.unwrap_or(state.current_revision());
+        state.history.first_after(None, since)?;
+        Ok(Subscription::new(self.clone(), None, since, self.shared.revision_tx.subscribe()))
     }
 
     /// Subscribes to the changes of one kind after `since`. Other kinds do not wake the subscriber. Fails if the
     /// history no longer reaches back that far.
-    pub fn subscribe_to(&self, r: &'static Resource, since: u64) -> Result<Subscription, Gone> {
+    pub fn subscribe_to(&self, resource: &'static Resource, since: u64) -> Result<Subscription, Gone> {
         let mut state = self.state();
-        state.history.after(Some(r), since)?;
-        let news = state.news.entry(table(r)).or_default().subscribe();
-        Ok(Subscription::new(self.clone(), Some(r), since, news))
+        state.history.first_after(Some(resource), since)?;
+        let notifier = state.notifiers.entry(group_resource(resource)).or_default().subscribe();
+        Ok(Subscription::new(self.clone(), Some(resource), since, notifier))
     }
 
     /// Returns the current revision and the first change after `since`, if any.
-    fn change_after(&self, r: Option<&Resource>, since: u64) -> Result<(u64, Option<Change>), Gone> {
+    fn change_after(&self, resource: Option<&Resource>, since: u64) -> Result<(u64, Option<Change>), Gone> {
         let state = self.state();
-        Ok((state.current().max(since), state.history.after(r, since)?))
+        Ok((state.current_revision().max(since), state.history.first_after(resource, since)?))
     }
 
     /// Discards the history like an etcd compaction, which expires every older `resourceVersion`.
     pub fn compact(&self) {
         let mut state = self.state();
-        let revision = state.current();
+        let revision = state.current_revision();
         state.history.compact(revision);
     }
 
     /// Fails if `revision` has been compacted.
-    pub fn check_since(&self, revision: u64) -> Result<(), Gone> {
+    pub fn check_not_compacted(&self, revision: u64) -> Result<(), Gone> {
         self.state().history.check(revision)
     }
 
     /// Records a mutating request in the audit log.
-    pub fn audit(&self, entry: Audit) {
+    pub fn record_audit(&self, entry: AuditEntry) {
         self.state().audit.push(entry);
     }
 
     /// Returns the audit log, oldest entry first.
-    pub fn history(&self) -> Vec<Audit> {
-        self.state().audit.all()
+    pub fn audit_log(&self) -> Vec<AuditEntry> {
+        self.state().audit.to_vec()
     }
 }
 
-fn table(r: &Resource) -> Table {
-    (r.group, r.plural)
+fn group_resource(resource: &Resource) -> GroupResource {
+    (resource.group, resource.plural)
 }
 
 fn key(namespace: &str, name: &str) -> Key {
@@ -319,9 +324,9 @@ fn key(namespace: &str, name: &str) -> Key {
 }
 
 /// Restores the fields that no write may change, and increments the generation if the spec changed.
-fn keep_identity(r: &Resource, old: &Value, new: &mut Value) {
-    new["apiVersion"] = json!(r.api_version());
-    new["kind"] = json!(r.kind);
+fn preserve_identity(resource: &Resource, old: &Value, new: &mut Value) {
+    new["apiVersion"] = json!(resource.api_version());
+    new["kind"] = json!(resource.kind);
     let spec_changed = old["spec"] != new["spec"];
     let metadata = meta::metadata_mut(new);
     for field in ["name", "namespace", "uid", "creationTimestamp", "resourceVersion"] {
@@ -330,7 +335,7 @@ fn keep_identity(r: &Resource, old: &Value, new: &mut Value) {
             None => metadata.remove(field),
         };
     }
-    if r.generation {
+    if resource.generation {
         let generation = old["metadata"]["generation"].as_i64().unwrap_or(1) + i64::from(spec_changed);
         metadata.insert("generation".to_owned(), json!(generation));
     }
@@ -338,16 +343,16 @@ fn keep_identity(r: &Resource, old: &Value, new: &mut Value) {
 
 impl State {
     /// Returns the current revision. It is never 0, which means "any version" in requests.
-    fn current(&self) -> u64 {
+    fn current_revision(&self) -> u64 {
         self.revision.max(1)
     }
 
-    fn get(&self, r: &Resource, key: &Key) -> Option<&Object> {
-        self.objects.get(&table(r))?.get(key)
+    fn get(&self, resource: &Resource, key: &Key) -> Option<&Object> {
+        self.objects.get(&group_resource(resource))?.get(key)
     }
 
-    fn list(&self, r: &Resource, namespace: Option<&str>) -> Vec<Object> {
-        let Some(table) = self.objects.get(&table(r)) else { return Vec::new() };
+    fn list(&self, resource: &Resource, namespace: Option<&str>) -> Vec<Object> {
+        let Some(table) = self.objects.get(&group_resource(resource)) else { return Vec::new() };
         match namespace {
             None => table.values().cloned().collect(),
             Some(namespace) => table
@@ -358,126 +363,140 @@ impl State {
         }
     }
 
-    fn prepare(&self, r: &'static Resource, mut object: Value, clock: clock::Clock) -> Result<Value, Status> {
+    fn prepare_create(
+        &self,
+        resource: &'static Resource,
+        mut object: Value,
+        clock: clock::Clock,
+    ) -> Result<Value, Status> {
         let metadata = meta::metadata_mut(&mut object);
         let base = metadata.get("generateName").and_then(Value::as_str).unwrap_or_default().to_owned();
         let mut name = metadata.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
         if name.is_empty() && !base.is_empty() {
-            name = meta::generated(&base);
+            name = meta::generate_name(&base);
         }
-        let namespace = if r.namespaced {
+        let namespace = if resource.namespaced {
             metadata.get("namespace").and_then(Value::as_str).unwrap_or("default").to_owned()
         } else {
             metadata.remove("namespace");
             String::new()
         };
-        if self.get(r, &key(&namespace, &name)).is_some() {
-            return Err(Status::already_exists(r, &name));
+        if self.get(resource, &key(&namespace, &name)).is_some() {
+            return Err(Status::already_exists(resource, &name));
         }
         metadata.insert("name".into(), json!(name));
-        if r.namespaced {
+        if resource.namespaced {
             metadata.insert("namespace".into(), json!(namespace));
         }
         metadata.entry("uid").or_insert_with(|| json!(meta::new_uid()));
-        metadata.entry("creationTimestamp").or_insert_with(|| json!(clock::seconds(clock.timestamp())));
-        if r.generation {
+        metadata
+            .entry("creationTimestamp")
+            .or_insert_with(|| json!(clock::format_seconds(clock.timestamp())));
+        if resource.generation {
             metadata.insert("generation".into(), json!(1));
         }
-        object["apiVersion"] = json!(r.api_version());
-        object["kind"] = json!(r.kind);
+        object["apiVersion"] = json!(resource.api_version());
+        object["kind"] = json!(resource.kind);
         Ok(object)
     }
 
-    fn create(&mut self, r: &'static Resource, object: Value, clock: clock::Clock) -> Result<Object, Status> {
-        let object = self.prepare(r, object, clock)?;
-        Ok(self.put(r, object))
+    fn create(
+        &mut self,
+        resource: &'static Resource,
+        object: Value,
+        clock: clock::Clock,
+    ) -> Result<Object, Status> {
+        let object = self.prepare_create(resource, object, clock)?;
+        Ok(self.put(resource, object))
     }
 
     fn modify(
         &mut self,
-        r: &'static Resource,
+        resource: &'static Resource,
         key: &Key,
         change: impl FnOnce(&mut Value) -> Result<(), Status>,
         clock: clock::Clock,
     ) -> Result<Object, Status> {
-        let current = self.get(r, key).cloned().ok_or_else(|| Status::not_found(r, &key.1))?;
+        let current = self.get(resource, key).cloned().ok_or_else(|| Status::not_found(resource, &key.1))?;
         let mut next = Value::clone(&current);
         change(&mut next)?;
-        keep_identity(r, &current, &mut next);
+        preserve_identity(resource, &current, &mut next);
         if next == *current {
             return Ok(current);
         }
-        let written = self.put(r, next);
+        let written = self.put(resource, next);
         // Remove a deleted object once its last finalizer is gone and its grace period is zero
         // (`ShouldDeleteDuringUpdate` in the registry).
-        let ended = meta::is_deleting(&written)
+        let should_remove = meta::is_deleting(&written)
             && meta::finalizers(&written).is_empty()
             && written["metadata"]["deletionGracePeriodSeconds"].as_i64() == Some(0);
-        if ended {
-            self.remove(r, key, clock.timestamp());
+        if should_remove {
+            self.remove(resource, key, clock.timestamp());
         }
         Ok(written)
     }
 
     /// Stores an object under the next revision.
-    fn put(&mut self, r: &'static Resource, mut object: Value) -> Object {
-        self.revision = self.current() + 1;
+    fn put(&mut self, resource: &'static Resource, mut object: Value) -> Object {
+        self.revision = self.current_revision() + 1;
         meta::metadata_mut(&mut object).insert("resourceVersion".into(), json!(self.revision.to_string()));
         let key = key(meta::namespace(&object), meta::name(&object));
-        if kinds::defines(r) {
-            Arc::make_mut(&mut self.kinds).define(&object);
+        if kinds::is_crd(resource) {
+            Arc::make_mut(&mut self.kinds).register(&object);
         }
         let object = Arc::new(object);
-        let previous = self.objects.entry(table(r)).or_default().insert(key.clone(), object.clone());
+        let previous =
+            self.objects.entry(group_resource(resource)).or_default().insert(key.clone(), object.clone());
         if let Some(previous) = &previous {
-            self.unlink(previous);
+            self.unindex_owners(previous);
         }
-        self.link(r, key, &object);
+        self.index_owners(resource, key, &object);
         let kind = if previous.is_some() { ChangeKind::Modified } else { ChangeKind::Added };
-        let change = Change { revision: self.revision, kind, resource: r, object: object.clone(), previous };
+        let change =
+            Change { revision: self.revision, kind, resource: resource, object: object.clone(), previous };
         self.record(change);
         object
     }
 
     fn record(&mut self, change: Change) {
-        if let Some(news) = self.news.get(&table(change.resource)) {
-            news.send_replace(change.revision);
+        if let Some(notifier) = self.notifiers.get(&group_resource(change.resource)) {
+            notifier.send_replace(change.revision);
         }
         self.history.push(change);
     }
 
     /// Removes an object under the next revision, without garbage collection.
-    fn take(&mut self, r: &'static Resource, key: &Key) -> Option<Object> {
-        let previous = self.objects.get_mut(&table(r))?.remove(key)?;
-        self.unlink(&previous);
+    fn take(&mut self, resource: &'static Resource, key: &Key) -> Option<Object> {
+        let previous = self.objects.get_mut(&group_resource(resource))?.remove(key)?;
+        self.unindex_owners(&previous);
         self.uids.remove(meta::uid(&previous));
-        self.revision = self.current() + 1;
+        self.revision = self.current_revision() + 1;
         let mut last = Value::clone(&previous);
         meta::metadata_mut(&mut last).insert("resourceVersion".into(), json!(self.revision.to_string()));
         let object = Arc::new(last);
         self.record(Change {
             revision: self.revision,
             kind: ChangeKind::Deleted,
-            resource: r,
+            resource: resource,
             object: object.clone(),
             previous: Some(previous),
         });
         Some(object)
     }
 
-    fn link(&mut self, r: &'static Resource, key: Key, object: &Value) {
+    fn index_owners(&mut self, resource: &'static Resource, key: Key, object: &Value) {
         let uid = meta::uid(object).to_owned();
         for owner in meta::owner_uids(object) {
             self.dependents.entry(owner).or_default().insert(uid.clone());
         }
-        self.uids.insert(uid, (r, key));
+        self.uids.insert(uid, (resource, key));
     }
 
-    fn unlink(&mut self, object: &Value) {
+    fn unindex_owners(&mut self, object: &Value) {
         for owner in meta::owner_uids(object) {
-            if let Some(all) = self.dependents.get_mut(&owner) {
-                all.remove(meta::uid(object));
-                if all.is_empty() {
+            if let Some(dependents) = self.dependents.get_mut(&owner) {
+                dependents.remove(meta::uid(object));
+                if dependents.is_empty() {
                     self.dependents.remove(&owner);
                 }
             }

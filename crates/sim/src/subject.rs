@@ -15,32 +15,32 @@ const EXPLICIT_0: u8 = 0xa0;
 
 /// The subject of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Name {
+pub struct SubjectName {
     pub common_name: String,
     pub organizations: Vec<String>,
 }
 
 /// Returns a certificate's subject, or `None` if `der` is malformed.
-pub fn of(der: &[u8]) -> Option<Name> {
-    let (certificate, _) = take(der, SEQUENCE)?;
-    let (mut fields, _) = take(certificate, SEQUENCE)?;
+pub fn parse(der: &[u8]) -> Option<SubjectName> {
+    let (certificate, _) = expect_element(der, SEQUENCE)?;
+    let (mut fields, _) = expect_element(certificate, SEQUENCE)?;
     if fields.first() == Some(&EXPLICIT_0) {
-        fields = skip(fields)?;
+        fields = skip_element(fields)?;
     }
     // Skip the serial number, signature algorithm, issuer and validity.
     for _ in 0..4 {
-        fields = skip(fields)?;
+        fields = skip_element(fields)?;
     }
-    let (mut subject, _) = take(fields, SEQUENCE)?;
-    let mut name = Name::default();
+    let (mut subject, _) = expect_element(fields, SEQUENCE)?;
+    let mut name = SubjectName::default();
     while !subject.is_empty() {
-        let (mut parts, rest) = take(subject, SET)?;
+        let (mut parts, rest) = expect_element(subject, SET)?;
         subject = rest;
         while !parts.is_empty() {
-            let (attribute, rest) = take(parts, SEQUENCE)?;
+            let (attribute, rest) = expect_element(parts, SEQUENCE)?;
             parts = rest;
-            let (kind, value) = take(attribute, OBJECT_ID)?;
-            let (_, text, _) = element(value)?;
+            let (kind, value) = expect_element(attribute, OBJECT_ID)?;
+            let (_, text, _) = read_element(value)?;
             let text = String::from_utf8_lossy(text).into_owned();
             match kind {
                 COMMON_NAME => name.common_name = text,
@@ -53,17 +53,17 @@ pub fn of(der: &[u8]) -> Option<Name> {
 }
 
 /// Returns the content of the first element and the remaining bytes, or `None` if its tag is not `tag`.
-fn take(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (found, content, rest) = element(bytes)?;
+fn expect_element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+    let (found, content, rest) = read_element(bytes)?;
     (found == tag).then_some((content, rest))
 }
 
-fn skip(bytes: &[u8]) -> Option<&[u8]> {
-    element(bytes).map(|(_, _, rest)| rest)
+fn skip_element(bytes: &[u8]) -> Option<&[u8]> {
+    read_element(bytes).map(|(_, _, rest)| rest)
 }
 
 /// Returns the tag and content of the first element, and the remaining bytes.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+fn read_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, bytes) = bytes.split_first()?;
     let (&first, mut bytes) = bytes.split_first()?;
     let mut length = usize::from(first);
@@ -81,10 +81,10 @@ fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::{Authority, Subject, certificates};
+    use crate::tls::{Authority, Subject, parse_certificates};
 
     #[test]
-    fn reads_what_was_issued_and_nothing_from_garbage() {
+    fn parses_subject_and_rejects_malformed_der() {
         let authority = Authority::generate("kubernetes").unwrap();
         let subject = Subject {
             common_name: "jané",
@@ -93,13 +93,13 @@ mod tests {
             server: false,
             client: true,
         };
-        let der = certificates(&authority.issue(&subject).unwrap().cert).unwrap().remove(0);
-        let name = of(&der).unwrap();
+        let der = parse_certificates(&authority.issue(&subject).unwrap().cert).unwrap().remove(0);
+        let name = parse(&der).unwrap();
         assert_eq!(name.common_name, "jané");
         assert_eq!(name.organizations, ["system:masters"]);
         for end in 0..der.len() {
-            let _ = of(&der[..end]);
+            let _ = parse(&der[..end]);
         }
-        assert_eq!(of(b"\x30\x84\xff\xff\xff\xff"), None);
+        assert_eq!(parse(b"\x30\x84\xff\xff\xff\xff"), None);
     }
 }

@@ -18,7 +18,7 @@ use super::{Cluster, Pace, Scenario, serve};
 use pitstop_etcd_api::StatusRequest;
 use pitstop_etcd_api::maintenance_client::MaintenanceClient;
 
-fn cluster(scenario: &str) -> Arc<Cluster> {
+fn start_cluster(scenario: &str) -> Arc<Cluster> {
     Arc::new(Cluster::start(Scenario::parse(scenario).unwrap(), Pace::default()).unwrap())
 }
 
@@ -45,8 +45,8 @@ impl client::Handler for KnownHost {
 }
 
 #[tokio::test(start_paused = true)]
-async fn etcd_is_reached_through_a_host() {
-    let cluster = cluster("");
+async fn etcd_is_reachable_through_ssh_tunnel() {
+    let cluster = start_cluster("");
     let stream = cluster.dial("127.10.0.12:22").await.unwrap();
     let key = cluster.credentials().host_key("cp-2").unwrap().public_key().clone();
     let mut session = client::connect_stream(Arc::default(), stream, KnownHost(key)).await.unwrap();
@@ -66,8 +66,8 @@ async fn etcd_is_reached_through_a_host() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_machine_takes_its_services_with_it_and_brings_them_back_in_order() {
-    let cluster = cluster("");
+async fn reboot_stops_services_and_restarts_them_in_order() {
+    let cluster = start_cluster("");
     for port in ["22", "2379", "6443"] {
         assert!(cluster.dial(&format!("cp-1:{port}")).await.is_ok());
     }
@@ -78,20 +78,20 @@ async fn a_machine_takes_its_services_with_it_and_brings_them_back_in_order() {
         assert!(cluster.dial(&format!("127.10.0.11:{port}")).await.is_err());
         assert!(cluster.dial(&format!("cp-2:{port}")).await.is_ok());
     }
-    let mut order = Vec::new();
+    let mut delays = Vec::new();
     for port in ["22", "2379", "6443"] {
         let since = tokio::time::Instant::now();
         while cluster.dial(&format!("cp-1:{port}")).await.is_err() {
             sleep(Duration::from_millis(100)).await;
             assert!(since.elapsed() < Duration::from_mins(1), "{port} does not come back");
         }
-        order.push(since.elapsed().as_secs());
+        delays.push(since.elapsed().as_secs());
     }
-    assert!(order[0] >= 15 && order[1] >= 5 && order[2] >= 2, "SSH, then etcd, then the API: {order:?}");
+    assert!(delays[0] >= 15 && delays[1] >= 5 && delays[2] >= 2, "SSH, then etcd, then the API: {delays:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_wrong_from_the_start_comes_from_the_scenario() {
+async fn scenario_sets_initial_faults() {
     let text = r#"
         [etcd]
         leader = "cp-2"
@@ -101,7 +101,7 @@ async fn what_is_wrong_from_the_start_comes_from_the_scenario() {
         etcd = { learner = true }
         host = { sudo = "reboot-only", kexec_loaded = true }
     "#;
-    let cluster = cluster(text);
+    let cluster = start_cluster(text);
     assert_eq!(cluster.ensemble().leader().as_deref(), Some("cp-2"));
     let host = cluster.host("cp-3").unwrap();
     assert_eq!(host.faults().sudo, Sudo::RebootOnly);
@@ -110,7 +110,7 @@ async fn what_is_wrong_from_the_start_comes_from_the_scenario() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trouble_of_members_and_hosts_comes_by_the_clock() {
+async fn events_inject_etcd_and_host_faults_on_schedule() {
     let text = r#"
         [[event]]
         at = "10s"
@@ -122,26 +122,26 @@ async fn trouble_of_members_and_hosts_comes_by_the_clock() {
         at = "5s"
         action = { do = "host", node = "worker-1", faults = { reboot_inhibited = true } }
     "#;
-    let cluster = cluster(text);
+    let cluster = start_cluster(text);
     sleep(Duration::from_secs(6)).await;
     let host = cluster.host("worker-1").unwrap();
     assert_eq!(host.run("sudo -n systemctl reboot").await.status, 1);
-    assert!(!cluster.ensemble().hangs("cp-1"));
+    assert!(!cluster.ensemble().is_hung("cp-1"));
     sleep(Duration::from_secs(5)).await;
-    assert!(cluster.ensemble().hangs("cp-1"));
+    assert!(cluster.ensemble().is_hung("cp-1"));
     sleep(Duration::from_secs(10)).await;
-    assert!(!cluster.ensemble().hangs("cp-1"));
+    assert!(!cluster.ensemble().is_hung("cp-1"));
 }
 
 /// Sends a request through the API server's service proxy and returns the status code, body and latency.
-async fn ask(cluster: &Cluster, service: &str) -> (u16, String, Duration) {
+async fn proxy_get(cluster: &Cluster, service: &str) -> (u16, String, Duration) {
     let path = format!("/api/v1/namespaces/shop/services/{service}/proxy/healthz");
     let request = http::Request::get(path).body(axum::body::Body::empty()).unwrap();
-    let began = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     let response = cluster.router().oneshot(request).await.unwrap();
     let code = response.status().as_u16();
     let body = axum::body::to_bytes(response.into_body(), 1 << 16).await.unwrap();
-    (code, String::from_utf8_lossy(&body).into_owned(), began.elapsed())
+    (code, String::from_utf8_lossy(&body).into_owned(), start.elapsed())
 }
 
 const WEB: &str = r#"
@@ -154,54 +154,54 @@ const WEB: &str = r#"
 "#;
 
 #[tokio::test(start_paused = true)]
-async fn a_service_answers_from_its_ready_pods_and_ails_by_the_clock() {
-    let ails = r#"
+async fn service_proxy_balances_pods_and_applies_faults() {
+    let fault_event = r#"
         [[event]]
         at = "10s"
         action = { do = "service", namespace = "shop", name = "web", latency = "800ms", failing = 50, code = 502, for = "20s" }
     "#;
-    let cluster = cluster(&format!("{WEB}{ails}"));
+    let cluster = start_cluster(&format!("{WEB}{fault_event}"));
     let mut pods = std::collections::BTreeSet::new();
     for _ in 0..4 {
-        let (code, text, took) = ask(&cluster, "web:8080").await;
+        let (code, text, latency) = proxy_get(&cluster, "web:8080").await;
         assert_eq!(code, 200, "{text}");
-        assert!((4..=8).contains(&took.as_millis()), "{took:?}");
+        assert!((4..=8).contains(&latency.as_millis()), "{latency:?}");
         pods.insert(text.split(' ').next().unwrap_or_default().to_owned());
     }
     assert_eq!(pods.len(), 2, "both take part: {pods:?}");
     sleep(Duration::from_secs(11)).await;
     let mut codes = Vec::new();
     for _ in 0..10 {
-        let (code, _, took) = ask(&cluster, "http:web:main").await;
-        assert!(took >= Duration::from_millis(800), "{took:?}");
+        let (code, _, latency) = proxy_get(&cluster, "http:web:main").await;
+        assert!(latency >= Duration::from_millis(800), "{latency:?}");
         codes.push(code);
     }
     assert!(codes.contains(&200) && codes.contains(&502), "{codes:?}");
     sleep(Duration::from_secs(20)).await;
-    assert_eq!(ask(&cluster, "web").await.0, 200);
-    assert_eq!(ask(&cluster, "web:81").await.0, 503);
-    assert_eq!(ask(&cluster, "nobody").await.0, 404);
+    assert_eq!(proxy_get(&cluster, "web").await.0, 200);
+    assert_eq!(proxy_get(&cluster, "web:81").await.0, 503);
+    assert_eq!(proxy_get(&cluster, "nobody").await.0, 404);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_without_a_pod_that_is_there_is_unavailable() {
-    let cluster = cluster(WEB);
+async fn service_proxy_returns_503_without_reachable_pods() {
+    let cluster = start_cluster(WEB);
     for worker in ["worker-1", "worker-2", "worker-3"] {
         cluster.machine(worker).unwrap().power_off();
     }
-    let (code, text, _) = ask(&cluster, "web").await;
+    let (code, text, _) = proxy_get(&cluster, "web").await;
     assert_eq!(code, 503);
     assert!(text.contains("no route to host"), "its endpoint still stands: {text}");
     sleep(Duration::from_mins(1)).await;
-    let (code, text, _) = ask(&cluster, "web").await;
+    let (code, text, _) = proxy_get(&cluster, "web").await;
     assert_eq!(code, 503);
     assert!(text.contains(r#"no endpoints available for service \"web\""#), "{text}");
 }
 
 #[tokio::test]
-async fn serves_kubernetes_on_loopback_and_remembers_keys_and_ports() {
+async fn serves_api_on_loopback_and_reuses_keys_and_ports() {
     let dir = tempfile::tempdir().unwrap();
-    let first = cluster("");
+    let first = start_cluster("");
     let served = serve(&first, dir.path()).await.unwrap();
     let mode = |path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&served.kubeconfig), mode(&served.identity)), (0o600, 0o600));
@@ -213,9 +213,9 @@ async fn serves_kubernetes_on_loopback_and_remembers_keys_and_ports() {
     let client = kube::Client::try_from(config.clone()).unwrap();
     assert_eq!(client.apiserver_version().await.unwrap().git_version, first.scenario().cluster.version);
     let port = served.api.port();
-    served.end().await;
+    served.shutdown().await;
     drop(first);
-    let second = cluster("");
+    let second = start_cluster("");
     let served = serve(&second, dir.path()).await.unwrap();
     assert_eq!(served.api.port(), port);
     let client = kube::Client::try_from(config).unwrap();
@@ -224,10 +224,10 @@ async fn serves_kubernetes_on_loopback_and_remembers_keys_and_ports() {
         second.machine(machine).unwrap().power_off();
     }
     tokio::task::yield_now().await;
-    let gone = tokio::time::timeout(Duration::from_secs(5), async {
+    let api_down = tokio::time::timeout(Duration::from_secs(5), async {
         while client.apiserver_version().await.is_ok() {
             tokio::task::yield_now().await;
         }
     });
-    assert!(gone.await.is_ok(), "no API server is left");
+    assert!(api_down.await.is_ok(), "no API server is left");
 }

@@ -116,7 +116,7 @@ fn set_validity(params: &mut CertificateParams, years: i16) {
 
 /// Whether a client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Clients {
+pub enum ClientAuth {
     /// The handshake fails without a certificate, as with etcd.
     Required,
     /// A client without a certificate is anonymous, as with an API server.
@@ -128,18 +128,18 @@ pub enum Clients {
 pub fn server_config(
     identity: &Pair,
     client_ca: &str,
-    clients: Clients,
+    client_auth: ClientAuth,
     alpn: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
-    for cert in certificates(client_ca)? {
+    for cert in parse_certificates(client_ca)? {
         roots.add(cert)?;
     }
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-    let verifier = match clients {
-        Clients::Required => verifier,
-        Clients::Optional => verifier.allow_unauthenticated(),
+    let verifier = match client_auth {
+        ClientAuth::Required => verifier,
+        ClientAuth::Optional => verifier.allow_unauthenticated(),
     };
     let verifier = verifier.build().map_err(|error| Error::Certificate(error.to_string()))?;
     let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())
@@ -147,13 +147,13 @@ pub fn server_config(
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(certificates(&identity.cert)?, key)?;
+        .with_single_cert(parse_certificates(&identity.cert)?, key)?;
     config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
     Ok(Arc::new(config))
 }
 
 /// Parses all certificates in a PEM string.
-pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| Error::Certificate(error.to_string()))
@@ -164,10 +164,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_that_was_stored_issues_certificates_that_its_first_self_verifies() {
-        let first = Authority::generate("etcd-ca").unwrap();
-        let text = serde_json::to_string(&first).unwrap();
-        let again: Authority = serde_json::from_str(&text).unwrap();
+    fn deserialized_authority_issues_valid_certificates() {
+        let original = Authority::generate("etcd-ca").unwrap();
+        let text = serde_json::to_string(&original).unwrap();
+        let restored: Authority = serde_json::from_str(&text).unwrap();
         let names = ["cp-1".to_owned(), "127.10.0.11".to_owned()];
         let subject = Subject {
             common_name: "cp-1",
@@ -176,13 +176,13 @@ mod tests {
             server: true,
             client: true,
         };
-        let leaf = again.issue(&subject).unwrap();
+        let leaf = restored.issue(&subject).unwrap();
         let mut roots = RootCertStore::empty();
-        roots.add(certificates(&first.pair.cert).unwrap().remove(0)).unwrap();
+        roots.add(parse_certificates(&original.pair.cert).unwrap().remove(0)).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
-        let der = certificates(&leaf.cert).unwrap().remove(0);
+        let der = parse_certificates(&leaf.cert).unwrap().remove(0);
         verifier.verify_client_cert(&der, &[], rustls::pki_types::UnixTime::now()).unwrap();
     }
 }

@@ -3,13 +3,13 @@
 //! The TLS handshake is done here instead of in the gRPC client so that its errors can be classified.
 
 use super::options::EtcdRoute;
-use super::slots::MemberWay;
+use super::slots::MemberEndpoint;
 use super::{Etcd, MemberSlot, fault};
 use crate::backend::dial::Stream;
 use crate::backend::error::Error;
 use crate::backend::host::split_address;
 use crate::backend::{local, pipe};
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
 use crate::proto::lease_client::LeaseClient;
@@ -29,27 +29,27 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 /// Timeout for a direct connection, from dialing to the end of the TLS handshake.
-const CONNECT: Duration = Duration::from_secs(2);
+const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a connection through a tunnel, which may have to be opened first.
-const CONNECT_THROUGH: Duration = Duration::from_secs(6);
+const TUNNEL_CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Delay between the starts of concurrent attempts.
 pub(super) const STAGGER: Duration = Duration::from_secs(1);
 /// How long to wait for a TLS alert after the handshake.
-const REFUSAL: Duration = Duration::from_millis(500);
+const TLS_ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 /// HTTP/2 flow-control window in bytes. A snapshot through a tunnel needs more than the default of 64 KiB.
-const WINDOW: u32 = 4 * 1024 * 1024;
+const WINDOW_SIZE: u32 = 4 * 1024 * 1024;
 
 /// A connection attempt in progress. Clones await the same attempt.
-pub(super) type OpeningLink = Shared<BoxFuture<'static, Result<MemberLink, Error>>>;
+pub(super) type PendingConnection = Shared<BoxFuture<'static, Result<MemberConnection, Error>>>;
 
 /// An open connection to one member. Clones share the channel.
 #[derive(Clone)]
-pub(super) struct MemberLink {
+pub(super) struct MemberConnection {
     channel: Channel,
     pub(super) route: EtcdRoute,
 }
 
-impl MemberLink {
+impl MemberConnection {
     /// Returns a client for etcd's Maintenance service.
     pub(super) fn maintenance(&self) -> MaintenanceClient<Channel> {
         MaintenanceClient::new(self.channel.clone())
@@ -71,10 +71,10 @@ impl MemberLink {
 }
 
 impl EtcdRoute {
-    fn deadline(self) -> Duration {
+    fn connect_timeout(self) -> Duration {
         match self {
-            Self::Direct => CONNECT,
-            Self::Ssh | Self::PortForward | Self::Command => CONNECT_THROUGH,
+            Self::Direct => DIRECT_CONNECT_TIMEOUT,
+            Self::Ssh | Self::PortForward | Self::Command => TUNNEL_CONNECT_TIMEOUT,
         }
     }
 }
@@ -83,26 +83,26 @@ impl Etcd {
     /// Sends a request to one member with a timeout.
     ///
     /// If a cached connection turns out to be dead, the request is retried once on a new one, so it must be idempotent.
-    pub(super) async fn ask<T, F>(
+    pub(super) async fn call_with_reconnect<T, F>(
         &self,
         slot: &Arc<MemberSlot>,
         op: &'static str,
-        deadline: Duration,
-        call: impl Fn(MemberLink) -> F,
+        time_limit: Duration,
+        call: impl Fn(MemberConnection) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Status>>,
     {
-        let (link, is_new) = self.link(slot).await?;
-        let route = link.route;
-        match self.call_once(slot, op, deadline, call(link)).await {
-            Err((error, true)) if is_new => Err(self.explain(slot, route, error).await),
+        let (connection, is_new) = self.connection(slot).await?;
+        let route = connection.route;
+        match self.call_once(slot, op, time_limit, call(connection)).await {
+            Err((error, true)) if is_new => Err(self.diagnose_early_failure(slot, route, error).await),
             Err((_, true)) => {
-                let (link, _) = self.link(slot).await?;
-                self.call_once(slot, op, deadline, call(link)).await.map_err(|(error, _)| error)
+                let (connection, _) = self.connection(slot).await?;
+                self.call_once(slot, op, time_limit, call(connection)).await.map_err(|(error, _)| error)
             }
             Err((error, false)) => Err(error),
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
         }
     }
 
@@ -113,26 +113,28 @@ impl Etcd {
         &self,
         slot: &MemberSlot,
         op: &'static str,
-        deadline: Duration,
+        time_limit: Duration,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, (Error, bool)> {
-        let (error, is_transport) = match timeout(deadline, call).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(status)) => (fault::of_status(op, &slot.label, &status), fault::is_transport(&status)),
-            Err(_) => (Error::timeout(op, &slot.label, "no answer", deadline), false),
+        let (error, is_transport) = match timeout(time_limit, call).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(status)) => {
+                (fault::from_grpc_status(op, &slot.label, &status), fault::is_transport_error(&status))
+            }
+            Err(_) => (Error::timeout(op, &slot.label, "no answer", time_limit), false),
         };
         if is_transport || error.kind == FailureKind::Timeout {
-            slot.link.lock().take();
+            slot.connection.lock().take();
         }
         Err((error, is_transport))
     }
 
     /// Returns the member's connection, opening it if necessary. The flag is set if it was just opened.
-    pub(super) async fn link(&self, slot: &Arc<MemberSlot>) -> Result<(MemberLink, bool), Error> {
-        let kept = slot.link.lock().clone();
-        match kept {
-            Some(link) => Ok((link, false)),
-            None => self.opening(slot).await.map(|link| (link, true)),
+    pub(super) async fn connection(&self, slot: &Arc<MemberSlot>) -> Result<(MemberConnection, bool), Error> {
+        let cached = slot.connection.lock().clone();
+        match cached {
+            Some(connection) => Ok((connection, false)),
+            None => self.pending_connection(slot).await.map(|connection| (connection, true)),
         }
     }
 
@@ -140,112 +142,122 @@ impl Etcd {
     ///
     /// The attempt continues in the background if all callers stop waiting, so that a slow host is connected in time
     /// for the next request.
-    fn opening(&self, slot: &Arc<MemberSlot>) -> OpeningLink {
-        let mut kept = slot.opening.lock();
-        if let Some(opening) = kept.as_ref().filter(|opening| opening.peek().is_none()) {
-            return opening.clone();
+    fn pending_connection(&self, slot: &Arc<MemberSlot>) -> PendingConnection {
+        let mut cached = slot.pending.lock();
+        if let Some(pending) = cached.as_ref().filter(|pending| pending.peek().is_none()) {
+            return pending.clone();
         }
-        let (etcd, place) = (self.clone(), Arc::clone(slot));
-        let task = tokio::spawn(async move { etcd.open_link(&place).await });
+        let (etcd, task_slot) = (self.clone(), Arc::clone(slot));
+        let task = tokio::spawn(async move { etcd.connect_and_cache(&task_slot).await });
         let label = slot.label.clone();
-        let ended = async move {
-            let broken = |error: tokio::task::JoinError| {
+        let attempt = async move {
+            let on_join_error = |error: tokio::task::JoinError| {
                 Err(Error::new(FailureKind::Unexpected, "connect to", label, error.to_string()))
             };
-            task.await.unwrap_or_else(broken)
+            task.await.unwrap_or_else(on_join_error)
         };
-        kept.insert(ended.boxed().shared()).clone()
+        cached.insert(attempt.boxed().shared()).clone()
     }
 
-    async fn open_link(&self, slot: &MemberSlot) -> Result<MemberLink, Error> {
-        let tls = if slot.is_plain() { None } else { Some(self.tls().await?) };
-        let turns = u32::try_from(slot.ways.len()).unwrap_or(1);
-        let deadline = CONNECT_THROUGH + STAGGER * turns;
-        let opened = timeout(deadline, self.open(slot, tls.as_ref())).await;
-        let link = opened.unwrap_or_else(|_| Err(late(slot, deadline)))?;
-        *slot.link.lock() = Some(link.clone());
-        Ok(link)
+    async fn connect_and_cache(&self, slot: &MemberSlot) -> Result<MemberConnection, Error> {
+        let tls = if slot.is_plaintext() { None } else { Some(self.tls_config().await?) };
+        let endpoint_count = u32::try_from(slot.endpoints.len()).unwrap_or(1);
+        let time_limit = TUNNEL_CONNECT_TIMEOUT + STAGGER * endpoint_count;
+        let opened = timeout(time_limit, self.connect_any(slot, tls.as_ref())).await;
+        let connection = opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit)))?;
+        *slot.connection.lock() = Some(connection.clone());
+        Ok(connection)
     }
 
     /// Tries the member's endpoints in order, starting them a second apart, and returns the first connection that
     /// succeeds. Records the failed attempts in the slot.
-    async fn open(&self, slot: &MemberSlot, tls: Option<&Arc<ClientConfig>>) -> Result<MemberLink, Error> {
+    async fn connect_any(
+        &self,
+        slot: &MemberSlot,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<MemberConnection, Error> {
         let mut attempts: FuturesUnordered<_> = slot
-            .ways
+            .endpoints
             .iter()
             .zip(0..)
-            .map(|(way, turn)| async move {
-                if turn > 0 {
-                    tokio::time::sleep(STAGGER * turn).await;
+            .map(|(endpoint, index)| async move {
+                if index > 0 {
+                    tokio::time::sleep(STAGGER * index).await;
                 }
-                let deadline = way.route.deadline();
-                let opened = timeout(deadline, self.open_way(slot, way, tls)).await;
-                (way.route, opened.unwrap_or_else(|_| Err(late(slot, deadline))))
+                let time_limit = endpoint.route.connect_timeout();
+                let opened = timeout(time_limit, self.connect_endpoint(slot, endpoint, tls)).await;
+                (endpoint.route, opened.unwrap_or_else(|_| Err(connect_timeout_error(slot, time_limit))))
             })
             .collect();
         let mut failed = Vec::new();
         let mut opened = None;
-        while let Some((route, outcome)) = attempts.next().await {
-            match outcome {
-                Ok(link) => {
-                    opened = Some(link);
+        while let Some((route, result)) = attempts.next().await {
+            match result {
+                Ok(connection) => {
+                    opened = Some(connection);
                     break;
                 }
                 Err(error) => failed.push((route, error)),
             }
         }
-        failed.sort_by_key(|(route, _)| slot.ways.iter().position(|way| way.route == *route));
-        let words = failed.iter().map(|(route, error)| format!("{}: {error}", route.word())).collect();
-        *slot.tried.lock() = words;
-        opened.ok_or_else(|| none_leads(slot, failed))
+        failed.sort_by_key(|(route, _)| slot.endpoints.iter().position(|endpoint| endpoint.route == *route));
+        let messages = failed.iter().map(|(route, error)| format!("{}: {error}", route.label())).collect();
+        *slot.failed_attempts.lock() = messages;
+        opened.ok_or_else(|| all_routes_failed(slot, failed))
     }
 
-    async fn open_way(
+    async fn connect_endpoint(
         &self,
         slot: &MemberSlot,
-        way: &MemberWay,
+        endpoint: &MemberEndpoint,
         tls: Option<&Arc<ClientConfig>>,
-    ) -> Result<MemberLink, Error> {
-        let stream = self.stream(slot, way.route, way.authority()).await?;
-        let stream: Stream = match tls.filter(|_| !way.is_plain()) {
+    ) -> Result<MemberConnection, Error> {
+        let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
+        let stream: Stream = match tls.filter(|_| !endpoint.is_plaintext()) {
             None => stream,
-            Some(tls) => match shake_hands(stream, tls, &self.server_name(way), &slot.label).await {
+            Some(tls) => match tls_handshake(stream, tls, &self.server_name(endpoint), &slot.label).await {
                 Ok(stream) => Box::new(stream),
                 Err(error) => {
-                    self.forget_if_refused(&error).await;
+                    self.invalidate_tls_if_rejected(&error).await;
                     return Err(error);
                 }
             },
         };
-        over(stream, &slot.label).await.map(|channel| MemberLink { channel, route: way.route })
+        grpc_channel(stream, &slot.label)
+            .await
+            .map(|channel| MemberConnection { channel, route: endpoint.route })
     }
 
     /// Opens a connection to a member's client port for HTTP/1.1 requests.
-    pub(super) async fn http_stream(&self, slot: &MemberSlot, way: &MemberWay) -> Result<Stream, Error> {
-        let stream = self.stream(slot, way.route, way.authority()).await?;
-        if way.is_plain() {
+    pub(super) async fn http_stream(
+        &self,
+        slot: &MemberSlot,
+        endpoint: &MemberEndpoint,
+    ) -> Result<Stream, Error> {
+        let stream = self.open_stream(slot, endpoint.route, endpoint.authority()).await?;
+        if endpoint.is_plaintext() {
             return Ok(stream);
         }
-        let mut tls = ClientConfig::clone(&*self.tls().await?);
+        let mut tls = ClientConfig::clone(&*self.tls_config().await?);
         tls.alpn_protocols.clear();
-        Ok(Box::new(shake_hands(stream, &Arc::new(tls), &self.server_name(way), &slot.label).await?))
+        Ok(Box::new(tls_handshake(stream, &Arc::new(tls), &self.server_name(endpoint), &slot.label).await?))
     }
 
     /// Returns the name that the member's certificate must be valid for.
-    fn server_name(&self, way: &MemberWay) -> String {
-        let own = || self.found().and_then(|place| place.server_name()).map(str::to_owned);
-        let name = self.inner.options.server_name.clone().or_else(own);
-        name.unwrap_or_else(|| split_address(way.authority(), 0).0)
+    fn server_name(&self, endpoint: &MemberEndpoint) -> String {
+        let discovered = || self.location().and_then(|location| location.server_name()).map(str::to_owned);
+        let name = self.inner.options.server_name.clone().or_else(discovered);
+        name.unwrap_or_else(|| split_address(endpoint.authority(), 0).0)
     }
 
     /// Opens a raw byte stream to `address` over `route`.
-    pub(super) async fn stream(
+    pub(super) async fn open_stream(
         &self,
         slot: &MemberSlot,
         route: EtcdRoute,
         address: &str,
     ) -> Result<Stream, Error> {
-        let fail = |kind, why: &str| Error::new(kind, "connect to", &slot.label, why);
+        let fail = |kind, reason: &str| Error::new(kind, "connect to", &slot.label, reason);
         let (host, port) = split_address(address, 0);
         match (route, &self.inner.hosts, &slot.row) {
             (EtcdRoute::Direct, ..) => self
@@ -256,21 +268,20 @@ impl Etcd {
                 .map_err(|error| fail(FailureKind::Unreachable, &error.to_string())),
             (EtcdRoute::Ssh, Some(hosts), Some(row)) => hosts.tunnel(row, address).await,
             (EtcdRoute::Ssh, ..) => {
-                let why = "it is not a node of the cluster, so there is no host to go through";
-                Err(fail(FailureKind::Local, why))
+                let reason = "it is not a node of the cluster, so there is no host to go through";
+                Err(fail(FailureKind::Local, reason))
             }
-            (EtcdRoute::PortForward, ..) => match (self.inner.pods.get(), &slot.pod) {
-                (Some(cluster), Some(pod)) => cluster.forward(pod, port).await,
+            (EtcdRoute::PortForward, ..) => match (self.inner.kube.get(), &slot.pod) {
+                (Some(cluster), Some(pod)) => cluster.port_forward(pod, port).await,
                 _ => Err(fail(
                     FailureKind::Local,
                     "no pod that is known runs it, so there is no port to forward",
                 )),
             },
             (EtcdRoute::Command, ..) => {
-                let words = self.inner.options.command.iter();
-                let words: Vec<String> =
-                    words.map(|word| word.replace("{port}", &port.to_string())).collect();
-                pipe::open(&local::fill(&words, slot.node.as_str(), Some(&host))?)
+                let args = self.inner.options.command.iter();
+                let args: Vec<String> = args.map(|arg| arg.replace("{port}", &port.to_string())).collect();
+                pipe::spawn_stream(&local::expand_template(&args, slot.node.as_str(), Some(&host))?)
             }
         }
     }
@@ -279,49 +290,50 @@ impl Etcd {
     ///
     /// With TLS 1.3, a member rejects a client certificate only after the handshake, and the alert is often lost. A
     /// connection that sends nothing can receive it.
-    async fn explain(&self, slot: &MemberSlot, route: EtcdRoute, error: Error) -> Error {
-        let listening = async {
-            let way = slot.ways.iter().find(|way| way.route == route && !way.is_plain());
-            let Some(way) = way else { return Ok(()) };
-            let (tls, name) = (self.tls().await?, self.server_name(way));
-            let stream = self.stream(slot, route, way.authority()).await?;
-            let mut stream = shake_hands(stream, &tls, &name, &slot.label).await?;
-            match timeout(REFUSAL, stream.read_u8()).await {
-                Ok(Err(said)) if said.kind() != io::ErrorKind::UnexpectedEof => {
-                    Err(fault::of_tls(&slot.label, &name, &said))
+    async fn diagnose_early_failure(&self, slot: &MemberSlot, route: EtcdRoute, error: Error) -> Error {
+        let probe = async {
+            let endpoint =
+                slot.endpoints.iter().find(|endpoint| endpoint.route == route && !endpoint.is_plaintext());
+            let Some(endpoint) = endpoint else { return Ok(()) };
+            let (tls, name) = (self.tls_config().await?, self.server_name(endpoint));
+            let stream = self.open_stream(slot, route, endpoint.authority()).await?;
+            let mut stream = tls_handshake(stream, &tls, &name, &slot.label).await?;
+            match timeout(TLS_ALERT_TIMEOUT, stream.read_u8()).await {
+                Ok(Err(alert)) if alert.kind() != io::ErrorKind::UnexpectedEof => {
+                    Err(fault::from_tls_error(&slot.label, &name, &alert))
                 }
                 _ => Ok(()),
             }
         };
-        let found = match timeout(CONNECT_THROUGH, listening).await {
-            Ok(Err(found)) => found,
+        let diagnosis = match timeout(TUNNEL_CONNECT_TIMEOUT, probe).await {
+            Ok(Err(diagnosis)) => diagnosis,
             _ => error,
         };
-        self.forget_if_refused(&found).await;
-        found
+        self.invalidate_tls_if_rejected(&diagnosis).await;
+        diagnosis
     }
 }
 
 /// Returns the error for a member that could not be connected to in time.
-pub(super) fn late(slot: &MemberSlot, deadline: Duration) -> Error {
-    Error::timeout("connect to", &slot.label, "no connection", deadline)
+pub(super) fn connect_timeout_error(slot: &MemberSlot, time_limit: Duration) -> Error {
+    Error::timeout("connect to", &slot.label, "no connection", time_limit)
 }
 
 /// Combines the errors of all routes into one with the kind of the first. A single error is returned unchanged.
-fn none_leads(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
+fn all_routes_failed(slot: &MemberSlot, mut failed: Vec<(EtcdRoute, Error)>) -> Error {
     if failed.len() == 1 {
         return failed.remove(0).1;
     }
     let kind = failed.first().map_or(FailureKind::Unreachable, |(_, error)| error.kind);
-    let mut all = Error::new(kind, "connect to", &slot.label, "no way leads there");
+    let mut combined = Error::new(kind, "connect to", &slot.label, "no way leads there");
     for (route, error) in &failed {
-        all = all.because(format!("{}: {error}", route.word()));
+        combined = combined.because(format!("{}: {error}", route.label()));
     }
-    all.hint = failed.into_iter().find_map(|(_, error)| error.hint);
-    all
+    combined.hint = failed.into_iter().find_map(|(_, error)| error.hint);
+    combined
 }
 
-async fn shake_hands(
+async fn tls_handshake(
     stream: Stream,
     tls: &Arc<ClientConfig>,
     name: &str,
@@ -330,20 +342,20 @@ async fn shake_hands(
     let server_name = ServerName::try_from(name.to_owned())
         .map_err(|error| Error::new(FailureKind::Local, "connect to", label, format!("{name}: {error}")))?;
     let connector = tokio_rustls::TlsConnector::from(Arc::clone(tls));
-    connector.connect(server_name, stream).await.map_err(|error| fault::of_tls(label, name, &error))
+    connector.connect(server_name, stream).await.map_err(|error| fault::from_tls_error(label, name, &error))
 }
 
 /// Builds a gRPC channel over `stream`. The channel cannot reconnect, so it must be replaced if the stream breaks.
-async fn over(stream: Stream, label: &str) -> Result<Channel, Error> {
-    let mut once = Some(stream);
+async fn grpc_channel(stream: Stream, label: &str) -> Result<Channel, Error> {
+    let mut unused_stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {
-        let stream = once.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
+        let stream = unused_stream.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
         std::future::ready(stream.map(TokioIo::new))
     });
     Endpoint::from_static("http://etcd.invalid:2379")
         .origin(Uri::from_static("https://etcd.invalid:2379"))
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(WINDOW)
+        .initial_stream_window_size(WINDOW_SIZE)
+        .initial_connection_window_size(WINDOW_SIZE)
         .connect_with_connector(connector)
         .await
         .map_err(|error| Error::new(FailureKind::Unreachable, "connect to", label, error.to_string()))

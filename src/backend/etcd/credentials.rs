@@ -1,13 +1,13 @@
 //! Loads etcd client credentials from local files or from a control-plane host. They are kept only in memory.
 
-use super::options::Files;
+use super::options::CertFiles;
 use crate::backend::error::Error;
 use crate::backend::host::Hosts;
 use crate::backend::http::tls::config_builder;
-use crate::domain::etcd::place::EtcdLocation;
+use crate::domain::etcd::discovery::EtcdLocation;
+use crate::domain::failure::FailureKind;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 /// Known locations of the etcd CA, client certificate and key on control-plane hosts, tried in order. `{node}` is
 /// replaced with the node's name.
-const ON_HOSTS: [[&str; 3]; 11] = [
+const KNOWN_CERT_PATHS: [[&str; 3]; 11] = [
     // kubeadm
     [
         "/etc/kubernetes/pki/etcd/ca.crt",
@@ -100,16 +100,17 @@ impl fmt::Debug for Credentials {
     }
 }
 
-fn fail(what: impl AsRef<str>, why: impl AsRef<str>) -> Error {
-    Error::new(FailureKind::Local, "use the etcd certificate", what, why)
+fn credentials_error(target: impl AsRef<str>, reason: impl AsRef<str>) -> Error {
+    Error::new(FailureKind::Local, "use the etcd certificate", target, reason)
 }
 
 /// Returns the certificate paths to try: the discovered ones first, then the known locations.
-fn candidates(node: &NodeName, place: Option<&EtcdLocation>) -> Vec<[String; 3]> {
-    let found =
-        place.map(|place| place.certs.clone()).filter(|paths| paths.iter().all(|path| !path.is_empty()));
-    let usual = ON_HOSTS.map(|paths| paths.map(str::to_owned));
-    let mut all: Vec<[String; 3]> = found.into_iter().chain(usual).collect();
+fn candidate_paths(node: &NodeName, location: Option<&EtcdLocation>) -> Vec<[String; 3]> {
+    let discovered = location
+        .map(|location| location.certs.clone())
+        .filter(|paths| paths.iter().all(|path| !path.is_empty()));
+    let defaults = KNOWN_CERT_PATHS.map(|paths| paths.map(str::to_owned));
+    let mut all: Vec<[String; 3]> = discovered.into_iter().chain(defaults).collect();
     for paths in &mut all {
         for path in paths {
             *path = path.replace("{node}", node.as_str());
@@ -120,9 +121,10 @@ fn candidates(node: &NodeName, place: Option<&EtcdLocation>) -> Vec<[String; 3]>
 
 impl Credentials {
     /// Reads the credentials from local files.
-    pub(super) fn from_files(files: Files<'_>) -> Result<Self, Error> {
+    pub(super) fn from_files(files: CertFiles<'_>) -> Result<Self, Error> {
         let read = |path: &Path| {
-            std::fs::read(path).map_err(|error| fail(path.display().to_string(), error.to_string()))
+            std::fs::read(path)
+                .map_err(|error| credentials_error(path.display().to_string(), error.to_string()))
         };
         Ok(Self { ca: read(files.ca)?, cert: read(files.cert)?, key: Zeroizing::new(read(files.key)?) })
     }
@@ -131,17 +133,17 @@ impl Credentials {
     pub(super) async fn from_host(
         hosts: &Hosts,
         node: &NodeRow,
-        place: Option<&EtcdLocation>,
+        location: Option<&EtcdLocation>,
     ) -> Result<Self, Error> {
-        let mut last = None;
-        for paths in candidates(&node.name, place) {
+        let mut first_error = None;
+        for paths in candidate_paths(&node.name, location) {
             match Self::from_paths(hosts, node, &paths).await {
                 Ok(credentials) => return Ok(credentials),
-                Err(error) if error.code.is_some() => last = last.or(Some(error)),
+                Err(error) if error.code.is_some() => first_error = first_error.or(Some(error)),
                 Err(error) => return Err(error),
             }
         }
-        let error = last.unwrap_or_else(|| fail(node.name.as_str(), "none found"));
+        let error = first_error.unwrap_or_else(|| credentials_error(node.name.as_str(), "none found"));
         Err(error.hint("the login must be allowed to read it with sudo, or give local copies in etcd.ca, etcd.cert and etcd.key"))
     }
 
@@ -155,25 +157,27 @@ impl Credentials {
     }
 
     /// Builds a TLS client configuration for HTTP/2 from the credentials.
-    pub(super) fn client(&self) -> Result<Arc<ClientConfig>, Error> {
-        let certs = |pem: &[u8], what: &str| -> Result<Vec<CertificateDer<'static>>, Error> {
+    pub(super) fn client_config(&self) -> Result<Arc<ClientConfig>, Error> {
+        let certs = |pem: &[u8], target: &str| -> Result<Vec<CertificateDer<'static>>, Error> {
             let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             match certs {
                 Ok(certs) if !certs.is_empty() => Ok(certs),
-                _ => Err(fail(what, "holds no certificate in PEM")),
+                _ => Err(credentials_error(target, "holds no certificate in PEM")),
             }
         };
         let mut roots = RootCertStore::empty();
         for cert in certs(&self.ca, "etcd.ca")? {
-            roots.add(cert).map_err(|error| fail("etcd.ca", error.to_string()))?;
+            roots.add(cert).map_err(|error| credentials_error("etcd.ca", error.to_string()))?;
         }
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| {
-            fail("etcd.key", "holds no private key in PEM that can be used without a passphrase")
+            credentials_error("etcd.key", "holds no private key in PEM that can be used without a passphrase")
         })?;
-        let shown = certs(&self.cert, "etcd.cert")?;
+        let client_certs = certs(&self.cert, "etcd.cert")?;
         let mut config = config_builder()
-            .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(shown, key))
-            .map_err(|error| fail("etcd.cert", format!("does not go with its key: {error}")))?;
+            .and_then(|builder| {
+                builder.with_root_certificates(roots).with_client_auth_cert(client_certs, key)
+            })
+            .map_err(|error| credentials_error("etcd.cert", format!("does not go with its key: {error}")))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Arc::new(config))
     }
@@ -184,8 +188,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_version_of_a_distribution_finds_its_certificates() {
-        let files: Vec<String> = candidates(&"master-0".into(), None).into_iter().flatten().collect();
+    fn candidates_cover_kops_and_openshift_paths() {
+        let files: Vec<String> = candidate_paths(&"master-0".into(), None).into_iter().flatten().collect();
         let etcd = "/etc/kubernetes/static-pod-resources/etcd-certs";
         for path in [
             "/srv/kubernetes/kube-apiserver/etcd-client.key".to_owned(),
@@ -198,16 +202,16 @@ mod tests {
     }
 
     #[test]
-    fn defects_are_named_and_nothing_is_quoted() {
+    fn errors_name_the_file_without_leaking_contents() {
         let credentials = Credentials {
             ca: b"SECRET".to_vec(),
             cert: b"SECRET".to_vec(),
             key: Zeroizing::new(b"SECRET".to_vec()),
         };
-        let error = credentials.client().expect_err("no PEM").to_string();
+        let error = credentials.client_config().expect_err("no PEM").to_string();
         assert!(error.contains("etcd.ca") && !error.contains("SECRET"), "{error}");
         assert_eq!(format!("{credentials:?}"), "Credentials");
-        let files = Files { ca: Path::new("/none/ca"), cert: Path::new("c"), key: Path::new("k") };
+        let files = CertFiles { ca: Path::new("/none/ca"), cert: Path::new("c"), key: Path::new("k") };
         let error = Credentials::from_files(files).expect_err("missing").to_string();
         assert!(error.contains("/none/ca"), "{error}");
     }

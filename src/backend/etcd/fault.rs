@@ -1,20 +1,20 @@
 //! Converts TLS, connection and gRPC errors from etcd members into backend errors.
 
 use crate::backend::error::{Error, root_cause};
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use rustls::{AlertDescription, CertificateError};
 use std::error::Error as _;
 use std::io;
 use tonic::{Code, Status};
 
 /// Returns whether `status` was generated locally by a connection failure instead of being sent by the member.
-pub(super) fn is_transport(status: &Status) -> bool {
+pub(super) fn is_transport_error(status: &Status) -> bool {
     status.source().is_some()
 }
 
 /// Converts a gRPC status into an error. The kind depends on the status code, never on the message.
-pub(super) fn of_status(op: &'static str, label: &str, status: &Status) -> Error {
-    if is_transport(status) {
+pub(super) fn from_grpc_status(op: &'static str, label: &str, status: &Status) -> Error {
+    if is_transport_error(status) {
         return Error::new(FailureKind::Unreachable, op, label, "the connection was lost")
             .because(root_cause(status).to_string());
     }
@@ -35,12 +35,14 @@ pub(super) fn of_status(op: &'static str, label: &str, status: &Status) -> Error
 
 /// Converts an I/O error from a TLS handshake, or from the first read after it, into an error with a hint where
 /// possible.
-pub(super) fn of_tls(label: &str, server_name: &str, error: &io::Error) -> Error {
+pub(super) fn from_tls_error(label: &str, server_name: &str, error: &io::Error) -> Error {
     let fail = |kind, message: String| Error::new(kind, "connect to", label, message);
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
-        Some(rustls::Error::InvalidCertificate(defect)) => of_certificate(label, server_name, defect),
-        Some(rustls::Error::AlertReceived(alert)) if is_about_our_certificate(*alert) => {
+        Some(rustls::Error::InvalidCertificate(cert_error)) => {
+            from_certificate_error(label, server_name, cert_error)
+        }
+        Some(rustls::Error::AlertReceived(alert)) if is_client_certificate_alert(*alert) => {
             fail(FailureKind::Unauthorized, format!("the member refused our client certificate ({alert:?})"))
                 .hint("etcd.cert must be signed by the authority that the member trusts, and not be expired")
         }
@@ -56,9 +58,9 @@ pub(super) fn of_tls(label: &str, server_name: &str, error: &io::Error) -> Error
     }
 }
 
-fn of_certificate(label: &str, server_name: &str, defect: &CertificateError) -> Error {
+fn from_certificate_error(label: &str, server_name: &str, cert_error: &CertificateError) -> Error {
     let fail = |message: String| Error::new(FailureKind::Identity, "connect to", label, message);
-    match defect {
+    match cert_error {
         CertificateError::NotValidForName => fail(format!("its certificate is not for {server_name}"))
             .hint("set etcd.server_name to a name that the certificate bears"),
         CertificateError::NotValidForNameContext { presented, .. } => {
@@ -77,7 +79,7 @@ fn of_certificate(label: &str, server_name: &str, defect: &CertificateError) -> 
     }
 }
 
-fn is_about_our_certificate(alert: AlertDescription) -> bool {
+fn is_client_certificate_alert(alert: AlertDescription) -> bool {
     matches!(
         alert,
         AlertDescription::BadCertificate
@@ -98,8 +100,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_decide() {
-        let kind = |status: Status| of_status("ask", "cp-1", &status).kind;
+    fn maps_grpc_codes_to_failure_kinds() {
+        let kind = |status: Status| from_grpc_status("ask", "cp-1", &status).kind;
         assert_eq!(kind(Status::unavailable("etcdserver: no leader")), FailureKind::Unreachable);
         assert_eq!(kind(Status::failed_precondition("etcdserver: not leader")), FailureKind::Refused);
         assert_eq!(kind(Status::out_of_range("compacted")), FailureKind::Gone);
@@ -107,15 +109,15 @@ mod tests {
     }
 
     #[test]
-    fn tls_defects_are_told_apart() {
-        let of = |error: rustls::Error| of_tls("cp-1", "10.0.0.1", &io::Error::other(error));
-        let refused = of(rustls::Error::AlertReceived(AlertDescription::UnknownCA));
+    fn distinguishes_tls_errors() {
+        let convert = |error: rustls::Error| from_tls_error("cp-1", "10.0.0.1", &io::Error::other(error));
+        let refused = convert(rustls::Error::AlertReceived(AlertDescription::UnknownCA));
         assert_eq!(refused.kind, FailureKind::Unauthorized);
         assert!(refused.to_string().contains("refused our client certificate"), "{refused}");
-        let name = of(rustls::Error::InvalidCertificate(CertificateError::NotValidForName));
+        let name = convert(rustls::Error::InvalidCertificate(CertificateError::NotValidForName));
         assert_eq!(name.kind, FailureKind::Identity);
         assert!(name.to_string().contains("not for 10.0.0.1"), "{name}");
-        let issuer = of(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer));
+        let issuer = convert(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer));
         assert!(issuer.to_string().contains("configured authority"), "{issuer}");
     }
 }

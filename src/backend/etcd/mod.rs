@@ -8,44 +8,44 @@ mod connect;
 mod credentials;
 mod fault;
 mod health;
-mod heard;
+mod health_view;
 mod leader;
-mod look;
+mod maintenance;
 mod metrics;
 mod options;
 mod removal;
-mod room;
 mod slots;
 mod snapshot;
 mod space;
+mod status;
 mod stored;
 mod tls;
 mod view;
 
 pub use leader::ReadVia;
-pub use look::observe_etcd;
+pub use maintenance::DatabaseSize;
 pub use options::{Access, EtcdOptions};
-pub use room::DatabaseSize;
 pub use space::{EtcdCluster, LiveData};
+pub use status::observe_etcd;
 
 use super::dial::Dialer;
 use super::error::Error;
 use super::host::Hosts;
 use super::kube::Cluster;
-use crate::domain::etcd::place::{Discovery, Distribution, EtcdLocation};
+use crate::domain::etcd::discovery::{Discovery, Distribution, EtcdLocation};
+use crate::domain::failure::FailureKind;
 use crate::domain::ids::{NodeName, PodKey};
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
-use connect::{MemberLink, OpeningLink};
-use options::{EtcdRoute, Reachable};
+use connect::{MemberConnection, PendingConnection};
+use options::{EtcdRoute, Transports};
 use parking_lot::{Mutex, MutexGuard};
-use slots::MemberWay;
+use slots::MemberEndpoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use tls::Tls;
-use view::Memory;
+use tls::TlsState;
+use view::MemberCache;
 
 /// A client for the etcd behind a Kubernetes cluster. Clones share their state.
 #[derive(Clone)]
@@ -58,15 +58,15 @@ struct EtcdInner {
     dialer: Dialer,
     hosts: Option<Hosts>,
     /// The Kubernetes client used for port-forwarding.
-    pods: OnceLock<Cluster>,
+    kube: OnceLock<Cluster>,
     slots: Mutex<BTreeMap<NodeName, Arc<MemberSlot>>>,
-    memory: Mutex<Memory>,
-    tls: tokio::sync::Mutex<Tls>,
-    place: Mutex<Option<Discovery>>,
+    cache: Mutex<MemberCache>,
+    tls: tokio::sync::Mutex<TlsState>,
+    discovery: Mutex<Option<Discovery>>,
     /// Whether the location was saved by an earlier process and must be rediscovered.
-    is_place_old: AtomicBool,
+    is_location_stale: AtomicBool,
     /// Clients for the additional etcd clusters on the same nodes.
-    others: Mutex<Vec<Etcd>>,
+    extra_clusters: Mutex<Vec<Etcd>>,
 }
 
 impl fmt::Debug for Etcd {
@@ -80,22 +80,22 @@ struct MemberSlot {
     node: NodeName,
     row: Option<NodeRow>,
     /// The endpoints to try, in order. Never empty.
-    ways: Vec<MemberWay>,
+    endpoints: Vec<MemberEndpoint>,
     pod: Option<PodKey>,
     label: String,
-    link: Mutex<Option<MemberLink>>,
-    opening: Mutex<Option<OpeningLink>>,
+    connection: Mutex<Option<MemberConnection>>,
+    pending: Mutex<Option<PendingConnection>>,
     /// Descriptions of the routes that failed in the last connection attempt.
-    tried: Mutex<Vec<String>>,
+    failed_attempts: Mutex<Vec<String>>,
 }
 
 impl MemberSlot {
     fn address(&self) -> &str {
-        self.ways.first().map_or("", |way| &way.address)
+        self.endpoints.first().map_or("", |endpoint| &endpoint.address)
     }
 
-    fn is_plain(&self) -> bool {
-        self.ways.iter().all(MemberWay::is_plain)
+    fn is_plaintext(&self) -> bool {
+        self.endpoints.iter().all(MemberEndpoint::is_plaintext)
     }
 }
 
@@ -106,13 +106,13 @@ impl Etcd {
             options,
             dialer,
             hosts,
-            pods: OnceLock::new(),
+            kube: OnceLock::new(),
             slots: Mutex::default(),
-            memory: Mutex::default(),
+            cache: Mutex::default(),
             tls: tokio::sync::Mutex::default(),
-            place: Mutex::default(),
-            is_place_old: AtomicBool::default(),
-            others: Mutex::default(),
+            discovery: Mutex::default(),
+            is_location_stale: AtomicBool::default(),
+            extra_clusters: Mutex::default(),
         };
         let etcd = Self { inner: Arc::new(inner) };
         etcd.set_nodes(&[]);
@@ -121,82 +121,84 @@ impl Etcd {
 
     /// Enables port-forwarding through the API server of `cluster`.
     #[must_use]
-    pub fn through(self, cluster: Cluster) -> Self {
+    pub fn with_port_forward(self, cluster: Cluster) -> Self {
         // If this is already set, it is the same cluster.
-        let _ = self.inner.pods.set(cluster);
+        let _ = self.inner.kube.set(cluster);
         self.set_nodes(&[]);
         self
     }
 
     /// Returns whether etcd's location still has to be discovered.
-    pub fn wants_place(&self) -> bool {
-        self.inner.is_place_old.load(Ordering::Acquire) || self.inner.place.lock().is_none()
+    pub fn needs_discovery(&self) -> bool {
+        self.inner.is_location_stale.load(Ordering::Acquire) || self.inner.discovery.lock().is_none()
     }
 
     /// Sets the location from an earlier discovery. It is used until discovery runs again.
-    pub fn set_last_place(&self, last: EtcdLocation) {
-        self.set_place(Discovery::Found(last));
-        self.inner.is_place_old.store(true, Ordering::Release);
+    pub fn set_cached_location(&self, last: EtcdLocation) {
+        self.set_discovery(Discovery::Found(last));
+        self.inner.is_location_stale.store(true, Ordering::Release);
     }
 
     /// Sets the result of discovery. Configured options take precedence over it.
-    pub fn set_place(&self, found: Discovery) {
-        if let Discovery::Found(place) = &found {
-            *self.inner.others.lock() = place.others.iter().map(|other| self.beside(other)).collect();
+    pub fn set_discovery(&self, discovery: Discovery) {
+        if let Discovery::Found(location) = &discovery {
+            *self.inner.extra_clusters.lock() =
+                location.others.iter().map(|other| self.new_extra_cluster(other)).collect();
         }
-        *self.inner.place.lock() = Some(found);
-        self.inner.is_place_old.store(false, Ordering::Release);
+        *self.inner.discovery.lock() = Some(discovery);
+        self.inner.is_location_stale.store(false, Ordering::Release);
     }
 
     /// Creates a client for an additional cluster on the same nodes, with the same credentials and routes but another
     /// port.
-    fn beside(&self, place: &EtcdLocation) -> Self {
-        let EtcdInner { options, dialer, hosts, pods, .. } = &*self.inner;
+    fn new_extra_cluster(&self, location: &EtcdLocation) -> Self {
+        let EtcdInner { options, dialer, hosts, kube, .. } = &*self.inner;
         let endpoints = options.endpoints.iter();
-        let endpoints =
-            endpoints.map(|(node, address)| (node.clone(), slots::with_port(address, place.port))).collect();
+        let endpoints = endpoints
+            .map(|(node, address)| (node.clone(), slots::with_port(address, location.port)))
+            .collect();
         let options = EtcdOptions { endpoints, ..options.clone() };
         let other = Self::new(options, dialer.clone(), hosts.clone());
-        other.set_place(Discovery::Found(place.clone()));
-        match pods.get() {
-            Some(cluster) => other.through(cluster.clone()),
+        other.set_discovery(Discovery::Found(location.clone()));
+        match kube.get() {
+            Some(cluster) => other.with_port_forward(cluster.clone()),
             None => other,
         }
     }
 
     /// Returns the name and client of each additional etcd cluster.
-    pub fn beside_it(&self) -> Vec<(String, Self)> {
-        self.others().into_iter().map(|other| (other.name(), other)).collect()
+    pub fn named_extra_clusters(&self) -> Vec<(String, Self)> {
+        self.extra_clusters().into_iter().map(|other| (other.name(), other)).collect()
     }
 
-    fn others(&self) -> Vec<Self> {
-        self.inner.others.lock().clone()
+    fn extra_clusters(&self) -> Vec<Self> {
+        self.inner.extra_clusters.lock().clone()
     }
 
     /// Returns the result of discovery, or `None` if it has not been set.
-    pub fn place(&self) -> Option<Discovery> {
-        self.inner.place.lock().clone()
+    pub fn discovery(&self) -> Option<Discovery> {
+        self.inner.discovery.lock().clone()
     }
 
     /// Returns the Kubernetes distribution, if it was discovered.
     pub fn distribution(&self) -> Option<Distribution> {
-        self.found().map(|place| place.distribution)
+        self.location().map(|location| location.distribution)
     }
 
     /// Returns whether discovery found no reachable etcd and none is configured.
     pub fn is_absent(&self) -> bool {
-        let is_none = matches!(*self.inner.place.lock(), Some(Discovery::NotAvailable { .. }));
+        let is_unavailable = matches!(*self.inner.discovery.lock(), Some(Discovery::NotAvailable { .. }));
         let options = &self.inner.options;
-        let is_told =
-            options.files().is_some() || !options.endpoints.is_empty() || !options.command.is_empty();
-        is_none && options.access == Access::Auto && !is_told
+        let is_configured =
+            options.cert_files().is_some() || !options.endpoints.is_empty() || !options.command.is_empty();
+        is_unavailable && options.access == Access::Auto && !is_configured
     }
 
     /// If the cluster uses another datastore instead of etcd, returns an explanation and a hint. Returns `None` if it
     /// uses etcd or that is unknown.
-    pub fn other_store(&self) -> Option<(String, String)> {
-        match self.place().filter(|_| self.is_absent())? {
-            Discovery::NotAvailable { why, hint, is_other_store: true } => Some((why, hint)),
+    pub fn other_datastore(&self) -> Option<(String, String)> {
+        match self.discovery().filter(|_| self.is_absent())? {
+            Discovery::NotAvailable { reason, hint, is_other_store: true } => Some((reason, hint)),
             _ => None,
         }
     }
@@ -213,9 +215,9 @@ impl Etcd {
     }
 
     /// Returns etcd's location if discovery found it.
-    pub fn found(&self) -> Option<EtcdLocation> {
-        match self.place() {
-            Some(Discovery::Found(place)) => Some(place),
+    pub fn location(&self) -> Option<EtcdLocation> {
+        match self.discovery() {
+            Some(Discovery::Found(location)) => Some(location),
             _ => None,
         }
     }
@@ -225,33 +227,34 @@ impl Etcd {
     /// Members are expected on nodes with a control-plane or etcd role, on discovered nodes and at the configured
     /// endpoints.
     pub fn set_nodes(&self, nodes: &[NodeRow]) {
-        for other in self.others() {
+        for other in self.extra_clusters() {
             other.set_nodes(nodes);
         }
         let Ok(routes) = self.routes() else { return };
-        let place = self.found();
-        let wanted = slots::wanted(&self.inner.options, &routes, place.as_ref(), nodes);
-        let what = place.map_or_else(|| "etcd".to_owned(), |place| place.label());
+        let location = self.location();
+        let specs = slots::slot_specs(&self.inner.options, &routes, location.as_ref(), nodes);
+        let cluster_label = location.map_or_else(|| "etcd".to_owned(), |location| location.label());
         let mut slots = self.inner.slots.lock();
         let old = std::mem::take(&mut *slots);
-        for slots::MemberWanted { name, row, ways, pod } in wanted {
+        for slots::SlotSpec { name, row, endpoints, pod } in specs {
             let is_same = |slot: &&Arc<MemberSlot>| {
-                let place = |row: Option<&NodeRow>| row.map(|row| (row.uid.clone(), row.address.clone()));
-                slot.ways == ways && slot.pod == pod && place(slot.row.as_ref()) == place(row)
+                let location = |row: Option<&NodeRow>| row.map(|row| (row.uid.clone(), row.address.clone()));
+                slot.endpoints == endpoints && slot.pod == pod && location(slot.row.as_ref()) == location(row)
             };
             let slot = old.get(&name).filter(is_same).cloned().unwrap_or_else(|| {
-                let addresses: BTreeSet<&str> = ways.iter().map(|way| way.address.as_str()).collect();
+                let addresses: BTreeSet<&str> =
+                    endpoints.iter().map(|endpoint| endpoint.address.as_str()).collect();
                 let addresses: Vec<&str> = addresses.into_iter().collect();
-                let label = format!("{what} on {name} ({})", addresses.join(", "));
+                let label = format!("{cluster_label} on {name} ({})", addresses.join(", "));
                 Arc::new(MemberSlot {
                     node: name.clone(),
                     row: row.cloned(),
-                    ways,
+                    endpoints,
                     pod,
                     label,
-                    link: Mutex::default(),
-                    opening: Mutex::default(),
-                    tried: Mutex::default(),
+                    connection: Mutex::default(),
+                    pending: Mutex::default(),
+                    failed_attempts: Mutex::default(),
                 })
             });
             slots.insert(name, slot);
@@ -259,20 +262,21 @@ impl Etcd {
     }
 
     fn routes(&self) -> Result<Vec<EtcdRoute>, Error> {
-        let absent = self.place().filter(|_| self.is_absent());
-        if let Some(Discovery::NotAvailable { why, hint, .. }) = absent {
-            let why = format!("not available: {why}");
-            return Err(Error::new(FailureKind::Local, "reach etcd", "", why).hint(hint));
+        let absent = self.discovery().filter(|_| self.is_absent());
+        if let Some(Discovery::NotAvailable { reason, hint, .. }) = absent {
+            let reason = format!("not available: {reason}");
+            return Err(Error::new(FailureKind::Local, "reach etcd", "", reason).hint(hint));
         }
-        let means = Reachable { hosts: self.inner.hosts.is_some(), pods: self.inner.pods.get().is_some() };
-        self.inner.options.routes(means)
+        let transports =
+            Transports { ssh: self.inner.hosts.is_some(), port_forward: self.inner.kube.get().is_some() };
+        self.inner.options.routes(transports)
     }
 
     fn slots(&self) -> Vec<Arc<MemberSlot>> {
         self.inner.slots.lock().values().cloned().collect()
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.inner.memory.lock()
+    fn lock_cache(&self) -> MutexGuard<'_, MemberCache> {
+        self.inner.cache.lock()
     }
 }

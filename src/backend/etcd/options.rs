@@ -1,8 +1,8 @@
 //! Options for reaching etcd: the available routes, their order and the certificates.
 
 use crate::backend::error::Error;
+use crate::domain::failure::FailureKind;
 use crate::domain::ids::NodeName;
-use crate::domain::report::FailureKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ pub struct EtcdOptions {
 
 /// The paths of the CA, the client certificate and its key.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Files<'a> {
+pub(super) struct CertFiles<'a> {
     pub(super) ca: &'a Path,
     pub(super) cert: &'a Path,
     pub(super) key: &'a Path,
@@ -51,9 +51,9 @@ pub(super) struct Files<'a> {
 
 /// The tunnels that are available for reaching etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reachable {
-    pub(super) hosts: bool,
-    pub(super) pods: bool,
+pub(super) struct Transports {
+    pub(super) ssh: bool,
+    pub(super) port_forward: bool,
 }
 
 /// A transport over which a member is reached.
@@ -67,7 +67,7 @@ pub(super) enum EtcdRoute {
 
 impl EtcdRoute {
     /// Returns the route's display name.
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
             Self::Command => "command",
             Self::Direct => "direct",
@@ -79,51 +79,57 @@ impl EtcdRoute {
 
 impl EtcdOptions {
     /// Returns the certificate paths if all three are configured.
-    pub(super) fn files(&self) -> Option<Files<'_>> {
-        Some(Files { ca: self.ca.as_deref()?, cert: self.cert.as_deref()?, key: self.key.as_deref()? })
+    pub(super) fn cert_files(&self) -> Option<CertFiles<'_>> {
+        Some(CertFiles { ca: self.ca.as_deref()?, cert: self.cert.as_deref()?, key: self.key.as_deref()? })
     }
 
-    fn is_plain(&self) -> bool {
+    fn is_plaintext(&self) -> bool {
         !self.endpoints.is_empty() && self.endpoints.values().all(|address| address.starts_with("http://"))
     }
 
     /// Returns the routes to try, in order, or an error that explains why there are none.
-    pub(super) fn routes(&self, means: Reachable) -> Result<Vec<EtcdRoute>, Error> {
-        let none =
-            |why: &str, hint: &str| Err(Error::new(FailureKind::Local, "reach etcd", "", why).hint(hint));
-        let may_go_straight = self.files().is_some() || self.is_plain();
+    pub(super) fn routes(&self, transports: Transports) -> Result<Vec<EtcdRoute>, Error> {
+        let no_route = |reason: &str, hint: &str| {
+            Err(Error::new(FailureKind::Local, "reach etcd", "", reason).hint(hint))
+        };
+        let can_connect_directly = self.cert_files().is_some() || self.is_plaintext();
         match self.access {
-            Access::None => none("etcd access is switched off", "set etcd.access in the configuration"),
-            Access::Direct if !may_go_straight => none(
+            Access::None => no_route("etcd access is switched off", "set etcd.access in the configuration"),
+            Access::Direct if !can_connect_directly => no_route(
                 "direct access needs a CA, a client certificate and its key",
                 "set etcd.ca, etcd.cert and etcd.key in the configuration",
             ),
             Access::Direct => Ok(vec![EtcdRoute::Direct]),
-            Access::Ssh if means.hosts => Ok(vec![EtcdRoute::Ssh]),
-            Access::Ssh => none("SSH is not configured", "set ssh in the configuration"),
-            Access::PortForward if means.pods => Ok(vec![EtcdRoute::PortForward]),
-            Access::PortForward => none("there is no API server to go through", "choose another etcd.access"),
+            Access::Ssh if transports.ssh => Ok(vec![EtcdRoute::Ssh]),
+            Access::Ssh => no_route("SSH is not configured", "set ssh in the configuration"),
+            Access::PortForward if transports.port_forward => Ok(vec![EtcdRoute::PortForward]),
+            Access::PortForward => {
+                no_route("there is no API server to go through", "choose another etcd.access")
+            }
             Access::Command if self.command.is_empty() => {
-                none("no command is configured", "set etcd.command in the configuration")
+                no_route("no command is configured", "set etcd.command in the configuration")
             }
             Access::Command => Ok(vec![EtcdRoute::Command]),
             Access::Auto if !self.command.is_empty() => Ok(vec![EtcdRoute::Command]),
-            Access::Auto if may_go_straight && !self.endpoints.is_empty() => Ok(vec![EtcdRoute::Direct]),
+            Access::Auto if can_connect_directly && !self.endpoints.is_empty() => Ok(vec![EtcdRoute::Direct]),
             Access::Auto => {
-                let all = [
-                    (EtcdRoute::Ssh, means.hosts),
-                    (EtcdRoute::PortForward, means.pods),
-                    (EtcdRoute::Direct, self.files().is_some()),
+                let candidates = [
+                    (EtcdRoute::Ssh, transports.ssh),
+                    (EtcdRoute::PortForward, transports.port_forward),
+                    (EtcdRoute::Direct, self.cert_files().is_some()),
                 ];
-                let there: Vec<EtcdRoute> =
-                    all.into_iter().filter(|(_, is_there)| *is_there).map(|(route, _)| route).collect();
-                if there.is_empty() {
-                    return none(
+                let available: Vec<EtcdRoute> = candidates
+                    .into_iter()
+                    .filter(|(_, is_available)| *is_available)
+                    .map(|(route, _)| route)
+                    .collect();
+                if available.is_empty() {
+                    return no_route(
                         "neither etcd certificates nor SSH are configured",
                         "set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration",
                     );
                 }
-                Ok(there)
+                Ok(available)
             }
         }
     }
@@ -147,10 +153,12 @@ mod tests {
     }
 
     #[test]
-    fn auto_tries_what_there_is_in_its_order() {
+    fn auto_tries_available_routes_in_order() {
         use EtcdRoute::{Command, Direct, PortForward, Ssh};
-        let routes = |files, endpoints, hosts, pods| {
-            options(Access::Auto, files, endpoints).routes(Reachable { hosts, pods }).unwrap_or_default()
+        let routes = |files, endpoints, ssh, port_forward| {
+            options(Access::Auto, files, endpoints)
+                .routes(Transports { ssh, port_forward })
+                .unwrap_or_default()
         };
         assert_eq!(routes(true, true, true, true), [Direct], "the endpoints say it");
         assert_eq!(routes(true, false, true, true), [Ssh, PortForward, Direct]);
@@ -159,19 +167,23 @@ mod tests {
         assert_eq!(routes(false, true, true, false), [Ssh]);
         assert_eq!(routes(false, false, false, false), []);
         let with_command = EtcdOptions { command: vec!["nc".into()], ..options(Access::Auto, true, true) };
-        assert_eq!(with_command.routes(Reachable { hosts: true, pods: true }).unwrap(), [Command]);
+        assert_eq!(with_command.routes(Transports { ssh: true, port_forward: true }).unwrap(), [Command]);
     }
 
     #[test]
-    fn no_way_is_explained() {
-        let why = |access, hosts| {
-            let means = Reachable { hosts, pods: false };
-            options(access, false, false).routes(means).expect_err("no way").to_string()
+    fn explains_why_no_route_is_available() {
+        let error_for = |access, ssh| {
+            let transports = Transports { ssh, port_forward: false };
+            options(access, false, false).routes(transports).expect_err("no way").to_string()
         };
-        assert!(why(Access::Direct, true).contains("client certificate"), "{}", why(Access::Direct, true));
-        assert!(why(Access::Ssh, false).contains("SSH is not configured"));
-        assert!(why(Access::PortForward, true).contains("no API server"));
-        assert!(why(Access::Command, true).contains("no command is configured"));
-        assert!(why(Access::None, true).contains("switched off"));
+        assert!(
+            error_for(Access::Direct, true).contains("client certificate"),
+            "{}",
+            error_for(Access::Direct, true)
+        );
+        assert!(error_for(Access::Ssh, false).contains("SSH is not configured"));
+        assert!(error_for(Access::PortForward, true).contains("no API server"));
+        assert!(error_for(Access::Command, true).contains("no command is configured"));
+        assert!(error_for(Access::None, true).contains("switched off"));
     }
 }

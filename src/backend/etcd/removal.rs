@@ -4,26 +4,29 @@ use super::{Etcd, MemberSlot};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
 use crate::domain::etcd::MemberRow;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
 use crate::domain::ids::NodeName;
-use crate::domain::report::FailureKind;
 use crate::proto::{MemberListRequest, MemberRemoveRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const REMOVE: Duration = Duration::from_secs(12);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout and polling interval for confirming a removal.
-const CONFIRM: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
+const CONFIRM_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
 const OP: &str = "remove the etcd member of";
 
 impl Etcd {
     /// Returns the client for the etcd cluster called `name`, which may be this one.
-    pub fn named_so(&self, name: &str) -> Option<Self> {
+    pub fn cluster_by_name(&self, name: &str) -> Option<Self> {
         if self.name() == name {
             return Some(self.clone());
         }
-        self.beside_it().into_iter().find(|(known, _)| known == name).map(|(_, etcd)| etcd)
+        self.named_extra_clusters()
+            .into_iter()
+            .find(|(cluster_name, _)| cluster_name == name)
+            .map(|(_, etcd)| etcd)
     }
 
     /// Removes the member `id`, which must be on the node `lost` and must not respond. Nothing is sent until
@@ -36,66 +39,71 @@ impl Etcd {
         lost: &NodeName,
         id: u64,
         permit: &Permit,
-        go: impl Future<Output = Result<(), Error>> + Send,
+        before_send: impl Future<Output = Result<(), Error>> + Send,
     ) -> Result<Option<String>, Error> {
         permit.check(&Change::RemoveMember { node: lost.clone(), member: id })?;
-        let fail = |kind: FailureKind, why: String| Error::new(kind, OP, lost.as_str(), why);
-        let view = self.look_whole(OP).await?;
+        let fail = |kind: FailureKind, reason: String| Error::new(kind, OP, lost.as_str(), reason);
+        let view = self.fetch_full_view(OP).await?;
         let Some(member) = view.members.iter().find(|member| member.id == id) else { return Ok(None) };
         if member.node.as_ref() != Some(lost) {
-            let on = member.node.as_ref().map_or("a node that is unknown", NodeName::as_str);
-            return Err(fail(FailureKind::Identity, format!("member {id:x} is on {on}")));
+            let host = member.node.as_ref().map_or("a node that is unknown", NodeName::as_str);
+            return Err(fail(FailureKind::Identity, format!("member {id:x} is on {host}")));
         }
-        if member.speaks() {
+        if member.is_responsive() {
             return Err(fail(FailureKind::Denied, format!("member {id:x} answers, so it is not lost")));
         }
         if view.leader().is_some_and(|leader| leader.id == id) {
-            let why = format!("member {id:x} leads etcd, so it is not lost");
-            return Err(fail(FailureKind::Denied, why));
+            let reason = format!("member {id:x} leads etcd, so it is not lost");
+            return Err(fail(FailureKind::Denied, reason));
         }
-        let quorum = view.quorum().filter(|quorum| quorum.may_remove(member));
+        let quorum = view.quorum().filter(|quorum| quorum.can_remove(member));
         if quorum.is_none() {
-            let words = view.quorum().map(|quorum| quorum.words_without(member));
-            let why = words.unwrap_or_else(|| "the quorum is unknown".to_owned());
-            return Err(fail(FailureKind::Denied, format!("the others would have no quorum: {why}")));
+            let quorum_summary = view.quorum().map(|quorum| quorum.describe_removal(member));
+            let reason = quorum_summary.unwrap_or_else(|| "the quorum is unknown".to_owned());
+            return Err(fail(FailureKind::Denied, format!("the others would have no quorum: {reason}")));
         }
-        let may_answer = |row: &&MemberRow| row.id != id && !row.learner && row.health.is_healthy();
+        let can_serve = |row: &&MemberRow| row.id != id && !row.learner && row.health.is_healthy();
         let mut others =
-            view.members.iter().filter(may_answer).filter_map(|row| Some((row, self.slot_of(row)?)));
+            view.members.iter().filter(can_serve).filter_map(|row| Some((row, self.slot_for_member(row)?)));
         let Some((first, slot)) = others.next() else {
             return Err(fail(FailureKind::Unreachable, "no other healthy voter can be reached".to_owned()));
         };
         // Prefer to confirm the removal with a member other than the one that handled it.
         let (witness, other) = others.next().unwrap_or_else(|| (first, Arc::clone(&slot)));
-        let (link, _) = self.link(&slot).await?;
-        go.await?;
-        let removing = async move { link.cluster().member_remove(MemberRemoveRequest { id }).await };
-        let answer = self.call_once(&slot, OP, REMOVE, removing).await;
-        match (self.is_unlisted(&other, id).await, answer) {
+        let (connection, _) = self.connection(&slot).await?;
+        before_send.await?;
+        let removal = async move { connection.cluster().member_remove(MemberRemoveRequest { id }).await };
+        let response = self.call_once(&slot, OP, REMOVE_TIMEOUT, removal).await;
+        match (self.confirm_removed(&other, id).await, response) {
             (true, _) => Ok(Some(witness.label())),
             (false, Err((error, _))) => Err(error),
             (false, Ok(_)) => {
-                let why = format!("{} still lists member {id:x}", witness.label());
-                Err(fail(FailureKind::Timeout, why))
+                let reason = format!("{} still lists member {id:x}", witness.label());
+                Err(fail(FailureKind::Timeout, reason))
             }
         }
     }
 
     /// Polls a member until its list no longer contains `id`. Returns `false` on timeout.
-    async fn is_unlisted(&self, slot: &Arc<MemberSlot>, id: u64) -> bool {
-        let end = Instant::now() + CONFIRM.0;
+    async fn confirm_removed(&self, slot: &Arc<MemberSlot>, id: u64) -> bool {
+        let deadline = Instant::now() + CONFIRM_TIMING.0;
         loop {
-            let asked = self.ask(slot, "list the members of", super::look::DEADLINE, |link| async move {
-                let request = MemberListRequest { linearizable: false };
-                Ok(link.cluster().member_list(request).await?.into_inner())
-            });
-            if asked.await.is_ok_and(|list| !list.members.iter().any(|member| member.id == id)) {
+            let listing = self.call_with_reconnect(
+                slot,
+                "list the members of",
+                super::status::REQUEST_TIMEOUT,
+                |connection| async move {
+                    let request = MemberListRequest { linearizable: false };
+                    Ok(connection.cluster().member_list(request).await?.into_inner())
+                },
+            );
+            if listing.await.is_ok_and(|list| !list.members.iter().any(|member| member.id == id)) {
                 return true;
             }
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 return false;
             }
-            sleep(CONFIRM.1).await;
+            sleep(CONFIRM_TIMING.1).await;
         }
     }
 }

@@ -3,53 +3,53 @@
 use super::options::{EtcdOptions, EtcdRoute};
 use crate::backend::dial::joined;
 use crate::backend::host::split_address;
-use crate::domain::etcd::place::EtcdLocation;
+use crate::domain::etcd::discovery::EtcdLocation;
 use crate::domain::ids::{NodeName, PodKey};
 use crate::domain::node::NodeRow;
 use std::collections::BTreeMap;
 
 /// A route to a member and the address to connect to over it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MemberWay {
+pub(super) struct MemberEndpoint {
     pub(super) route: EtcdRoute,
     /// The `host:port` as seen from the far end of the route. An `http://` prefix disables TLS.
     pub(super) address: String,
 }
 
-impl MemberWay {
+impl MemberEndpoint {
     /// Returns the address without its scheme.
     pub(super) fn authority(&self) -> &str {
         self.address.trim_start_matches("http://").trim_start_matches("https://")
     }
 
     /// Returns whether the endpoint is used without TLS.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn is_plaintext(&self) -> bool {
         self.address.starts_with("http://")
     }
 }
 
 /// A location where a member is expected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MemberWanted<'a> {
+pub(super) struct SlotSpec<'a> {
     /// The node's name, or the address of a member that is not on a node.
     pub(super) name: NodeName,
     pub(super) row: Option<&'a NodeRow>,
     /// The endpoints to try, in order. Never empty.
-    pub(super) ways: Vec<MemberWay>,
+    pub(super) endpoints: Vec<MemberEndpoint>,
     pub(super) pod: Option<PodKey>,
 }
 
 /// Returns the expected member locations from the configured endpoints, discovery and node roles.
-pub(super) fn wanted<'a>(
+pub(super) fn slot_specs<'a>(
     options: &EtcdOptions,
     routes: &[EtcdRoute],
-    place: Option<&EtcdLocation>,
+    location: Option<&EtcdLocation>,
     nodes: &'a [NodeRow],
-) -> Vec<MemberWanted<'a>> {
+) -> Vec<SlotSpec<'a>> {
     let mut names: BTreeMap<NodeName, Option<&NodeRow>> = BTreeMap::new();
     let row = |name: &NodeName| nodes.iter().find(|row| row.name == *name);
-    let external = place.map_or(&[][..], |place| &place.external);
-    for name in options.endpoints.keys().chain(place.iter().flat_map(|place| &place.nodes)) {
+    let external = location.map_or(&[][..], |location| &location.external);
+    for name in options.endpoints.keys().chain(location.iter().flat_map(|location| &location.nodes)) {
         names.insert(name.clone(), row(name));
     }
     if external.is_empty() {
@@ -57,39 +57,41 @@ pub(super) fn wanted<'a>(
             names.insert(row.name.clone(), Some(row));
         }
     }
-    let port = place.map_or(2379, |place| place.port);
-    let mut wanted = Vec::new();
+    let port = location.map_or(2379, |location| location.port);
+    let mut specs = Vec::new();
     for (name, row) in names {
-        let given = options.endpoints.get(&name);
-        let way = |route: &EtcdRoute| {
-            let address = given.cloned().or_else(|| usual(*route, row, port))?;
-            Some(MemberWay { route: *route, address })
+        let configured = options.endpoints.get(&name);
+        let to_endpoint = |route: &EtcdRoute| {
+            let address = configured.cloned().or_else(|| default_address(*route, row, port))?;
+            Some(MemberEndpoint { route: *route, address })
         };
-        let ways: Vec<MemberWay> = routes.iter().filter_map(way).collect();
-        if !ways.is_empty() {
-            let pod = place.and_then(|place| place.pods.get(&name)).cloned();
-            wanted.push(MemberWanted { name, row, ways, pod });
+        let endpoints: Vec<MemberEndpoint> = routes.iter().filter_map(to_endpoint).collect();
+        if !endpoints.is_empty() {
+            let pod = location.and_then(|location| location.pods.get(&name)).cloned();
+            specs.push(SlotSpec { name, row, endpoints, pod });
         }
     }
     // External members are reached through a control-plane node, which can reach them itself. They have no pod to
     // forward to.
-    let masters: Vec<&NodeRow> = nodes.iter().filter(|row| row.is_control_plane()).collect();
+    let control_planes: Vec<&NodeRow> = nodes.iter().filter(|row| row.is_control_plane()).collect();
     for (index, address) in external.iter().enumerate().filter(|_| options.endpoints.is_empty()) {
-        let row = masters.get(index % masters.len().max(1)).copied();
-        let way = |route: &EtcdRoute| MemberWay { route: *route, address: address.clone() };
-        let ways =
-            routes.iter().filter(|route| **route != EtcdRoute::PortForward || routes.len() == 1).map(way);
-        wanted.push(MemberWanted {
+        let row = control_planes.get(index % control_planes.len().max(1)).copied();
+        let to_endpoint = |route: &EtcdRoute| MemberEndpoint { route: *route, address: address.clone() };
+        let endpoints = routes
+            .iter()
+            .filter(|route| **route != EtcdRoute::PortForward || routes.len() == 1)
+            .map(to_endpoint);
+        specs.push(SlotSpec {
             name: NodeName(address.clone().into()),
             row,
-            ways: ways.collect(),
+            endpoints: endpoints.collect(),
             pod: None,
         });
     }
-    wanted
+    specs
 }
 
-fn usual(route: EtcdRoute, row: Option<&NodeRow>, port: u16) -> Option<String> {
+fn default_address(route: EtcdRoute, row: Option<&NodeRow>, port: u16) -> Option<String> {
     match route {
         EtcdRoute::Ssh | EtcdRoute::PortForward => Some(format!("127.0.0.1:{port}")),
         EtcdRoute::Direct | EtcdRoute::Command => Some(joined(row?.address.as_ref()?, port)),
@@ -106,16 +108,16 @@ pub(super) fn with_port(address: &str, port: u16) -> String {
 mod tests {
     use super::super::view::tests::row;
     use super::*;
-    use crate::domain::etcd::place::{Discovery, discover};
+    use crate::domain::etcd::discovery::{Discovery, discover};
 
-    fn addresses(route: EtcdRoute, place: Option<&EtcdLocation>) -> Vec<(String, String)> {
+    fn addresses(route: EtcdRoute, location: Option<&EtcdLocation>) -> Vec<(String, String)> {
         let nodes = [row("cp-1", "10.0.0.1"), row("cp-2", "fd00::2")];
-        let wanted = wanted(&EtcdOptions::default(), &[route], place, &nodes);
-        wanted.into_iter().map(|slot| (slot.name.0.into(), slot.ways[0].address.clone())).collect()
+        let specs = slot_specs(&EtcdOptions::default(), &[route], location, &nodes);
+        specs.into_iter().map(|slot| (slot.name.0.into(), slot.endpoints[0].address.clone())).collect()
     }
 
     #[test]
-    fn each_node_is_asked_at_its_own_loopback_or_its_address() {
+    fn uses_loopback_for_tunnels_and_node_address_otherwise() {
         let pair = |name: &str, address: &str| (name.to_owned(), address.to_owned());
         for route in [EtcdRoute::Ssh, EtcdRoute::PortForward] {
             let loopback = "127.0.0.1:2379";
@@ -130,25 +132,27 @@ mod tests {
     }
 
     #[test]
-    fn an_external_etcd_is_reached_through_the_control_planes() {
-        let pod = crate::domain::etcd::place::ControlPod {
+    fn reaches_external_etcd_through_control_plane() {
+        let pod = crate::domain::etcd::discovery::ControlPod {
             labels: [("component".to_owned(), "kube-apiserver".to_owned())].into(),
-            words: vec!["--etcd-servers=https://10.9.0.1:2379,https://10.9.0.2:2379".to_owned()],
+            args: vec!["--etcd-servers=https://10.9.0.1:2379,https://10.9.0.2:2379".to_owned()],
             ..Default::default()
         };
         let nodes = [row("cp-1", "10.0.0.1")];
-        let Discovery::Found(place) = discover(&nodes, &[pod]) else { panic!("found") };
+        let Discovery::Found(location) = discover(&nodes, &[pod]) else { panic!("found") };
         let routes = [EtcdRoute::Ssh, EtcdRoute::PortForward];
-        let found = wanted(&EtcdOptions::default(), &routes, Some(&place), &nodes);
-        let through: Vec<_> = found
+        let specs = slot_specs(&EtcdOptions::default(), &routes, Some(&location), &nodes);
+        let actual: Vec<_> = specs
             .iter()
-            .map(|slot| (slot.row.map(|row| row.name.as_str()), slot.ways.len(), &*slot.ways[0].address))
+            .map(|slot| {
+                (slot.row.map(|row| row.name.as_str()), slot.endpoints.len(), &*slot.endpoints[0].address)
+            })
             .collect();
-        assert_eq!(through, [(Some("cp-1"), 1, "10.9.0.1:2379"), (Some("cp-1"), 1, "10.9.0.2:2379")]);
+        assert_eq!(actual, [(Some("cp-1"), 1, "10.9.0.1:2379"), (Some("cp-1"), 1, "10.9.0.2:2379")]);
     }
 
     #[test]
-    fn a_port_is_replaced() {
+    fn with_port_replaces_port() {
         assert_eq!(with_port("https://10.0.0.1:2379", 4002), "10.0.0.1:4002");
         assert_eq!(with_port("[fd00::1]:2379", 2381), "[fd00::1]:2381");
     }

@@ -4,8 +4,8 @@ use super::Etcd;
 use crate::backend::error::Error;
 use crate::backend::host::Hosts;
 use crate::domain::etcd::{EtcdView, MemberRow};
+use crate::domain::failure::FailureKind;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 use crate::proto::RangeRequest;
 use futures::future::join_all;
 use std::time::Duration;
@@ -41,8 +41,9 @@ impl Etcd {
     /// cannot update a mirror pod while etcd is full.
     pub async fn clusters(&self) -> Result<Vec<EtcdCluster>, Error> {
         let mut clusters = Vec::new();
-        for client in std::iter::once(self.clone()).chain(self.others()) {
-            let mut view = EtcdView { name: client.name(), ..client.look_whole("read the status of").await? };
+        for client in std::iter::once(self.clone()).chain(self.extra_clusters()) {
+            let mut view =
+                EtcdView { name: client.name(), ..client.fetch_full_view("read the status of").await? };
             join_all(view.members.iter_mut().map(|member| client.refresh_quota(member))).await;
             clusters.push(EtcdCluster { client, view });
         }
@@ -50,7 +51,7 @@ impl Etcd {
     }
 
     async fn refresh_quota(&self, member: &mut MemberRow) {
-        let slot = self.slot_of(member).filter(|_| member.speaks());
+        let slot = self.slot_for_member(member).filter(|_| member.is_responsive());
         if let (Some(slot), Some(status)) = (slot, &mut member.status) {
             status.quota = self.enforced_quota(&slot).await.or(status.quota);
         }
@@ -61,9 +62,9 @@ impl EtcdCluster {
     /// Adds up the keys and values on `member`. Stops at `enough` bytes, after five seconds or at the first error.
     pub async fn live_data(&self, member: &MemberRow, enough: u64) -> LiveData {
         let mut live = LiveData::default();
-        let Some(slot) = self.client.slot_of(member) else { return live };
+        let Some(slot) = self.client.slot_for_member(member) else { return live };
         let count = async {
-            let (link, _) = self.client.link(&slot).await.ok()?;
+            let (link, _) = self.client.connection(&slot).await.ok()?;
             let mut kv = link.kv().max_decoding_message_size(PAGE_BYTES);
             let mut key = vec![0];
             while live.bytes < enough && !live.is_complete {
@@ -84,7 +85,7 @@ impl EtcdCluster {
 
     /// Returns the directory that holds a member's database file on its host.
     pub fn database_dir(&self) -> String {
-        let data_dir = self.client.found().map_or_else(|| "DATA_DIR".to_owned(), |place| place.data_dir);
+        let data_dir = self.client.location().map_or_else(|| "DATA_DIR".to_owned(), |place| place.data_dir);
         format!("{}/member/snap", data_dir.trim_end_matches('/'))
     }
 
@@ -104,10 +105,12 @@ impl EtcdCluster {
         let fail = |why: &str| Error::new(FailureKind::Local, "inspect the disk of", member.label(), why);
         let hosts = self.client.inner.hosts.as_ref().ok_or_else(|| fail("SSH is disabled"))?;
         // The slot of an external member holds the node that it is reached through, not its own host.
-        let node =
-            self.client.slot_of(member).and_then(|slot| slot.row.clone().filter(|row| row.name == slot.node));
+        let node = self
+            .client
+            .slot_for_member(member)
+            .and_then(|slot| slot.row.clone().filter(|row| row.name == slot.node));
         let node = node.ok_or_else(|| fail("its host is not a node"))?;
-        let place = self.client.found().ok_or_else(|| fail("its data directory is unknown"))?;
+        let place = self.client.location().ok_or_else(|| fail("its data directory is unknown"))?;
         Ok((hosts, node, place.data_dir))
     }
 }

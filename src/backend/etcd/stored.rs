@@ -1,13 +1,13 @@
 //! Reads the member list from each member's own database, by streaming a snapshot until the list has arrived. Nothing
 //! is written to disk.
 
-use super::snapshot::patiently;
+use super::snapshot::with_idle_timeout;
 use super::{Etcd, MemberSlot};
 use crate::backend::error::Error;
-use crate::backend::store::pages::Pages;
+use crate::backend::store::pages::MemberScanner;
 use crate::domain::etcd::EtcdView;
 use crate::domain::etcd::stored::StoredMembers;
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use crate::proto::SnapshotRequest;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -20,30 +20,31 @@ impl Etcd {
     /// Reads the stored member list of every member in `view` concurrently.
     ///
     /// The results are in member order, with an error for each member that fails or times out.
-    pub async fn stored_members(
+    pub async fn fetch_stored_members(
         &self,
         view: &EtcdView,
-        within: Duration,
+        time_limit: Duration,
     ) -> Vec<Result<StoredMembers, Error>> {
         join_all(view.members.iter().map(|member| async move {
-            let fail = |kind, why: String| Error::new(kind, OP, member.label(), why);
-            let slot = self.slot_of(member);
+            let fail = |kind, reason: String| Error::new(kind, OP, member.label(), reason);
+            let slot = self.slot_for_member(member);
             let slot =
                 slot.ok_or_else(|| fail(FailureKind::NotFound, "it is on no known node".to_owned()))?;
-            let late = |_| fail(FailureKind::Timeout, format!("not all came within {} s", within.as_secs()));
-            timeout(within, self.read_members(&slot)).await.map_err(late)?
+            let timed_out =
+                |_| fail(FailureKind::Timeout, format!("not all came within {} s", time_limit.as_secs()));
+            timeout(time_limit, self.read_stored_members(&slot)).await.map_err(timed_out)?
         }))
         .await
     }
 
-    async fn read_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers, Error> {
-        let fail = |why: &str| Error::new(FailureKind::Unexpected, OP, &slot.label, why);
-        let (link, _) = self.link(slot).await?;
-        let mut client = link.maintenance();
-        let mut stream = patiently(slot, client.snapshot(SnapshotRequest {})).await?.into_inner();
-        let mut pages = Pages::default();
-        while let Some(message) = patiently(slot, stream.message()).await? {
-            if let Some(members) = pages.take(&message.blob).map_err(fail)? {
+    async fn read_stored_members(&self, slot: &Arc<MemberSlot>) -> Result<StoredMembers, Error> {
+        let fail = |reason: &str| Error::new(FailureKind::Unexpected, OP, &slot.label, reason);
+        let (connection, _) = self.connection(slot).await?;
+        let mut client = connection.maintenance();
+        let mut stream = with_idle_timeout(slot, client.snapshot(SnapshotRequest {})).await?.into_inner();
+        let mut pages = MemberScanner::default();
+        while let Some(message) = with_idle_timeout(slot, stream.message()).await? {
+            if let Some(members) = pages.feed(&message.blob).map_err(fail)? {
                 return Ok(members);
             }
         }

@@ -6,8 +6,8 @@ use super::connect::STAGGER;
 use super::credentials::Credentials;
 use crate::backend::error::Error;
 use crate::backend::host::Hosts;
+use crate::domain::failure::FailureKind;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use rustls::ClientConfig;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// Timeout for reading credentials from the hosts, which takes a login through any jump hosts and a few commands.
-const READING: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait before retrying hosts that refused, since every attempt appears in their logs.
-const AGAIN: Duration = Duration::from_secs(30);
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The cached state of the TLS client configuration.
 #[derive(Default)]
-pub(super) enum Tls {
+pub(super) enum TlsState {
     #[default]
-    Unread,
+    NotLoaded,
     Ready(Arc<ClientConfig>),
     Refused(Instant, Box<Error>),
 }
@@ -31,78 +31,80 @@ pub(super) enum Tls {
 impl Etcd {
     /// Returns the TLS client configuration, loading it on first use and again after it was rejected, since
     /// certificates are renewed in place.
-    pub(super) async fn tls(&self) -> Result<Arc<ClientConfig>, Error> {
-        let mut kept = self.inner.tls.lock().await;
-        match &*kept {
-            Tls::Ready(tls) => return Ok(Arc::clone(tls)),
-            Tls::Refused(at, error) if at.elapsed() < AGAIN => return Err((**error).clone()),
-            Tls::Refused(..) | Tls::Unread => {}
+    pub(super) async fn tls_config(&self) -> Result<Arc<ClientConfig>, Error> {
+        let mut state = self.inner.tls.lock().await;
+        match &*state {
+            TlsState::Ready(tls) => return Ok(Arc::clone(tls)),
+            TlsState::Refused(refused_at, error) if refused_at.elapsed() < REFUSAL_BACKOFF => {
+                return Err((**error).clone());
+            }
+            TlsState::Refused(..) | TlsState::NotLoaded => {}
         }
-        let credentials = match (self.inner.options.files(), &self.inner.hosts) {
+        let credentials = match (self.inner.options.cert_files(), &self.inner.hosts) {
             (Some(files), _) => Credentials::from_files(files),
-            (None, Some(hosts)) => self.read(hosts).await,
-            (None, None) => Err(no_certificates()),
+            (None, Some(hosts)) => self.fetch_credentials(hosts).await,
+            (None, None) => Err(no_certificates_error()),
         };
-        let made = credentials.and_then(|credentials| credentials.client());
-        *kept = match &made {
-            Ok(tls) => Tls::Ready(Arc::clone(tls)),
+        let config = credentials.and_then(|credentials| credentials.client_config());
+        *state = match &config {
+            Ok(tls) => TlsState::Ready(Arc::clone(tls)),
             // The host responded but provided no certificate.
-            Err(error) if error.code.is_some() => Tls::Refused(Instant::now(), Box::new(error.clone())),
-            Err(_) => Tls::Unread,
+            Err(error) if error.code.is_some() => TlsState::Refused(Instant::now(), Box::new(error.clone())),
+            Err(_) => TlsState::NotLoaded,
         };
-        made
+        config
     }
 
     /// Drops the cached configuration if `error` shows that either side rejected the other's certificate.
-    pub(super) async fn forget_if_refused(&self, error: &Error) {
+    pub(super) async fn invalidate_tls_if_rejected(&self, error: &Error) {
         if matches!(error.kind, FailureKind::Unauthorized | FailureKind::Identity) {
-            *self.inner.tls.lock().await = Tls::Unread;
+            *self.inner.tls.lock().await = TlsState::NotLoaded;
         }
     }
 
     /// Reads credentials from the hosts, starting them a second apart, and returns the first success. A host that is
     /// down does not block the others.
-    async fn read(&self, hosts: &Hosts) -> Result<Credentials, Error> {
-        let place = self.found();
+    async fn fetch_credentials(&self, hosts: &Hosts) -> Result<Credentials, Error> {
+        let location = self.location();
         let rows: Vec<NodeRow> = self.slots().iter().filter_map(|slot| slot.row.clone()).collect();
-        let mut asked: FuturesUnordered<_> = rows
+        let mut attempts: FuturesUnordered<_> = rows
             .iter()
             .zip(0..)
-            .map(|(row, turn)| {
-                let place = place.as_ref();
+            .map(|(row, index)| {
+                let location = location.as_ref();
                 async move {
-                    if turn > 0 {
-                        tokio::time::sleep(STAGGER * turn).await;
+                    if index > 0 {
+                        tokio::time::sleep(STAGGER * index).await;
                     }
-                    Credentials::from_host(hosts, row, place).await
+                    Credentials::from_host(hosts, row, location).await
                 }
             })
             .collect();
         let mut failed = Vec::new();
-        let reading = async {
-            while let Some(read) = asked.next().await {
-                match read {
+        let first_success = async {
+            while let Some(result) = attempts.next().await {
+                match result {
                     Ok(credentials) => return Some(credentials),
                     Err(error) => failed.push(error),
                 }
             }
             None
         };
-        if let Ok(Some(credentials)) = timeout(READING, reading).await {
+        if let Ok(Some(credentials)) = timeout(READ_TIMEOUT, first_success).await {
             return Ok(credentials);
         }
         // Prefer errors from hosts that responded.
-        let has_answered = |error: &Error| error.code.is_some();
-        let answered = failed.iter().any(has_answered);
-        let first = failed.iter().find(|error| has_answered(error) == answered).cloned();
-        let Some(first) = first else { return Err(no_certificates()) };
-        let alike = failed.into_iter().filter(|error| error.message == first.message);
-        Err(Error::together(alike).unwrap_or(first))
+        let has_responded = |error: &Error| error.code.is_some();
+        let any_responded = failed.iter().any(has_responded);
+        let first = failed.iter().find(|error| has_responded(error) == any_responded).cloned();
+        let Some(first) = first else { return Err(no_certificates_error()) };
+        let similar = failed.into_iter().filter(|error| error.message == first.message);
+        Err(Error::merge(similar).unwrap_or(first))
     }
 }
 
-fn no_certificates() -> Error {
-    let why = "no certificates are configured, and none could be read from a host";
-    Error::new(FailureKind::Local, "reach etcd", "", why)
+fn no_certificates_error() -> Error {
+    let reason = "no certificates are configured, and none could be read from a host";
+    Error::new(FailureKind::Local, "reach etcd", "", reason)
         .hint("set etcd.ca, etcd.cert and etcd.key, or ssh, in the configuration")
 }

@@ -2,18 +2,18 @@
 
 use super::Hosts;
 use crate::backend::error::Error;
+use crate::domain::failure::FailureKind;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 
 impl Hosts {
     /// Returns the free bytes on the file system of the absolute `path`. Uses sudo only if the SSH user lacks access.
     pub(crate) async fn free_space(&self, node: &NodeRow, path: &str) -> Result<u64, Error> {
         let target = self.target(node);
         let df = ["df", "-Pk", path];
-        let table = match self.read(&target, &df).await {
+        let table = match self.read_stdout(&target, &df).await {
             Err(error) if error.kind == FailureKind::Refused => {
-                self.read(&target, &self.as_root(&target, &df).await?).await.map_err(|_| error)?
+                self.read_stdout(&target, &self.as_root(&target, &df).await?).await.map_err(|_| error)?
             }
             table => table?,
         };
@@ -38,7 +38,7 @@ impl Hosts {
     ) -> Result<Vec<String>, Error> {
         let target = self.target(node);
         let find = self.as_root(&target, &["find", dir, "-maxdepth", "1", "-name", pattern]).await?;
-        let output = self.read(&target, &find).await?;
-        Ok(output.lines().filter(|line| line.starts_with(dir)).map(clean).collect())
+        let output = self.read_stdout(&target, &find).await?;
+        Ok(output.lines().filter(|line| line.starts_with(dir)).map(sanitize).collect())
     }
 }

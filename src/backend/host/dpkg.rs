@@ -6,9 +6,9 @@
 use super::readiness::finding;
 use super::{HostTarget, Hosts};
 use crate::backend::error::Error;
+use crate::domain::failure::FailureKind;
 use crate::domain::host::HostFinding;
-use crate::domain::report::FailureKind;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 
 const CHECK: &str = "package-state";
 const QUERY: [&str; 4] = ["dpkg-query", "-W", "-f", r"${Package} ${Version} ${db:Status-Abbrev}\n"];
@@ -22,20 +22,21 @@ impl Hosts {
         &self,
         target: &HostTarget,
     ) -> Result<Option<HostFinding>, Error> {
-        let output = self.ask(target, &QUERY).await?;
+        let output = self.run_in_c_locale(target, &QUERY).await?;
         match output.status {
             Some(0) => Ok(unfinished(&output.stdout)),
             // 1 means an empty database, as on an RPM system that has dpkg installed
             Some(1 | 127) => Ok(None),
             Some(_) => {
-                let text = format!("cannot read the package database: {}", clean(&output.why()));
+                let text =
+                    format!("cannot read the package database: {}", sanitize(&output.failure_reason()));
                 Ok(Some(finding(CHECK, true, format!("{text}; run sudo dpkg --audit on the host"))))
             }
             None => Err(Error::new(
                 FailureKind::Unreachable,
                 "check the packages of",
                 target.label(),
-                output.why(),
+                output.failure_reason(),
             )),
         }
     }
@@ -46,7 +47,7 @@ fn unfinished(listing: &str) -> Option<HostFinding> {
         let mut fields = line.split_whitespace();
         let (name, state) = (fields.next()?, fields.next_back()?);
         // the first letter is the desired state
-        state.get(1..)?.contains(UNFINISHED).then(|| clean(name))
+        state.get(1..)?.contains(UNFINISHED).then(|| sanitize(name))
     };
     let mut names: Vec<String> = listing.lines().filter_map(name).collect();
     if names.len() > MAX_NAMES {

@@ -1,12 +1,12 @@
 //! Runs commands on hosts over SSH and collects their stdout, stderr and exit status.
 
-use super::session::{HostSession, failed};
+use super::session::{HostSession, map_ssh_error};
 use super::{CommandOutput, HostTarget, Hosts, quote};
 use crate::backend::error::Error;
-use crate::domain::host::NoLogin;
+use crate::domain::failure::FailureKind;
+use crate::domain::host::LoginFailure;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use russh::client::Msg;
@@ -16,17 +16,17 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-const COMMAND: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of bytes kept of stdout and of stderr.
-const MOST_OUTPUT: usize = 1024 * 1024;
+const MAX_OUTPUT_BYTES: usize = 1024 * 1024;
 /// The files from which the kubelet reads the machine ID, in order.
 const MACHINE_ID: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 
 /// A session, an open channel on it and the permit for that channel.
-type Opened = (Arc<HostSession>, (Channel<Msg>, OwnedSemaphorePermit));
+type OpenChannel = (Arc<HostSession>, (Channel<Msg>, OwnedSemaphorePermit));
 
 /// Verifies that the host has the machine ID that the node reports. A host whose ID cannot be read is rejected.
-pub(super) async fn is_machine(
+pub(super) async fn verify_machine_id(
     session: &Arc<HostSession>,
     target: &HostTarget,
     id: &str,
@@ -37,10 +37,10 @@ pub(super) async fn is_machine(
     };
     for path in MACHINE_ID {
         let read = async {
-            let running = Running::start(Arc::clone(session), target, &["cat", path]).await?;
+            let running = RunningCommand::start(Arc::clone(session), target, &["cat", path]).await?;
             Ok::<_, Error>(running.collect().await.0)
         };
-        let Ok(output) = timeout(COMMAND, read).await else {
+        let Ok(output) = timeout(COMMAND_TIMEOUT, read).await else {
             return Err(reject(FailureKind::Timeout, "timed out reading its machine ID"));
         };
         let output = output?;
@@ -48,7 +48,7 @@ pub(super) async fn is_machine(
             Some(0) if output.stdout.trim_end().ends_with(id) => return Ok(()),
             Some(0) => {
                 let error = reject(FailureKind::Unreachable, "another machine answers under that name");
-                return Err(error.without_login(Some(NoLogin::NoRoute)));
+                return Err(error.with_login_problem(Some(LoginFailure::NoRoute)));
             }
             _ => {}
         }
@@ -57,45 +57,45 @@ pub(super) async fn is_machine(
 }
 
 /// A chunk of a command's output.
-pub(super) enum OutputPiece {
-    Out(Bytes),
-    Err(Bytes),
+pub(super) enum OutputChunk {
+    Stdout(Bytes),
+    Stderr(Bytes),
 }
 
 /// A command that is running on a host.
-pub(super) struct Running {
+pub(super) struct RunningCommand {
     channel: Channel<Msg>,
     /// Keeps the session and the channel permit alive while the command runs.
-    _kept: (Arc<HostSession>, OwnedSemaphorePermit),
+    _guard: (Arc<HostSession>, OwnedSemaphorePermit),
     status: Option<u32>,
     signal: Option<String>,
     refused: bool,
 }
 
-impl Running {
+impl RunningCommand {
     async fn start(session: Arc<HostSession>, target: &HostTarget, argv: &[&str]) -> Result<Self, Error> {
-        let opened = session.command_channel(target).await?;
-        Self::send((session, opened), target, quote::command(argv)?).await
+        let opened = session.open_command_channel(target).await?;
+        Self::send((session, opened), target, quote::join_args(argv)?).await
     }
 
     async fn send(
-        (session, (channel, turn)): Opened,
+        (session, (channel, permit)): OpenChannel,
         target: &HostTarget,
         line: String,
     ) -> Result<Self, Error> {
         let sent = channel.exec(true, line).await;
-        sent.map_err(|error| failed("run a command on", target, &error))?;
+        sent.map_err(|error| map_ssh_error("run a command on", target, &error))?;
         // Close stdin so that a prompt fails at once. The command is already sent, so `next` reports a lost connection.
         let _ = channel.eof().await;
-        Ok(Self { channel, _kept: (session, turn), status: None, signal: None, refused: false })
+        Ok(Self { channel, _guard: (session, permit), status: None, signal: None, refused: false })
     }
 
     /// Returns the next chunk, or `None` once the command has ended or the connection is lost.
-    pub(super) async fn next(&mut self) -> Option<OutputPiece> {
+    pub(super) async fn next(&mut self) -> Option<OutputChunk> {
         while let Some(message) = self.channel.wait().await {
             match message {
-                ChannelMsg::Data { data } => return Some(OutputPiece::Out(data)),
-                ChannelMsg::ExtendedData { data, ext: 1 } => return Some(OutputPiece::Err(data)),
+                ChannelMsg::Data { data } => return Some(OutputChunk::Stdout(data)),
+                ChannelMsg::ExtendedData { data, ext: 1 } => return Some(OutputChunk::Stderr(data)),
                 ChannelMsg::ExitStatus { exit_status } => self.status = Some(exit_status),
                 ChannelMsg::ExitSignal { signal_name, .. } => self.signal = Some(format!("{signal_name:?}")),
                 ChannelMsg::Failure => {
@@ -118,13 +118,13 @@ impl Running {
     /// Reads all output, up to the size limit. The flag is set if the server refused to run the command.
     async fn collect(mut self) -> (CommandOutput, bool) {
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-        while let Some(piece) = self.next().await {
-            let (kept, data) = match &piece {
-                OutputPiece::Out(data) => (&mut stdout, data),
-                OutputPiece::Err(data) => (&mut stderr, data),
+        while let Some(chunk) = self.next().await {
+            let (buffer, data) = match &chunk {
+                OutputChunk::Stdout(data) => (&mut stdout, data),
+                OutputChunk::Stderr(data) => (&mut stderr, data),
             };
-            let room = MOST_OUTPUT.saturating_sub(kept.len());
-            kept.extend_from_slice(&data[..data.len().min(room)]);
+            let capacity = MAX_OUTPUT_BYTES.saturating_sub(buffer.len());
+            buffer.extend_from_slice(&data[..data.len().min(capacity)]);
         }
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let output = CommandOutput {
@@ -151,11 +151,11 @@ impl Hosts {
         target: &'a HostTarget,
         argv: &'a [&'a str],
     ) -> BoxFuture<'a, Result<CommandOutput, Error>> {
-        self.run_after(target, argv, async { Ok(()) })
+        self.run_with_hook(target, argv, async { Ok(()) })
     }
 
     /// Runs a command with `LC_ALL=C` so that its output can be parsed regardless of the host's locale.
-    pub(super) fn ask<'a>(
+    pub(super) fn run_in_c_locale<'a>(
         &'a self,
         target: &'a HostTarget,
         argv: &'a [&'a str],
@@ -164,16 +164,16 @@ impl Hosts {
     }
 
     /// Runs a command, awaiting `before_send` after the channel is open and just before the command is sent.
-    pub(super) fn run_after<'a>(
+    pub(super) fn run_with_hook<'a>(
         &'a self,
         target: &'a HostTarget,
         argv: &'a [&'a str],
-        go: impl Future<Output = Result<(), Error>> + Send + 'a,
+        before_send: impl Future<Output = Result<(), Error>> + Send + 'a,
     ) -> BoxFuture<'a, Result<CommandOutput, Error>> {
         Box::pin(async move {
-            let running = self.start_after(target, argv, go).await?;
-            let Ok((output, refused)) = timeout(COMMAND, running.collect()).await else {
-                let message = format!("{} took longer than {} s", argv.join(" "), COMMAND.as_secs());
+            let running = self.start_with_hook(target, argv, before_send).await?;
+            let Ok((output, refused)) = timeout(COMMAND_TIMEOUT, running.collect()).await else {
+                let message = format!("{} took longer than {} s", argv.join(" "), COMMAND_TIMEOUT.as_secs());
                 return Err(Error::new(FailureKind::Timeout, "run a command on", target.label(), message));
             };
             if refused {
@@ -186,56 +186,56 @@ impl Hosts {
 
     /// Starts a long-running command on a dedicated connection, because a server may allow only one session per
     /// connection.
-    pub(super) async fn start(&self, target: &HostTarget, argv: &[&str]) -> Result<Running, Error> {
+    pub(super) async fn start(&self, target: &HostTarget, argv: &[&str]) -> Result<RunningCommand, Error> {
         let session = Box::pin(self.connect(target, &target.address())).await?;
-        Running::start(session, target, argv).await
+        RunningCommand::start(session, target, argv).await
     }
 
     /// Opens a channel, awaits `before_send` and sends the command. A dead connection is replaced once, before anything
     /// is sent.
-    async fn start_after(
+    async fn start_with_hook(
         &self,
         target: &HostTarget,
         argv: &[&str],
-        go: impl Future<Output = Result<(), Error>> + Send,
-    ) -> Result<Running, Error> {
-        let line = quote::command(argv)?;
-        let opened = self.channel(target).await?;
-        go.await?;
-        Running::send(opened, target, line).await
+        before_send: impl Future<Output = Result<(), Error>> + Send,
+    ) -> Result<RunningCommand, Error> {
+        let line = quote::join_args(argv)?;
+        let opened = self.open_channel(target).await?;
+        before_send.await?;
+        RunningCommand::send(opened, target, line).await
     }
 
-    async fn channel(&self, target: &HostTarget) -> Result<Opened, Error> {
+    async fn open_channel(&self, target: &HostTarget) -> Result<OpenChannel, Error> {
         let (session, is_new) = self.session(target).await?;
-        match session.command_channel(target).await {
+        match session.open_command_channel(target).await {
             Ok(channel) => Ok((session, channel)),
-            Err(error) if is_new || !error.kind.is_passing() => Err(error),
+            Err(error) if is_new || !error.kind.is_transient() => Err(error),
             Err(_) => {
-                self.forget(target, &session).await;
+                self.discard_session(target, &session).await;
                 let (session, _) = self.session(target).await?;
-                let channel = session.command_channel(target).await?;
+                let channel = session.open_command_channel(target).await?;
                 Ok((session, channel))
             }
         }
     }
 
     /// Runs a command that must succeed and returns its stdout without trailing whitespace.
-    pub(super) async fn read(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
+    pub(super) async fn read_stdout(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
         let output = self.run_on(target, argv).await?;
         if output.status == Some(0) {
             return Ok(output.stdout.trim_end().to_owned());
         }
-        Err(output.failure(argv, target))
+        Err(output.to_error(argv, target))
     }
 
     /// Runs a command that prints one line and returns it, sanitized.
     ///
     /// Fails on additional lines, which come from the shell's startup files and would corrupt every command's output.
-    pub(super) async fn word(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
-        let text = self.read(target, argv).await?;
-        let Some((noise, _)) = text.trim().split_once('\n') else { return Ok(clean(text.trim())) };
-        let words = format!("the login's start files print text: {noise}");
-        Err(Error::new(FailureKind::Unexpected, "ask", target.label(), words)
+    pub(super) async fn read_single_line(&self, target: &HostTarget, argv: &[&str]) -> Result<String, Error> {
+        let text = self.read_stdout(target, argv).await?;
+        let Some((noise, _)) = text.trim().split_once('\n') else { return Ok(sanitize(text.trim())) };
+        let message = format!("the login's start files print text: {noise}");
+        Err(Error::new(FailureKind::Unexpected, "ask", target.label(), message)
             .hint("let ~/.bashrc and the like print only in a terminal: [ -t 1 ] && echo ..."))
     }
 
@@ -243,14 +243,14 @@ impl Hosts {
     pub(crate) async fn read_as_root(&self, node: &NodeRow, path: &str) -> Result<Vec<u8>, Error> {
         let target = self.target(node);
         let argv = self.as_root(&target, &["cat", path]).await?;
-        self.read(&target, &argv).await.map(String::into_bytes)
+        self.read_stdout(&target, &argv).await.map(String::into_bytes)
     }
 
     /// Runs `curl` on the host to fetch `url`, and returns the HTTP status and body.
     pub(crate) async fn curl(&self, node: &NodeRow, url: &str) -> Result<(u16, String), Error> {
         let target = self.target(node);
         let argv = ["curl", "-sS", "--max-time", "5", "-w", "\\n%{http_code}", url];
-        let text = self.read(&target, &argv).await?;
+        let text = self.read_stdout(&target, &argv).await?;
         let (body, status) = text.rsplit_once('\n').unwrap_or(("", &text));
         match status.trim().parse() {
             Ok(status) => Ok((status, body.to_owned())),
@@ -267,7 +267,7 @@ impl Hosts {
     pub(super) async fn uid(&self, target: &HostTarget) -> Result<u32, Error> {
         let (session, _) = self.session(target).await?;
         let uid = session.uid.get_or_try_init(|| async {
-            let text = self.word(target, &["id", "-u"]).await?;
+            let text = self.read_single_line(target, &["id", "-u"]).await?;
             text.parse().map_err(|_| {
                 Error::new(
                     FailureKind::Unexpected,
@@ -293,9 +293,9 @@ impl Hosts {
 
 impl CommandOutput {
     /// Describes the failure in one line: the last line of stderr, or how the command ended.
-    pub(super) fn why(&self) -> String {
-        let said = self.stderr.lines().rev().map(str::trim).find(|line| !line.is_empty());
-        match (self.status, &self.signal, said) {
+    pub(super) fn failure_reason(&self) -> String {
+        let last_line = self.stderr.lines().rev().map(str::trim).find(|line| !line.is_empty());
+        match (self.status, &self.signal, last_line) {
             (None, None, _) => "the connection was lost before it ended".to_owned(),
             (_, _, Some(line)) => line.to_owned(),
             (Some(status), _, None) => format!("exit status {status}"),
@@ -304,12 +304,12 @@ impl CommandOutput {
     }
 
     /// Converts the output of the failed command `argv` into an error.
-    pub(super) fn failure(&self, argv: &[&str], target: &HostTarget) -> Error {
+    pub(super) fn to_error(&self, argv: &[&str], target: &HostTarget) -> Error {
         let kind = match self.status {
             Some(_) => FailureKind::Refused,
             None => FailureKind::Unreachable,
         };
-        let mut error = Error::new(kind, "run a command on", target.label(), self.why())
+        let mut error = Error::new(kind, "run a command on", target.label(), self.failure_reason())
             .because(format!("the command was {}", argv.join(" ")));
         error.code = self.status.and_then(|status| u16::try_from(status).ok());
         error

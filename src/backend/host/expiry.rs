@@ -10,22 +10,22 @@ use super::{HostTarget, Hosts};
 use crate::backend::error::Error;
 use crate::domain::host::HostFinding;
 use crate::domain::node::NodeRow;
-use crate::domain::text::clean;
-use crate::domain::time::{Stamp, brief};
+use crate::domain::text::sanitize;
+use crate::domain::time::{Stamp, format_duration};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::time::Duration;
 
 /// Number of files read concurrently. sshd's `MaxSessions` defaults to 10.
-const AT_ONCE: usize = 4;
+const READ_CONCURRENCY: usize = 4;
 
 /// How a certificate is renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CertificateRenewal {
     /// Manually, with this command. Expiry within a week blocks the reboot.
-    ByHand(&'static str),
+    Manual(&'static str),
     /// By the running kubelet. Only expiry during the reboot prevents the node from returning.
-    Running,
+    ByKubelet,
     /// Automatically when the node starts.
     AtStart,
     /// Not at all. The kubelet starts and serves with the certificate even after it expires.
@@ -36,23 +36,23 @@ impl CertificateRenewal {
     /// Returns how long before expiry a reboot is blocked, or `None` if it never is.
     fn margin(self) -> Option<Duration> {
         match self {
-            Self::ByHand(_) => Some(Duration::from_hours(7 * 24)),
-            Self::Running => Some(Duration::from_hours(1)),
+            Self::Manual(_) => Some(Duration::from_hours(7 * 24)),
+            Self::ByKubelet => Some(Duration::from_hours(1)),
             Self::AtStart | Self::Never => None,
         }
     }
 }
 
 /// A certificate's path, description and renewal method.
-type CertificatePlace = (&'static str, &'static str, CertificateRenewal);
+type CertificateSpec = (&'static str, &'static str, CertificateRenewal);
 
-const KUBEADM: CertificateRenewal = CertificateRenewal::ByHand("kubeadm certs renew all");
+const KUBEADM: CertificateRenewal = CertificateRenewal::Manual("kubeadm certs renew all");
 /// The certificates of kubeadm and of distributions with the same layout. Missing files are skipped.
-const USUAL: [CertificatePlace; 10] = [
+const DEFAULT_CERTIFICATES: [CertificateSpec; 10] = [
     (
         "/var/lib/kubelet/pki/kubelet-client-current.pem",
         "the kubelet's client certificate",
-        CertificateRenewal::Running,
+        CertificateRenewal::ByKubelet,
     ),
     ("/var/lib/kubelet/pki/kubelet.crt", "the kubelet's serving certificate", CertificateRenewal::Never),
     ("/etc/kubernetes/pki/apiserver.crt", "the API server's certificate", KUBEADM),
@@ -69,10 +69,10 @@ const USUAL: [CertificatePlace; 10] = [
     (
         "/var/snap/microk8s/current/certs/server.crt",
         "the API server's certificate",
-        CertificateRenewal::ByHand("microk8s refresh-certs --cert server.crt"),
+        CertificateRenewal::Manual("microk8s refresh-certs --cert server.crt"),
     ),
 ];
-const RKE2: [CertificatePlace; 2] = [
+const RKE2: [CertificateSpec; 2] = [
     (
         "/var/lib/rancher/rke2/server/tls/serving-kube-apiserver.crt",
         "the API server's certificate",
@@ -84,7 +84,7 @@ const RKE2: [CertificatePlace; 2] = [
         CertificateRenewal::AtStart,
     ),
 ];
-const K3S: [CertificatePlace; 2] = [
+const K3S: [CertificateSpec; 2] = [
     (
         "/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.crt",
         "the API server's certificate",
@@ -96,14 +96,17 @@ const K3S: [CertificatePlace; 2] = [
         CertificateRenewal::AtStart,
     ),
 ];
-const K0S: [CertificatePlace; 1] =
+const K0S: [CertificateSpec; 1] =
     [("/var/lib/k0s/pki/server.crt", "the API server's certificate", CertificateRenewal::AtStart)];
 
 /// Returns the certificates that matter for a node with this kubelet version, ignoring leftovers from other
 /// distributions.
-fn places(version: &str) -> &'static [CertificatePlace] {
-    let own: [(&str, &[CertificatePlace]); 3] = [("+rke2", &RKE2), ("+k3s", &K3S), ("+k0s", &K0S)];
-    own.into_iter().find(|(word, _)| version.contains(word)).map_or(&USUAL, |(_, places)| places)
+fn certificates_for(version: &str) -> &'static [CertificateSpec] {
+    let by_distribution: [(&str, &[CertificateSpec]); 3] = [("+rke2", &RKE2), ("+k3s", &K3S), ("+k0s", &K0S)];
+    by_distribution
+        .into_iter()
+        .find(|(marker, _)| version.contains(marker))
+        .map_or(&DEFAULT_CERTIFICATES, |(_, specs)| specs)
 }
 
 impl Hosts {
@@ -111,7 +114,7 @@ impl Hosts {
     ///
     /// A file may also contain a private key, as the kubelet's does, so the contents are zeroized and never leave this
     /// function.
-    pub(super) async fn expiry(
+    pub(super) async fn check_certificate_expiry(
         &self,
         target: &HostTarget,
         node: &NodeRow,
@@ -119,25 +122,25 @@ impl Hosts {
         now: Stamp,
     ) -> Result<Vec<HostFinding>, Error> {
         let prefix = if as_root { self.as_root(target, &[]).await? } else { Vec::new() };
-        let (mut findings, mut unread) = (Vec::new(), Vec::new());
-        for some in places(&node.version).chunks(AT_ONCE) {
+        let (mut findings, mut unreadable) = (Vec::new(), Vec::new());
+        for batch in certificates_for(&node.version).chunks(READ_CONCURRENCY) {
             let argvs: Vec<Vec<&str>> =
-                some.iter().map(|(path, ..)| [&prefix[..], &["cat", path]].concat()).collect();
-            let reads = argvs.iter().map(|argv| self.ask(target, argv));
-            for (place, output) in some.iter().zip(futures::future::join_all(reads).await) {
+                batch.iter().map(|(path, ..)| [&prefix[..], &["cat", path]].concat()).collect();
+            let reads = argvs.iter().map(|argv| self.run_in_c_locale(target, argv));
+            for (spec, output) in batch.iter().zip(futures::future::join_all(reads).await) {
                 let output = output?;
                 let text = zeroize::Zeroizing::new(output.stdout);
                 match output.status {
-                    Some(0) => findings.extend(judge(&text, place, now)),
+                    Some(0) => findings.extend(evaluate_certificate(&text, spec, now)),
                     Some(_) if output.stderr.contains("No such file") => {}
-                    _ => unread.push(place.0),
+                    _ => unreadable.push(spec.0),
                 }
             }
         }
-        if !unread.is_empty() {
+        if !unreadable.is_empty() {
             let text = format!(
                 "whether these certificates end soon is unknown (they cannot be read): {}",
-                unread.join(", ")
+                unreadable.join(", ")
             );
             findings.push(HostFinding { check: "certificates".to_owned(), blocks: false, text });
         }
@@ -145,45 +148,54 @@ impl Hosts {
     }
 }
 
-fn judge(text: &str, (path, what, renewal): &CertificatePlace, now: Stamp) -> Option<HostFinding> {
+fn evaluate_certificate(
+    text: &str,
+    (path, description, renewal): &CertificateSpec,
+    now: Stamp,
+) -> Option<HostFinding> {
     let finding = |blocks, text| Some(HostFinding { check: "certificates".to_owned(), blocks, text });
     // The first certificate is the leaf, and any others are its issuers.
     let Some(Ok(certificate)) = CertificateDer::pem_slice_iter(text.as_bytes()).next() else {
-        return finding(false, format!("{what} cannot be understood: {}", clean(path)));
+        return finding(false, format!("{description} cannot be understood: {}", sanitize(path)));
     };
-    let Some(end) = not_after(&certificate) else {
-        return finding(false, format!("when {what} ends is unknown: {}", clean(path)));
+    let Some(expiry) = parse_not_after(&certificate) else {
+        return finding(false, format!("when {description} ends is unknown: {}", sanitize(path)));
     };
-    let cure = match renewal {
-        CertificateRenewal::ByHand(command) => format!("renew it first: {command}"),
-        CertificateRenewal::Running => "the node would not come back".to_owned(),
+    let advice = match renewal {
+        CertificateRenewal::Manual(command) => format!("renew it first: {command}"),
+        CertificateRenewal::ByKubelet => "the node would not come back".to_owned(),
         CertificateRenewal::AtStart => "it is renewed when the node starts".to_owned(),
         CertificateRenewal::Never => "the kubelet goes on with it".to_owned(),
     };
-    if end.0 <= now.0 {
-        let text = format!("{what} ended {} ago ({path}): {cure}", brief(now.since(end)));
+    if expiry.0 <= now.0 {
+        let text =
+            format!("{description} ended {} ago ({path}): {advice}", format_duration(now.since(expiry)));
         return finding(renewal.margin().is_some(), text);
     }
-    let left = end.since(now);
-    let is_soon = renewal.margin().is_some_and(|margin| left <= margin);
-    is_soon.then(|| finding(true, format!("{what} ends in {} ({path}): {cure}", brief(left)))).flatten()
+    let remaining = expiry.since(now);
+    let is_soon = renewal.margin().is_some_and(|margin| remaining <= margin);
+    is_soon
+        .then(|| {
+            finding(true, format!("{description} ends in {} ({path}): {advice}", format_duration(remaining)))
+        })
+        .flatten()
 }
 
 /// Extracts `notAfter` from a DER-encoded X.509 certificate (RFC 5280, section 4.1).
-fn not_after(der: &[u8]) -> Option<Stamp> {
-    let (_, certificate, _) = element(der)?;
-    let (_, mut signed, _) = element(certificate)?;
-    let (tag, _, rest) = element(signed)?;
+fn parse_not_after(der: &[u8]) -> Option<Stamp> {
+    let (_, certificate, _) = split_der_element(der)?;
+    let (_, mut signed, _) = split_der_element(certificate)?;
+    let (tag, _, rest) = split_der_element(signed)?;
     if tag == 0xa0 {
         signed = rest;
     }
     // Skip the serial number, signature algorithm and issuer.
     for _ in 0..3 {
-        signed = element(signed)?.2;
+        signed = split_der_element(signed)?.2;
     }
-    let (_, validity, _) = element(signed)?;
-    let (_, _, end) = element(validity)?;
-    let (tag, text, _) = element(end)?;
+    let (_, validity, _) = split_der_element(signed)?;
+    let (_, _, expiry) = split_der_element(validity)?;
+    let (tag, text, _) = split_der_element(expiry)?;
     let text = std::str::from_utf8(text).ok()?;
     let digits = text.strip_suffix('Z')?;
     let full = match (tag, digits.len()) {
@@ -192,13 +204,13 @@ fn not_after(der: &[u8]) -> Option<Stamp> {
         (0x18, 14) => digits.to_owned(),
         _ => return None,
     };
-    let at = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", full).ok()?;
-    let at = at.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
-    Some(Stamp(at.timestamp().as_millisecond()))
+    let time = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", full).ok()?;
+    let time = time.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
+    Some(Stamp(time.timestamp().as_millisecond()))
 }
 
 /// Splits off the first DER element and returns its tag, its contents and the remaining bytes.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+fn split_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = if first < 0x80 {
@@ -227,56 +239,56 @@ mod tests {
         params.self_signed(&key).expect("certificate").pem()
     }
 
-    fn judged(pem: &str, renewal: CertificateRenewal) -> Option<(bool, String)> {
+    fn evaluate(pem: &str, renewal: CertificateRenewal) -> Option<(bool, String)> {
         // 2026-11-20T00:00:00Z
         let now = Stamp(1_795_132_800_000);
-        judge(pem, &("/p", "it", renewal), now).map(|finding| (finding.blocks, finding.text))
+        evaluate_certificate(pem, &("/p", "it", renewal), now).map(|finding| (finding.blocks, finding.text))
     }
 
     #[test]
-    fn certificates_that_the_engineer_renews_block_for_a_week_before_their_end() {
-        assert_eq!(judged(&certificate(2027, 1, 1), KUBEADM), None);
-        assert_eq!(judged(&certificate(2126, 1, 1), KUBEADM), None, "GeneralizedTime");
-        let (blocks, text) = judged(&certificate(2026, 11, 24), KUBEADM).expect("soon");
+    fn manual_renewal_blocks_within_a_week_of_expiry() {
+        assert_eq!(evaluate(&certificate(2027, 1, 1), KUBEADM), None);
+        assert_eq!(evaluate(&certificate(2126, 1, 1), KUBEADM), None, "GeneralizedTime");
+        let (blocks, text) = evaluate(&certificate(2026, 11, 24), KUBEADM).expect("soon");
         assert!(blocks && text.contains("ends in 4d") && text.contains("kubeadm certs renew"), "{text}");
-        let (blocks, text) = judged(&certificate(2026, 11, 10), KUBEADM).expect("ended");
+        let (blocks, text) = evaluate(&certificate(2026, 11, 10), KUBEADM).expect("ended");
         assert!(blocks && text.contains("ended 10d"), "{text}");
     }
 
     #[test]
-    fn a_reboot_that_renews_certificates_is_not_refused_for_them() {
-        let (soon, ended) = (certificate(2026, 11, 24), certificate(2026, 11, 10));
+    fn expiry_does_not_block_if_node_can_still_start() {
+        let (soon, expired) = (certificate(2026, 11, 24), certificate(2026, 11, 10));
         for renewal in [CertificateRenewal::AtStart, CertificateRenewal::Never] {
-            assert_eq!(judged(&soon, renewal), None);
-            let (blocks, text) = judged(&ended, renewal).expect("said");
+            assert_eq!(evaluate(&soon, renewal), None);
+            let (blocks, text) = evaluate(&expired, renewal).expect("said");
             assert!(!blocks && text.contains("ended 10d"), "{text}");
         }
         // Short-lived certificates are renewed days before they expire.
-        assert_eq!(judged(&soon, CertificateRenewal::Running), None);
-        assert!(judged(&ended, CertificateRenewal::Running).is_some_and(|(blocks, _)| blocks));
+        assert_eq!(evaluate(&soon, CertificateRenewal::ByKubelet), None);
+        assert!(evaluate(&expired, CertificateRenewal::ByKubelet).is_some_and(|(blocks, _)| blocks));
     }
 
     #[test]
-    fn each_distribution_has_its_own_places() {
+    fn selects_certificates_by_distribution() {
         for (version, part) in
             [("v1.36.2+k3s1", "/k3s/"), ("v1.36.2+rke2r1", "/rke2/"), ("v1.36.3+k0s", "/k0s/")]
         {
-            let places = places(version);
+            let specs = certificates_for(version);
             assert!(
-                places
+                specs
                     .iter()
                     .all(|(path, _, renewal)| path.contains(part) && *renewal == CertificateRenewal::AtStart)
             );
         }
         for version in ["v1.36.2", "v1.35.8-eks-3b4a6ca", ""] {
-            assert!(places(version).contains(&USUAL[2]), "{version}");
+            assert!(certificates_for(version).contains(&DEFAULT_CERTIFICATES[2]), "{version}");
         }
     }
 
     #[test]
-    fn what_is_no_certificate_is_said_to_be_none() {
-        let (blocks, text) = judged("garbage PLANTED", KUBEADM).expect("not understood");
+    fn reports_invalid_pem_without_leaking_contents() {
+        let (blocks, text) = evaluate("garbage PLANTED", KUBEADM).expect("not understood");
         assert!(!blocks && !text.contains("PLANTED"), "{text}");
-        assert_eq!(not_after(&[0x30, 0x82, 0xff, 0xff]), None);
+        assert_eq!(parse_not_after(&[0x30, 0x82, 0xff, 0xff]), None);
     }
 }

@@ -3,13 +3,13 @@
 //! The output is a table, or paragraphs before systemd 240 (as on RHEL 8).
 
 use super::CommandOutput;
-use super::readiness::{finding, said};
+use super::readiness::{finding, successful_stdout};
 use crate::backend::error::Error;
 use crate::domain::host::HostFinding;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 
 /// The operations that can be inhibited (`systemd-inhibit --what`).
-const WHATS: [&str; 8] = [
+const LOCK_TYPES: [&str; 8] = [
     "shutdown",
     "sleep",
     "idle",
@@ -22,45 +22,46 @@ const WHATS: [&str; 8] = [
 
 /// Returns a finding for each inhibitor that blocks shutdown. If `systemd-inhibit` failed, reports the state as
 /// unknown.
-pub(super) fn judge(output: &CommandOutput) -> Result<Vec<HostFinding>, Error> {
-    let blocking = holding(said(output)?.unwrap_or_default(), "block");
+pub(super) fn evaluate(output: &CommandOutput) -> Result<Vec<HostFinding>, Error> {
+    let blocking = shutdown_inhibitors(successful_stdout(output)?.unwrap_or_default(), "block");
     let mut findings: Vec<HostFinding> = blocking
         .iter()
         .map(|who| finding("inhibitor", true, format!("shutdown is inhibited: {who}")))
         .collect();
     if output.status == Some(1) {
-        let text = format!("whether shutdown is inhibited is unknown: {}", clean(&output.why()));
+        let text =
+            format!("whether shutdown is inhibited is unknown: {}", sanitize(&output.failure_reason()));
         findings.push(finding("inhibitor", false, text));
     }
     Ok(findings)
 }
 
 /// Returns the inhibitors that delay shutdown.
-pub(super) fn delaying(list: &str) -> Vec<String> {
-    holding(list, "delay")
+pub(super) fn delay_inhibitors(list: &str) -> Vec<String> {
+    shutdown_inhibitors(list, "delay")
 }
 
 /// Returns the shutdown inhibitors in `list` that have the given mode.
-fn holding(list: &str, mode: &str) -> Vec<String> {
+fn shutdown_inhibitors(list: &str, mode: &str) -> Vec<String> {
     let is_shutdown = |what: &str| what.split(':').any(|part| part == "shutdown");
-    let (mut found, mut paragraph) = (Vec::new(), Paragraph::default());
+    let (mut inhibitors, mut paragraph) = (Vec::new(), Paragraph::default());
     for line in list.lines().map(str::trim) {
         match line.split_once(": ") {
             Some(("Who", who)) => paragraph = Paragraph { who, ..Paragraph::default() },
             Some(("What", what)) => paragraph.what = what,
             Some(("Why", why)) => paragraph.why = why,
             Some(("Mode", found_mode)) if found_mode == mode && is_shutdown(paragraph.what) => {
-                found.push(clean(&format!("{}: {}", paragraph.who, paragraph.why)));
+                inhibitors.push(sanitize(&format!("{}: {}", paragraph.who, paragraph.why)));
             }
             _ => {
-                let words: Vec<&str> = line.split_whitespace().collect();
-                if words.last() == Some(&mode) && what(&words).is_some_and(is_shutdown) {
-                    found.push(clean(&words.join(" ")));
+                let fields: Vec<&str> = line.split_whitespace().collect();
+                if fields.last() == Some(&mode) && what_column(&fields).is_some_and(is_shutdown) {
+                    inhibitors.push(sanitize(&fields.join(" ")));
                 }
             }
         }
     }
-    found
+    inhibitors
 }
 
 /// One inhibitor in the paragraph format.
@@ -73,11 +74,11 @@ struct Paragraph<'a> {
 
 /// Returns the WHAT column of a table row: the first list of lock types after the free-text WHO column and UID, USER,
 /// PID and COMM.
-fn what<'a>(words: &[&'a str]) -> Option<&'a str> {
-    let is_number = |word: &str| word.chars().all(|c| c.is_ascii_digit());
-    let ids = words.windows(3).position(|ids| is_number(ids[0]) && is_number(ids[2]))?;
-    let is_list = |word: &&&str| word.split(':').all(|part| WHATS.contains(&part));
-    words.iter().skip(ids + 4).find(is_list).copied()
+fn what_column<'a>(fields: &[&'a str]) -> Option<&'a str> {
+    let is_number = |field: &str| field.chars().all(|c| c.is_ascii_digit());
+    let ids = fields.windows(3).position(|ids| is_number(ids[0]) && is_number(ids[2]))?;
+    let is_list = |field: &&&str| field.split(':').all(|part| LOCK_TYPES.contains(&part));
+    fields.iter().skip(ids + 4).find(is_list).copied()
 }
 
 #[cfg(test)]
@@ -85,11 +86,11 @@ mod tests {
     use super::*;
 
     fn blocking(list: &str) -> Vec<String> {
-        holding(list, "block")
+        shutdown_inhibitors(list, "block")
     }
 
     #[test]
-    fn a_table_is_read_by_its_columns() {
+    fn parses_table_format() {
         let row = "Unattended Upgrades Shutdown 0 root 512 unattended-upgr shutdown:sleep Stop ongoing upgrades block";
         assert_eq!(blocking(row), [row]);
         assert_eq!(blocking(&row.replace("block", "delay")), Vec::<String>::new());
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn paragraphs_of_older_systems_are_read_as_a_whole() {
+    fn parses_paragraph_format() {
         let list = "     Who: NetworkManager (UID 0/root, PID 913/NetworkManager)\n    What: sleep\n     Why: NetworkManager needs to turn off networks\n    Mode: delay\n\n     \
                     Who: RPM (UID 0/root, PID 4242/dnf)\n    What: idle:sleep:shutdown\n     Why: Transaction running: 3 packages\n    Mode: block\n\n2 inhibitors listed.\n";
         assert_eq!(blocking(list), ["RPM (UID 0/root, PID 4242/dnf): Transaction running: 3 packages"]);

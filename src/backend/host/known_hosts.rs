@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 
 /// The location of an entry in a known hosts file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct KeyPlace {
+pub(super) struct EntryLocation {
     pub(super) file: PathBuf,
     /// The 1-based line number, or 0 for the whole file.
     pub(super) line: usize,
 }
 
-impl std::fmt::Display for KeyPlace {
+impl std::fmt::Display for EntryLocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.line {
             0 => self.file.display().fmt(f),
@@ -36,7 +36,7 @@ pub(super) struct HostNames {
 
 impl HostNames {
     /// Returns the names for an address: `host` on port 22, otherwise `[host]:port` with `host` as the fallback.
-    pub(super) fn of_address(host: &str, port: u16) -> Self {
+    pub(super) fn from_address(host: &str, port: u16) -> Self {
         let host = host.to_ascii_lowercase();
         let (recorded, without_port) =
             if port == 22 { (host.clone(), None) } else { (format!("[{host}]:{port}"), Some(host.clone())) };
@@ -44,7 +44,7 @@ impl HostNames {
     }
 
     /// Returns the names for a `HostKeyAlias`, which never includes a port.
-    pub(super) fn of_alias(alias: &str) -> Self {
+    pub(super) fn from_alias(alias: &str) -> Self {
         let alias = alias.to_ascii_lowercase();
         Self { host: alias.clone(), recorded: alias, without_port: None }
     }
@@ -60,17 +60,17 @@ pub(super) enum KeyVerdict {
     Known,
     Unknown,
     /// A different key of the same algorithm is recorded.
-    Changed(KeyPlace),
+    Changed(EntryLocation),
     /// Keys are recorded for the host, but none with this algorithm.
-    OtherAlgorithm(KeyPlace, String),
+    OtherAlgorithm(EntryLocation, String),
     /// The key is marked `@revoked`.
-    Revoked(KeyPlace),
+    Revoked(EntryLocation),
     /// Only a certificate authority is recorded, but the host presented a plain key.
-    AuthorityOnly(KeyPlace),
+    AuthorityOnly(EntryLocation),
     /// A recorded authority signed the certificate, but it is not valid for this host or at this time.
-    BadCertificate(KeyPlace, String),
+    BadCertificate(EntryLocation, String),
     /// A line that matches the host cannot be parsed, for the given reason.
-    Unreadable(KeyPlace, String),
+    Unreadable(EntryLocation, String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,7 @@ enum Marker {
 
 /// A parsed line that matches the host.
 struct HostEntry {
-    place: KeyPlace,
+    location: EntryLocation,
     marker: Marker,
     algorithm: String,
     blob: Vec<u8>,
@@ -109,7 +109,7 @@ pub(super) struct HostCertificate<'a> {
     pub(super) authority: &'a [u8],
     pub(super) principals: &'a [String],
     /// Any other reason that the certificate is invalid, such as its type, its expiry or a critical option.
-    pub(super) defect: Option<&'a str>,
+    pub(super) problem: Option<&'a str>,
 }
 
 impl KnownHosts {
@@ -133,11 +133,11 @@ impl KnownHosts {
 
     /// Returns the algorithms of the keys recorded under the first of the host's names that has any.
     pub(super) fn algorithms<'a>(&self, names: impl IntoIterator<Item = &'a HostNames>) -> Vec<String> {
-        let of = |name: &String| -> Vec<String> {
+        let algorithms_of = |name: &String| -> Vec<String> {
             let entries = self.entries(name).into_iter().flatten();
             entries.filter(|entry| entry.marker == Marker::None).map(|entry| entry.algorithm).collect()
         };
-        let mut all = names.into_iter().flat_map(HostNames::all).map(of);
+        let mut all = names.into_iter().flat_map(HostNames::all).map(algorithms_of);
         all.find(|algorithms| !algorithms.is_empty()).unwrap_or_default()
     }
 
@@ -175,28 +175,29 @@ impl KnownHosts {
         certificate: &HostCertificate<'_>,
     ) -> KeyVerdict {
         for name in names.all() {
-            let entries = match self.readable(name) {
+            let entries = match self.valid_entries(name) {
                 Ok(entries) => entries,
                 Err(verdict) => return verdict,
             };
-            let is_shown = |entry: &&HostEntry| {
+            let is_presented = |entry: &&HostEntry| {
                 entry.blob == certificate.key.blob || entry.blob == certificate.authority
             };
-            if let Some(entry) = entries.iter().filter(|entry| entry.marker == Marker::Revoked).find(is_shown)
+            if let Some(entry) =
+                entries.iter().filter(|entry| entry.marker == Marker::Revoked).find(is_presented)
             {
-                return KeyVerdict::Revoked(entry.place.clone());
+                return KeyVerdict::Revoked(entry.location.clone());
             }
-            let by =
+            let is_issuer =
                 |entry: &&HostEntry| entry.marker == Marker::Authority && entry.blob == certificate.authority;
-            let Some(entry) = entries.iter().find(by) else { continue };
+            let Some(entry) = entries.iter().find(is_issuer) else { continue };
             let host = &names.host;
-            let is_named = |pattern: &String| matches_glob(&pattern.to_ascii_lowercase(), host);
-            return match certificate.defect {
-                Some(why) => KeyVerdict::BadCertificate(entry.place.clone(), why.to_owned()),
-                None if certificate.principals.iter().any(is_named) => KeyVerdict::Known,
+            let matches_host = |pattern: &String| matches_glob(&pattern.to_ascii_lowercase(), host);
+            return match certificate.problem {
+                Some(reason) => KeyVerdict::BadCertificate(entry.location.clone(), reason.to_owned()),
+                None if certificate.principals.iter().any(matches_host) => KeyVerdict::Known,
                 None => KeyVerdict::BadCertificate(
-                    entry.place.clone(),
-                    format!("it is for {}, not for {host}", named(certificate.principals)),
+                    entry.location.clone(),
+                    format!("it is for {}, not for {host}", format_principals(certificate.principals)),
                 ),
             };
         }
@@ -204,45 +205,47 @@ impl KnownHosts {
     }
 
     /// Returns the entries for `name`, or `Unreadable` if any of them is malformed.
-    fn readable(&self, name: &str) -> Result<Vec<HostEntry>, KeyVerdict> {
+    fn valid_entries(&self, name: &str) -> Result<Vec<HostEntry>, KeyVerdict> {
         let entries = self.entries(name).into_iter();
-        entries.map(|entry| entry.map_err(|(place, why)| KeyVerdict::Unreadable(place, why))).collect()
+        entries
+            .map(|entry| entry.map_err(|(location, reason)| KeyVerdict::Unreadable(location, reason)))
+            .collect()
     }
 
     /// Checks `key` against the entries for exactly `name`.
     pub(super) fn check_name(&self, name: &str, key: HostKey<'_>) -> KeyVerdict {
-        let entries = match self.readable(name) {
+        let entries = match self.valid_entries(name) {
             Ok(entries) => entries,
             Err(verdict) => return verdict,
         };
-        let with = |marker: Marker| entries.iter().filter(move |entry| entry.marker == marker);
-        if let Some(entry) = with(Marker::Revoked).find(|entry| entry.blob == key.blob) {
-            return KeyVerdict::Revoked(entry.place.clone());
+        let with_marker = |marker: Marker| entries.iter().filter(move |entry| entry.marker == marker);
+        if let Some(entry) = with_marker(Marker::Revoked).find(|entry| entry.blob == key.blob) {
+            return KeyVerdict::Revoked(entry.location.clone());
         }
-        if with(Marker::None).any(|entry| entry.blob == key.blob) {
+        if with_marker(Marker::None).any(|entry| entry.blob == key.blob) {
             return KeyVerdict::Known;
         }
-        if let Some(entry) = with(Marker::None).find(|entry| entry.algorithm == key.algorithm) {
-            return KeyVerdict::Changed(entry.place.clone());
+        if let Some(entry) = with_marker(Marker::None).find(|entry| entry.algorithm == key.algorithm) {
+            return KeyVerdict::Changed(entry.location.clone());
         }
-        if let Some(entry) = with(Marker::None).next() {
-            return KeyVerdict::OtherAlgorithm(entry.place.clone(), entry.algorithm.clone());
+        if let Some(entry) = with_marker(Marker::None).next() {
+            return KeyVerdict::OtherAlgorithm(entry.location.clone(), entry.algorithm.clone());
         }
-        match with(Marker::Authority).next() {
-            Some(entry) => KeyVerdict::AuthorityOnly(entry.place.clone()),
+        match with_marker(Marker::Authority).next() {
+            Some(entry) => KeyVerdict::AuthorityOnly(entry.location.clone()),
             None => KeyVerdict::Unknown,
         }
     }
 
-    fn entries(&self, name: &str) -> Vec<Result<HostEntry, (KeyPlace, String)>> {
+    fn entries(&self, name: &str) -> Vec<Result<HostEntry, (EntryLocation, String)>> {
         let mut entries = Vec::new();
         for (file, text) in &self.files {
             for (index, line) in text.lines().enumerate() {
-                if let Some(entry) = read_line(line, name) {
-                    let place = KeyPlace { file: file.clone(), line: index + 1 };
+                if let Some(entry) = parse_line(line, name) {
+                    let location = EntryLocation { file: file.clone(), line: index + 1 };
                     entries.push(match entry {
-                        Ok((marker, algorithm, blob)) => Ok(HostEntry { place, marker, algorithm, blob }),
-                        Err(why) => Err((place, why)),
+                        Ok((marker, algorithm, blob)) => Ok(HostEntry { location, marker, algorithm, blob }),
+                        Err(reason) => Err((location, reason)),
                     });
                 }
             }
@@ -251,42 +254,42 @@ impl KnownHosts {
     }
 }
 
-fn named(principals: &[String]) -> String {
+fn format_principals(principals: &[String]) -> String {
     if principals.is_empty() { "no host by name".to_owned() } else { principals.join(", ") }
 }
 
 /// Returns the known hosts files that OpenSSH reads by default.
 pub(super) fn default_files(home: Option<&Path>) -> Vec<PathBuf> {
-    let own = home
+    let user_files = home
         .into_iter()
         .flat_map(|home| ["known_hosts", "known_hosts2"].map(|name| home.join(".ssh").join(name)));
-    own.chain(["/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"].map(PathBuf::from)).collect()
+    user_files.chain(["/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"].map(PathBuf::from)).collect()
 }
 
 type KeyLine = Result<(Marker, String, Vec<u8>), String>;
 
 /// Parses one line. Returns `None` if it does not apply to `name`.
-fn read_line(line: &str, name: &str) -> Option<KeyLine> {
-    let mut words = line.split([' ', '\t']).filter(|word| !word.is_empty());
-    let first = words.next().filter(|word| !word.starts_with('#'))?;
+fn parse_line(line: &str, name: &str) -> Option<KeyLine> {
+    let mut fields = line.split([' ', '\t']).filter(|field| !field.is_empty());
+    let first = fields.next().filter(|field| !field.starts_with('#'))?;
     let (marker, patterns) = match first {
-        "@revoked" => (Ok(Marker::Revoked), words.next()?),
-        "@cert-authority" => (Ok(Marker::Authority), words.next()?),
-        _ if first.starts_with('@') => (Err(format!("unknown marker {first}")), words.next()?),
+        "@revoked" => (Ok(Marker::Revoked), fields.next()?),
+        "@cert-authority" => (Ok(Marker::Authority), fields.next()?),
+        _ if first.starts_with('@') => (Err(format!("unknown marker {first}")), fields.next()?),
         _ => (Ok(Marker::None), first),
     };
-    if !is_match(patterns, name) {
+    if !matches_patterns(patterns, name) {
         return None;
     }
     Some(marker.and_then(|marker| {
-        let algorithm = words.next().ok_or("the key is missing")?;
+        let algorithm = fields.next().ok_or("the key is missing")?;
         let blob =
-            BASE64.decode(words.next().ok_or("the key is missing")?).map_err(|error| error.to_string())?;
+            BASE64.decode(fields.next().ok_or("the key is missing")?).map_err(|error| error.to_string())?;
         // A key blob starts with its length-prefixed type name.
-        let named = blob.get(4..4 + algorithm.len()) == Some(algorithm.as_bytes())
+        let has_matching_type = blob.get(4..4 + algorithm.len()) == Some(algorithm.as_bytes())
             && blob.first_chunk::<4>().map(|length| u32::from_be_bytes(*length) as usize)
                 == Some(algorithm.len());
-        if named {
+        if has_matching_type {
             Ok((marker, algorithm.to_owned(), blob))
         } else {
             Err(format!("the key is not of type {algorithm}"))
@@ -294,9 +297,9 @@ fn read_line(line: &str, name: &str) -> Option<KeyLine> {
     }))
 }
 
-fn is_match(patterns: &str, name: &str) -> bool {
+fn matches_patterns(patterns: &str, name: &str) -> bool {
     if let Some(hashed) = patterns.strip_prefix("|1|") {
-        return is_hash_of(hashed, name);
+        return matches_hashed_name(hashed, name);
     }
     let mut matched = false;
     for pattern in patterns.split(',') {
@@ -315,7 +318,7 @@ fn is_match(patterns: &str, name: &str) -> bool {
 }
 
 /// Checks a hashed host name of the form `salt|hash`: the HMAC-SHA-1 of the name keyed with the salt, both in base64.
-fn is_hash_of(hashed: &str, name: &str) -> bool {
+fn matches_hashed_name(hashed: &str, name: &str) -> bool {
     let decoded = hashed
         .split_once('|')
         .and_then(|(salt, hash)| Some((BASE64.decode(salt).ok()?, BASE64.decode(hash).ok()?)));

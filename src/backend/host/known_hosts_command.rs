@@ -9,28 +9,28 @@ use russh::keys::PublicKey;
 use std::time::Duration;
 
 /// The name of the `ssh_config` option.
-pub(super) const NAME: &str = "KnownHostsCommand";
-const LIMIT: Duration = Duration::from_secs(5);
+pub(super) const OPTION_NAME: &str = "KnownHostsCommand";
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the command for a host and returns its output. Called once before the host's key is known and again with the
 /// presented key.
 pub(super) async fn run(
     (command, tokens): &(String, SshTokens),
     names: &HostNames,
-    shown: Option<&PublicKey>,
+    presented: Option<&PublicKey>,
 ) -> Result<String, String> {
     let none = || "NONE".to_owned();
     let tokens = tokens.with([
         ('H', names.recorded.clone()),
-        ('I', if shown.is_some() { "HOSTNAME" } else { "ORDER" }.to_owned()),
-        ('t', shown.map_or_else(none, |key| key.algorithm().as_str().to_owned())),
-        ('f', shown.map_or_else(none, fingerprint)),
-        ('K', shown.and_then(body).unwrap_or_else(none)),
+        ('I', if presented.is_some() { "HOSTNAME" } else { "ORDER" }.to_owned()),
+        ('t', presented.map_or_else(none, |key| key.algorithm().as_str().to_owned())),
+        ('f', presented.map_or_else(none, fingerprint)),
+        ('K', presented.and_then(key_base64).unwrap_or_else(none)),
     ]);
-    let mut words = shell::split(command)?.into_iter();
-    let program = words.next().filter(|program| program.starts_with('/')).ok_or("it is no absolute path")?;
-    let arguments = words.map(|word| tokens.expand(&word)).collect::<Result<Vec<_>, _>>()?;
-    let output = process::output(process::command(&program).args(arguments), LIMIT).await;
+    let mut argv = shell::split(command)?.into_iter();
+    let program = argv.next().filter(|program| program.starts_with('/')).ok_or("it is no absolute path")?;
+    let arguments = argv.map(|arg| tokens.expand(&arg)).collect::<Result<Vec<_>, _>>()?;
+    let output = process::output(process::command(&program).args(arguments), COMMAND_TIMEOUT).await;
     let output = output.map_err(|error| match error {
         ProcessError::Timeout => format!("{program} does not end"),
         ProcessError::Io(error) => format!("{program}: {error}"),
@@ -43,6 +43,6 @@ pub(super) async fn run(
 }
 
 /// Returns the key in base64, without its type.
-fn body(key: &PublicKey) -> Option<String> {
-    key.to_openssh().ok()?.split(' ').nth(1).map(|body| body.trim().to_owned())
+fn key_base64(key: &PublicKey) -> Option<String> {
+    key.to_openssh().ok()?.split(' ').nth(1).map(|encoded| encoded.trim().to_owned())
 }

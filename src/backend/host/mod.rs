@@ -4,9 +4,9 @@
 //! file. Commands are passed as argument lists and quoted for the remote shell.
 
 mod archive;
-mod ask;
 mod auth;
-mod boot_room;
+mod boot_config;
+mod boot_space;
 mod disk;
 mod dpkg;
 mod exec;
@@ -17,19 +17,19 @@ mod inhibitors;
 mod keys;
 mod known_hosts;
 mod known_hosts_command;
-mod last_words;
+mod kubelet_log;
 mod login;
-mod need;
 mod output;
 mod packages;
 mod patch;
 mod presence;
 mod privilege;
+mod prompts;
 mod proxy_command;
 mod quote;
 mod readiness;
 mod reboot;
-mod returns;
+mod reboot_required;
 mod revoked;
 mod route;
 mod session;
@@ -40,20 +40,20 @@ mod tokens;
 mod trust;
 mod unit;
 
-pub use archive::Contents;
+pub use archive::ArchiveContents;
 pub use output::PolledOutput;
 pub use patch::{PatchLaunch, PatchProcess, PatchStatus, patch_directory};
-pub use reboot::RebootAnswer;
+pub use reboot::RebootResponse;
 pub use ssh_config::OpenSsh;
 pub(crate) use ssh_config::is_host_name;
 pub use unit::{Unit, unit_name};
 
 use super::dial::{Dialer, Stream, joined, split_port};
 use super::error::Error;
-use crate::domain::host::HostQuestion;
+use crate::domain::failure::FailureKind;
+use crate::domain::host::SshPrompt;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use route::HostRoute;
@@ -66,7 +66,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a connection attempt may be pending before the next route is tried in parallel.
-const HEAD_START: Duration = Duration::from_secs(1);
+const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_secs(1);
 
 /// The SSH settings from pitstop's configuration.
 ///
@@ -90,18 +90,18 @@ pub struct SshOptions {
     pub known_hosts: Vec<PathBuf>,
     /// The file that stores host keys accepted by the user, read in addition to `known_hosts`. If `None`, no keys are
     /// stored.
-    pub record: Option<PathBuf>,
+    pub accepted_keys_file: Option<PathBuf>,
     /// Whether to authenticate with the SSH agent.
-    pub agent: bool,
+    pub use_agent: bool,
     /// The agent's socket. Defaults to the socket that `ssh` would use, then to `$SSH_AUTH_SOCK`.
     pub agent_socket: Option<PathBuf>,
     /// The jump hosts (`[user@]host[:port]`) for every node, outermost first. An empty list disables jump hosts, and
     /// `None` defers to the OpenSSH configuration.
-    pub jump: Option<Vec<String>>,
+    pub jump_hosts: Option<Vec<String>>,
     /// The `ssh` program that resolves the user's OpenSSH configuration. If `None`, that configuration is ignored.
     pub openssh: Option<OpenSsh>,
     /// Whether to check automatically if a host needs a reboot when it first responds.
-    pub asks_reboot_need: bool,
+    pub auto_check_reboot: bool,
     /// The timeout for a host to accept a connection, not including authentication. Defaults to the timeout that `ssh`
     /// would use, then to 10 seconds.
     pub connect_timeout: Option<Duration>,
@@ -118,12 +118,12 @@ impl Default for SshOptions {
             identity_files: Vec::new(),
             certificates: Vec::new(),
             known_hosts: Vec::new(),
-            record: None,
-            agent: true,
+            accepted_keys_file: None,
+            use_agent: true,
             agent_socket: None,
-            jump: None,
+            jump_hosts: None,
             openssh: None,
-            asks_reboot_need: false,
+            auto_check_reboot: false,
             connect_timeout: None,
             addresses: BTreeMap::new(),
         }
@@ -155,10 +155,10 @@ struct HostsInner {
     /// Cached sessions, keyed by node name or jump host chain.
     slots: Mutex<BTreeMap<String, SessionSlot>>,
     /// Nodes whose hosts were contacted only for display, most recent last.
-    shown: Mutex<VecDeque<NodeName>>,
-    desk: ask::PendingQuestions,
+    displayed: Mutex<VecDeque<NodeName>>,
+    prompts: prompts::PromptState,
     /// The address of the last successful login for each node.
-    led: Mutex<BTreeMap<NodeName, String>>,
+    last_addresses: Mutex<BTreeMap<NodeName, String>>,
 }
 
 type SessionSlot = Arc<tokio::sync::Mutex<Option<Arc<HostSession>>>>;
@@ -177,14 +177,14 @@ struct HostTarget {
     /// The port, or 0 if it is not resolved yet.
     port: u16,
     /// Other names that may reach the host: the node's name and its remaining addresses.
-    also: Vec<String>,
+    alternatives: Vec<String>,
     /// The node's machine ID, used to verify a host that was reached by node name.
     machine_id: String,
 }
 
 impl HostTarget {
     fn new(node: NodeName, host: String, port: u16) -> Self {
-        Self { node, host, port, also: Vec::new(), machine_id: String::new() }
+        Self { node, host, port, alternatives: Vec::new(), machine_id: String::new() }
     }
 
     /// Formats the target as `host:port`, with brackets around an IPv6 host. An unresolved port (0) is omitted.
@@ -204,9 +204,9 @@ impl Hosts {
                 options,
                 dialer,
                 slots: Mutex::default(),
-                shown: Mutex::default(),
-                desk: ask::PendingQuestions::default(),
-                led: Mutex::default(),
+                displayed: Mutex::default(),
+                prompts: prompts::PromptState::default(),
+                last_addresses: Mutex::default(),
             }),
         }
     }
@@ -218,21 +218,21 @@ impl Hosts {
         let (session, is_new) = self.session(&target).await?;
         match session.tunnel(&target, &host, port).await {
             // Reconnect only if a cached session is stale. If the host responded, `address` itself is unreachable.
-            Err(error) if !is_new && (session.is_lost() || error.kind == FailureKind::Timeout) => {
-                self.forget(&target, &session).await;
+            Err(error) if !is_new && (session.is_closed() || error.kind == FailureKind::Timeout) => {
+                self.discard_session(&target, &session).await;
                 self.session(&target).await?.0.tunnel(&target, &host, port).await
             }
-            answer => answer,
+            result => result,
         }
         .map_err(|mut error| {
-            error.causes.push(format!("through it to {}", crate::domain::text::clean(address)));
+            error.causes.push(format!("through it to {}", crate::domain::text::sanitize(address)));
             error
         })
     }
 
     /// Returns whether hosts are checked automatically for a pending reboot.
-    pub fn asks_reboot_need(&self) -> bool {
-        self.inner.options.asks_reboot_need
+    pub fn auto_check_reboot(&self) -> bool {
+        self.inner.options.auto_check_reboot
     }
 
     fn target(&self, node: &NodeRow) -> HostTarget {
@@ -240,15 +240,18 @@ impl Hosts {
             let (host, port) = split_address(address, 0);
             return HostTarget::new(node.name.clone(), host, port);
         }
-        let mut also = vec![node.name.to_string()];
+        let mut alternatives = vec![node.name.to_string()];
         for address in &node.addresses {
-            if !also.contains(address) && Some(address) != node.address.as_ref() && is_host_name(address) {
-                also.push(address.clone());
+            if !alternatives.contains(address)
+                && Some(address) != node.address.as_ref()
+                && is_host_name(address)
+            {
+                alternatives.push(address.clone());
             }
         }
-        let (host, port) = split_address(&node.address.clone().unwrap_or_else(|| also.remove(0)), 0);
+        let (host, port) = split_address(&node.address.clone().unwrap_or_else(|| alternatives.remove(0)), 0);
         HostTarget {
-            also,
+            alternatives,
             machine_id: node.machine_id.clone(),
             ..HostTarget::new(node.name.clone(), host, port)
         }
@@ -258,68 +261,71 @@ impl Hosts {
     async fn session(&self, target: &HostTarget) -> Result<(Arc<HostSession>, bool), Error> {
         let slot = self.slot(target.node.as_str());
         let mut slot = slot.lock().await;
-        let asked = target.address();
-        if let Some(session) = usable(slot.as_ref(), &asked) {
+        let cache_key = target.address();
+        if let Some(session) = reusable_session(slot.as_ref(), &cache_key) {
             return Ok((session, false));
         }
         *slot = None;
         // Boxed because the handshake dominates the size of every future in this module.
-        let session = Box::pin(self.connect(target, &asked)).await?;
+        let session = Box::pin(self.connect(target, &cache_key)).await?;
         *slot = Some(Arc::clone(&session));
         self.close_when_idle(target.node.to_string(), &session);
-        self.inner.desk.settle(|question| {
-            matches!(question, HostQuestion::HostKey(host) if host.node.as_ref() == Some(&target.node))
-        });
+        self.inner.prompts.remove_where(
+            |prompt| matches!(prompt, SshPrompt::HostKey(host) if host.node.as_ref() == Some(&target.node)),
+        );
         Ok((session, true))
     }
 
     /// Connects over the first route that succeeds. Attempts overlap, so a slow route does not delay the others.
-    async fn connect(&self, target: &HostTarget, asked: &str) -> Result<Arc<HostSession>, Error> {
-        let ways = route::find(&self.inner.options, target).await?;
-        let (mut waiting, mut begun, mut failed) = (ways.iter(), FuturesUnordered::new(), Vec::new());
+    async fn connect(&self, target: &HostTarget, cache_key: &str) -> Result<Arc<HostSession>, Error> {
+        let routes = route::resolve_all(&self.inner.options, target).await?;
+        let (mut remaining, mut attempts, mut failures) =
+            (routes.iter(), FuturesUnordered::new(), Vec::new());
         loop {
-            begun.extend(waiting.next().map(|way| async move { (way, self.reach(way).await) }));
-            let reached = tokio::select! {
-                Some(reached) = begun.next() => reached,
-                () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => continue,
+            attempts
+                .extend(remaining.next().map(|route| async move { (route, self.dial_route(route).await) }));
+            let dialed = tokio::select! {
+                Some(dialed) = attempts.next() => dialed,
+                () = tokio::time::sleep(CONNECT_ATTEMPT_DELAY), if remaining.len() > 0 => continue,
                 else => {
                     // Prefer the error from the last working address: while the host is down, anything that responds at
                     // another of its addresses is a different machine.
-                    let led = self.inner.led.lock().get(&target.node).cloned();
-                    let is_it = |(way, _): &(&HostRoute, Error)| Some(way.host.target.address()) == led;
-                    if let Some(at) = failed.iter().position(is_it) {
-                        failed = vec![failed.swap_remove(at)];
+                    let last_address = self.inner.last_addresses.lock().get(&target.node).cloned();
+                    let is_last_address = |(route, _): &(&HostRoute, Error)| Some(route.host.target.address()) == last_address;
+                    if let Some(index) = failures.iter().position(is_last_address) {
+                        failures = vec![failures.swap_remove(index)];
                     }
-                    return Err(route::why(failed, &self.inner.desk, target));
+                    return Err(route::select_error(failures, &self.inner.prompts, target));
                 }
             };
-            let (way, reached) = reached;
-            let opened = match reached {
-                Ok((via, stream)) => self.log_in(way, target, (via, stream), asked).await,
+            let (route, dialed) = dialed;
+            let opened = match dialed {
+                Ok((via, stream)) => self.open_session(route, target, (via, stream), cache_key).await,
                 Err(error) => Err(error),
             };
             match opened {
                 Ok(session) => {
-                    self.inner.led.lock().insert(target.node.clone(), way.host.target.address());
+                    self.inner.last_addresses.lock().insert(target.node.clone(), route.host.target.address());
                     return Ok(session);
                 }
-                Err(error) => failed.push((way, error)),
+                Err(error) => failures.push((route, error)),
             }
         }
     }
 
     /// Authenticates over `stream`, and verifies the machine ID if the host was reached by node name.
-    async fn log_in(
+    async fn open_session(
         &self,
-        way: &HostRoute,
+        route: &HostRoute,
         target: &HostTarget,
         (via, stream): (Option<Arc<HostSession>>, Stream),
-        asked: &str,
+        cache_key: &str,
     ) -> Result<Arc<HostSession>, Error> {
-        let session = HostSession::open(&way.host, asked.to_owned(), via, stream, &self.inner.desk).await?;
+        let session =
+            HostSession::open(&route.host, cache_key.to_owned(), via, stream, &self.inner.prompts).await?;
         let session = Arc::new(session);
-        if way.is_by_name && !target.machine_id.is_empty() {
-            exec::is_machine(&session, &way.host.target, &target.machine_id).await?;
+        if route.is_by_name && !target.machine_id.is_empty() {
+            exec::verify_machine_id(&session, &route.host.target, &target.machine_id).await?;
         }
         Ok(session)
     }
@@ -327,39 +333,39 @@ impl Hosts {
     /// Opens a stream to the host through the route's jump hosts, and returns it with the innermost jump session.
     ///
     /// Jump host sessions are cached and shared by all nodes behind them.
-    async fn reach(&self, way: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream), Error> {
-        let HostsInner { dialer, desk, .. } = &*self.inner;
+    async fn dial_route(&self, route: &HostRoute) -> Result<(Option<Arc<HostSession>>, Stream), Error> {
+        let HostsInner { dialer, prompts, .. } = &*self.inner;
         let (mut via, mut name) = (None, String::from("jump"));
-        for hop in &way.jumps {
+        for hop in &route.jumps {
             name.push_str(&format!(" {}@{}", hop.user, hop.target.address()));
             let slot = self.slot(&name);
             let mut slot = slot.lock().await;
-            if let Some(session) = usable(slot.as_ref(), &name) {
+            if let Some(session) = reusable_session(slot.as_ref(), &name) {
                 via = Some(session);
                 continue;
             }
             let opened = async {
-                let stream = session::reach(hop, via.as_ref(), dialer).await?;
-                HostSession::open(hop, name.clone(), via.take(), stream, desk).await
+                let stream = session::dial(hop, via.as_ref(), dialer).await?;
+                HostSession::open(hop, name.clone(), via.take(), stream, prompts).await
             };
             // A jump host failure indicates nothing about the state of the node behind it.
-            let session = Arc::new(opened.await.map_err(|error| error.without_login(None))?);
+            let session = Arc::new(opened.await.map_err(|error| error.with_login_problem(None))?);
             *slot = Some(Arc::clone(&session));
             via = Some(session);
         }
-        let stream = session::reach(&way.host, via.as_ref(), dialer).await?;
+        let stream = session::dial(&route.host, via.as_ref(), dialer).await?;
         Ok((via, stream))
     }
 
-    async fn session_kept(&self, target: &HostTarget) -> Option<Arc<HostSession>> {
+    async fn cached_session(&self, target: &HostTarget) -> Option<Arc<HostSession>> {
         self.slot(target.node.as_str()).lock().await.clone()
     }
 
     /// Removes `session` from the cache so that it is not reused.
-    async fn forget(&self, target: &HostTarget, session: &Arc<HostSession>) {
+    async fn discard_session(&self, target: &HostTarget, session: &Arc<HostSession>) {
         let slot = self.slot(target.node.as_str());
         let mut slot = slot.lock().await;
-        if slot.as_ref().is_some_and(|kept| Arc::ptr_eq(kept, session)) {
+        if slot.as_ref().is_some_and(|cached| Arc::ptr_eq(cached, session)) {
             *slot = None;
         }
     }
@@ -371,8 +377,8 @@ impl Hosts {
 }
 
 /// Returns the cached session if it is still open and was opened for `cache_key`, and marks it as used.
-fn usable(slot: Option<&Arc<HostSession>>, asked: &str) -> Option<Arc<HostSession>> {
-    let session = slot.filter(|session| !session.is_lost() && session.asked == asked)?;
+fn reusable_session(slot: Option<&Arc<HostSession>>, cache_key: &str) -> Option<Arc<HostSession>> {
+    let session = slot.filter(|session| !session.is_closed() && session.cache_key == cache_key)?;
     session.used.store(true, Ordering::Relaxed);
     Some(Arc::clone(session))
 }
@@ -388,7 +394,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses() {
+    fn splits_host_and_port() {
         let split = |text| split_address(text, 22);
         assert_eq!(split("10.0.0.1"), ("10.0.0.1".into(), 22));
         assert_eq!(split("cp-1.lab:2222"), ("cp-1.lab".into(), 2222));

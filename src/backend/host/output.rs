@@ -1,13 +1,13 @@
 //! Turns the output of a long-running host command into log lines.
 
-use crate::domain::secret::scrub;
-use crate::domain::text::clean;
+use crate::domain::secret::redact;
+use crate::domain::text::sanitize;
 
 /// Returns a line as a terminal would finally show it, sanitized and without secrets.
 ///
 /// Progress indicators overwrite themselves with carriage returns; only their last state is kept.
 pub(super) fn display_line(raw: &str) -> String {
-    scrub(&clean(raw.trim_end().rsplit('\r').next().unwrap_or_default()))
+    redact(&sanitize(raw.trim_end().rsplit('\r').next().unwrap_or_default()))
 }
 
 /// Splits periodically polled output into lines, without holding back a prompt that has no line break.

@@ -7,26 +7,26 @@
 //! Sources: `proc_locks(5)`, dpkg(1), rpm's `rpmlock.c`, libdnf5's `transaction.cpp`, rpm-ostree(1), Flatcar's
 //! `update_engine_client`.
 
-use super::readiness::{finding, said};
+use super::readiness::{finding, successful_stdout};
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::backend::error::Error;
 use crate::domain::host::HostFinding;
 use crate::domain::node::NodeRow;
-use crate::domain::secret::scrub;
-use crate::domain::text::clean;
+use crate::domain::secret::redact;
+use crate::domain::text::sanitize;
 
 /// Programs that modify packages, excluding daemons. Names are truncated to the kernel's limit of 15 characters.
-const PROGRAMS: &str = "apt|apt-get|aptitude|dpkg|unattended-upgr|do-release-upgr|dnf|dnf-3|dnf5|dnf-automatic|microdnf|tdnf|yum|\
+const PACKAGE_MANAGERS: &str = "apt|apt-get|aptitude|dpkg|unattended-upgr|do-release-upgr|dnf|dnf-3|dnf5|dnf-automatic|microdnf|tdnf|yum|\
                         yum-cron|rpm|leapp|zypper|transactional-u|tukit|bootc|rpm-ostree";
 /// An idle process that always runs on Ubuntu, waiting for shutdown. It has the same truncated name as the real
 /// upgrade.
 const UPGRADE_WATCHER: &str = "unattended-upgrade-shutdown";
 /// Subcommands that only read or refresh package lists. Agents and timers may run these at any time.
-const READING: &str = "advisory check check-update info list list-patches list-updates lp lu makecache needs-rebooting \
+const READ_ONLY_SUBCOMMANDS: &str = "advisory check check-update info list list-patches list-updates lp lu makecache needs-rebooting \
                        needs-restarting patch-check pchk policy provides ps ref refresh repolist repoquery search show status \
                        updateinfo";
-const READING_OPTIONS: [&str; 4] = ["-q", "-V", "--query", "--verify"];
-const LOCKS: [&str; 6] = [
+const READ_ONLY_FLAGS: [&str; 4] = ["-q", "-V", "--query", "--verify"];
+const LOCK_FILES: [&str; 6] = [
     "/var/lib/dpkg/lock-frontend",
     "/var/lib/dpkg/lock",
     "/var/lib/rpm/.rpm.lock",
@@ -34,107 +34,120 @@ const LOCKS: [&str; 6] = [
     "/run/dnf/rpmtransaction.lock",
     "/ostree/lock",
 ];
-const UPDATING: [&str; 3] =
+const UPDATE_ENGINE_BUSY_STATES: [&str; 3] =
     ["UPDATE_STATUS_DOWNLOADING", "UPDATE_STATUS_VERIFYING", "UPDATE_STATUS_FINALIZING"];
 /// The kubeadm subcommands that modify a host.
-const KUBEADM: [&str; 6] = ["upgrade apply", "upgrade node", "init", "join", "reset", "certs renew"];
-const MOST: usize = 100;
+const KUBEADM_SUBCOMMANDS: [&str; 6] =
+    ["upgrade apply", "upgrade node", "init", "join", "reset", "certs renew"];
+const MAX_COMMAND_CHARS: usize = 100;
 
 impl Hosts {
     /// Describes the package manager or kubeadm process that is changing the host, if there is one.
     pub async fn package_activity(&self, node: &NodeRow) -> Result<Option<String>, Error> {
-        let findings = self.changes(&self.target(node), false).await?;
+        let findings = self.check_running_updates(&self.target(node), false).await?;
         Ok(findings.into_iter().find(|finding| finding.blocks).map(|finding| finding.text))
     }
 
     /// Reports package updates, OS image updates and kubeadm commands that are running on the host.
-    pub(super) async fn changes(
+    pub(super) async fn check_running_updates(
         &self,
         target: &HostTarget,
         as_root: bool,
     ) -> Result<Vec<HostFinding>, Error> {
-        let files = [&["stat", "-L", "-c", "%D %i %n"], &LOCKS[..]].concat();
-        let running = ["pgrep", "-x", "-a", &format!("{PROGRAMS}|kubeadm")];
-        let (programs, held, files, image) = tokio::join!(
-            self.ask(target, &running),
-            self.ask(target, &["cat", "/proc/locks"]),
-            self.ask(target, &files),
-            self.image(target, as_root),
+        let files = [&["stat", "-L", "-c", "%D %i %n"], &LOCK_FILES[..]].concat();
+        let pgrep = ["pgrep", "-x", "-a", &format!("{PACKAGE_MANAGERS}|kubeadm")];
+        let (programs, proc_locks, files, image) = tokio::join!(
+            self.run_in_c_locale(target, &pgrep),
+            self.run_in_c_locale(target, &["cat", "/proc/locks"]),
+            self.run_in_c_locale(target, &files),
+            self.check_update_engine(target, as_root),
         );
-        let (programs, held, files) = (programs?, held?, files?);
-        let programs = said(&programs)?.unwrap_or_default();
+        let (programs, proc_locks, files) = (programs?, proc_locks?, files?);
+        let programs = successful_stdout(&programs)?.unwrap_or_default();
         let (kubeadms, others): (Vec<&str>, Vec<&str>) =
-            programs.lines().partition(|line| kubeadm(line).is_some());
+            programs.lines().partition(|line| kubeadm_args(line).is_some());
         let mut findings: Vec<HostFinding> =
-            others.into_iter().filter(|line| is_changing(line)).map(short).collect();
+            others.into_iter().filter(|line| is_modifying_packages(line)).map(process_finding).collect();
         if findings.is_empty() {
-            findings.extend(locked(said(&held)?.unwrap_or_default(), &files.stdout));
+            findings
+                .extend(find_write_lock(successful_stdout(&proc_locks)?.unwrap_or_default(), &files.stdout));
         }
         // Any query starts the rpm-ostree daemon and it lingers, so check for an actual transaction.
         if findings.is_empty() && programs.contains("rpm-ostree") {
-            findings.extend(transaction(&self.ask(target, &["rpm-ostree", "status"]).await?));
+            findings.extend(parse_rpm_ostree_status(
+                &self.run_in_c_locale(target, &["rpm-ostree", "status"]).await?,
+            ));
         }
         findings.extend(image?);
-        findings.extend(kubeadms.into_iter().filter_map(kubeadm_at_work));
+        findings.extend(kubeadms.into_iter().filter_map(kubeadm_finding));
         Ok(findings)
     }
 
     /// Checks whether Flatcar's update engine is writing an update. Returns `None` on other systems.
     ///
     /// Only root and the `core` user may query the engine.
-    async fn image(&self, target: &HostTarget, as_root: bool) -> Result<Option<HostFinding>, Error> {
-        let asking = ["sudo", "-n", "update_engine_client", "-status"];
-        let mut output = self.ask(target, &asking[2..]).await?;
+    async fn check_update_engine(
+        &self,
+        target: &HostTarget,
+        as_root: bool,
+    ) -> Result<Option<HostFinding>, Error> {
+        let argv = ["sudo", "-n", "update_engine_client", "-status"];
+        let mut output = self.run_in_c_locale(target, &argv[2..]).await?;
         if as_root && !matches!(output.status, Some(0 | 127)) {
-            output = self.ask(target, &asking).await?;
+            output = self.run_in_c_locale(target, &argv).await?;
         }
-        Ok(updating(&output))
+        Ok(parse_update_engine_status(&output))
     }
 }
 
-fn changed(by: &str) -> HostFinding {
-    finding("package-manager", true, format!("packages are being changed: {}", clean(by)))
+fn update_finding(detail: &str) -> HostFinding {
+    finding("package-manager", true, format!("packages are being changed: {}", sanitize(detail)))
 }
 
-fn not_known(what: &str, output: &CommandOutput) -> HostFinding {
-    finding("package-manager", false, format!("whether {what} is unknown: {}", clean(&output.why())))
+fn inconclusive_finding(subject: &str, output: &CommandOutput) -> HostFinding {
+    finding(
+        "package-manager",
+        false,
+        format!("whether {subject} is unknown: {}", sanitize(&output.failure_reason())),
+    )
 }
 
-fn short(line: &str) -> HostFinding {
-    changed(&scrub(line).chars().take(MOST).collect::<String>())
+fn process_finding(line: &str) -> HostFinding {
+    update_finding(&redact(line).chars().take(MAX_COMMAND_CHARS).collect::<String>())
 }
 
 /// Returns the arguments from a `pgrep -a` line if its program is kubeadm.
-fn kubeadm(line: &str) -> Option<Vec<&str>> {
-    let mut words = line.split_whitespace().skip(1);
-    (words.next()?.rsplit('/').next()? == "kubeadm").then(|| words.collect())
+fn kubeadm_args(line: &str) -> Option<Vec<&str>> {
+    let mut args = line.split_whitespace().skip(1);
+    (args.next()?.rsplit('/').next()? == "kubeadm").then(|| args.collect())
 }
 
 /// Reports a kubeadm process that is modifying the host. Only the subcommand is included, because the arguments of
 /// `join` contain secrets.
-fn kubeadm_at_work(line: &str) -> Option<HostFinding> {
-    let words = kubeadm(line).filter(|words| !words.contains(&"--dry-run"))?;
-    let words = format!(" {} ", words.join(" "));
-    let verb = KUBEADM.iter().find(|verb| words.contains(&format!(" {verb} ")))?;
-    Some(finding("kubeadm", true, format!("kubeadm {verb} is running there: wait until it has ended")))
+fn kubeadm_finding(line: &str) -> Option<HostFinding> {
+    let args = kubeadm_args(line).filter(|args| !args.contains(&"--dry-run"))?;
+    let args = format!(" {} ", args.join(" "));
+    let subcommand =
+        KUBEADM_SUBCOMMANDS.iter().find(|subcommand| args.contains(&format!(" {subcommand} ")))?;
+    Some(finding("kubeadm", true, format!("kubeadm {subcommand} is running there: wait until it has ended")))
 }
 
 /// Returns whether a `pgrep -a` line (PID and command line) shows a process that is modifying packages.
-fn is_changing(line: &str) -> bool {
+fn is_modifying_packages(line: &str) -> bool {
     if line.contains(UPGRADE_WATCHER) || line.contains("rpm-ostree") {
         return false;
     }
-    let name = |word: &str| word.rsplit('/').next().unwrap_or(word).chars().take(15).collect::<String>();
-    let is_program = |word: &str| PROGRAMS.split('|').any(|program| program == name(word));
-    let mut words = line.split_whitespace().skip_while(|word| !is_program(word));
-    let Some(program) = words.next().map(name) else { return true };
+    let name = |arg: &str| arg.rsplit('/').next().unwrap_or(arg).chars().take(15).collect::<String>();
+    let is_program = |arg: &str| PACKAGE_MANAGERS.split('|').any(|program| program == name(arg));
+    let mut args = line.split_whitespace().skip_while(|arg| !is_program(arg));
+    let Some(program) = args.next().map(name) else { return true };
     if matches!(program.as_str(), "rpm" | "dpkg") {
-        let first = words.next().unwrap_or_default();
-        return !READING_OPTIONS.iter().any(|option| first.starts_with(option));
+        let first = args.next().unwrap_or_default();
+        return !READ_ONLY_FLAGS.iter().any(|option| first.starts_with(option));
     }
-    match words.find(|word| !word.starts_with('-')) {
+    match args.find(|arg| !arg.starts_with('-')) {
         Some("update") => !program.starts_with("apt"),
-        Some(verb) => !READING.split(' ').any(|reading| reading == verb),
+        Some(subcommand) => !READ_ONLY_SUBCOMMANDS.split(' ').any(|read_only| read_only == subcommand),
         None => true,
     }
 }
@@ -143,17 +156,18 @@ fn is_changing(line: &str) -> bool {
 ///
 /// `proc_locks` is the content of `/proc/locks`. Each line of `files` has a hexadecimal device number, an inode number
 /// and a path.
-fn locked(held: &str, files: &str) -> Option<HostFinding> {
-    let held: Vec<(&str, Inode)> = held.lines().filter_map(writer).collect();
+fn find_write_lock(proc_locks: &str, files: &str) -> Option<HostFinding> {
+    let proc_locks: Vec<(&str, Inode)> = proc_locks.lines().filter_map(parse_write_lock).collect();
     files.lines().find_map(|line| {
-        let mut words = line.splitn(3, ' ');
-        let device = u64::from_str_radix(words.next()?, 16).ok()?;
-        let number = words.next()?.parse().ok()?;
-        let path = words.next()?;
-        let of = Inode { major: device >> 8 & 0xfff, minor: device & 0xff | device >> 12 & 0xf_ff00, number };
-        let (process, _) = held.iter().find(|(_, held)| held.is_same(&of))?;
-        let by = if *process == "-1" { String::new() } else { format!(" by process {process}") };
-        Some(changed(&format!("{path} is locked{by}")))
+        let mut fields = line.splitn(3, ' ');
+        let device = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let number = fields.next()?.parse().ok()?;
+        let path = fields.next()?;
+        let inode =
+            Inode { major: device >> 8 & 0xfff, minor: device & 0xff | device >> 12 & 0xf_ff00, number };
+        let (pid, _) = proc_locks.iter().find(|(_, proc_locks)| proc_locks.is_same_file(&inode))?;
+        let detail = if *pid == "-1" { String::new() } else { format!(" by process {pid}") };
+        Some(update_finding(&format!("{path} is locked{detail}")))
     })
 }
 
@@ -168,7 +182,7 @@ struct Inode {
 impl Inode {
     /// Returns whether both identify the same file. The minor number is ignored on anonymous devices, because a file
     /// system such as btrfs reports several.
-    fn is_same(&self, other: &Self) -> bool {
+    fn is_same_file(&self, other: &Self) -> bool {
         self.number == other.number
             && self.major == other.major
             && (self.major == 0 || self.minor == other.minor)
@@ -176,35 +190,37 @@ impl Inode {
 }
 
 /// Parses the PID and inode of a held write lock, such as `1: POSIX  ADVISORY  WRITE 4121 08:02:131090 0 EOF`.
-fn writer(line: &str) -> Option<(&str, Inode)> {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let [_, _, _, "WRITE", process, file, ..] = words[..] else { return None };
+fn parse_write_lock(line: &str) -> Option<(&str, Inode)> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [_, _, _, "WRITE", pid, file, ..] = fields[..] else { return None };
     let mut parts = file.split(':');
     let mut hex = || u64::from_str_radix(parts.next()?, 16).ok();
     let (major, minor) = (hex()?, hex()?);
-    Some((process, Inode { major, minor, number: parts.next()?.parse().ok()? }))
+    Some((pid, Inode { major, minor, number: parts.next()?.parse().ok()? }))
 }
 
-fn transaction(status: &CommandOutput) -> Option<HostFinding> {
+fn parse_rpm_ostree_status(status: &CommandOutput) -> Option<HostFinding> {
     let value =
         |key: &str| status.stdout.lines().find_map(|line| line.trim().strip_prefix(key)).map(str::trim);
     match (status.status, value("State:"), value("Transaction:")) {
-        (Some(0), _, Some(what)) => Some(changed(&format!("rpm-ostree {what}"))),
-        (Some(0), Some(state), None) if state != "idle" => Some(changed(&format!("rpm-ostree is {state}"))),
+        (Some(0), _, Some(subject)) => Some(update_finding(&format!("rpm-ostree {subject}"))),
+        (Some(0), Some(state), None) if state != "idle" => {
+            Some(update_finding(&format!("rpm-ostree is {state}")))
+        }
         (Some(0), ..) => None,
-        _ => Some(not_known("rpm-ostree changes the system", status)),
+        _ => Some(inconclusive_finding("rpm-ostree changes the system", status)),
     }
 }
 
-fn updating(status: &CommandOutput) -> Option<HostFinding> {
+fn parse_update_engine_status(status: &CommandOutput) -> Option<HostFinding> {
     match status.status {
         Some(0) => {
             let state = status.stdout.lines().find_map(|line| line.trim().strip_prefix("CURRENT_OP="))?;
-            let text = format!("an update of the system is being written: {}", clean(state));
-            UPDATING.contains(&state).then(|| finding("package-manager", true, text))
+            let text = format!("an update of the system is being written: {}", sanitize(state));
+            UPDATE_ENGINE_BUSY_STATES.contains(&state).then(|| finding("package-manager", true, text))
         }
         Some(127) => None,
-        _ => Some(not_known("an update of the system is being written", status)),
+        _ => Some(inconclusive_finding("an update of the system is being written", status)),
     }
 }
 
@@ -212,7 +228,7 @@ fn updating(status: &CommandOutput) -> Option<HostFinding> {
 mod tests {
     use super::*;
 
-    fn said(status: u32, stdout: &str) -> CommandOutput {
+    fn command_output(status: u32, stdout: &str) -> CommandOutput {
         CommandOutput {
             stdout: stdout.to_owned(),
             stderr: "denied".to_owned(),
@@ -222,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_that_change_packages_are_told_from_those_that_wait_or_read() {
+    fn ignores_idle_and_read_only_package_managers() {
         for line in [
             "4121 /usr/bin/python3 /usr/bin/unattended-upgrade",
             "4121 unattended-upgr",
@@ -238,7 +254,7 @@ mod tests {
             "4121 /bin/bash /usr/sbin/transactional-update cleanup dup",
             "4121 bootc upgrade",
         ] {
-            assert!(is_changing(line), "{line}");
+            assert!(is_modifying_packages(line), "{line}");
         }
         for line in [
             "612 /usr/bin/python3 /usr/share/unattended-upgrades/unattended-upgrade-shutdown --wait-for-signal",
@@ -252,16 +268,17 @@ mod tests {
             "4121 zypper --quiet lu",
             "4121 bootc status",
         ] {
-            assert!(!is_changing(line), "{line}");
+            assert!(!is_modifying_packages(line), "{line}");
         }
     }
 
     #[test]
-    fn a_lock_for_writing_is_a_change() {
+    fn detects_write_locks() {
         let files =
             "fe00 382079 /var/lib/dpkg/lock-frontend\n10302 77 /var/lib/rpm/.rpm.lock\n2f 99 /ostree/lock\n";
-        let text = |held: &str| locked(held, files).map(|finding| finding.text);
-        let is_held = |held: &str, words: &str| text(held).is_some_and(|text| text.ends_with(words));
+        let text = |proc_locks: &str| find_write_lock(proc_locks, files).map(|finding| finding.text);
+        let is_held =
+            |proc_locks: &str, suffix: &str| text(proc_locks).is_some_and(|text| text.ends_with(suffix));
         assert!(is_held(
             "1: POSIX  ADVISORY  WRITE 4121 fe:00:382079 0 EOF",
             "lock-frontend is locked by process 4121"
@@ -272,29 +289,35 @@ mod tests {
         ));
         // An anonymous device matches regardless of its minor number.
         assert!(is_held("1: OFDLCK ADVISORY  WRITE -1 00:1c:99 0 EOF", "/ostree/lock is locked"));
-        for held in [
+        for proc_locks in [
             "1: POSIX  ADVISORY  READ 4121 fe:00:382079 0 EOF",
             "1: -> POSIX  ADVISORY  WRITE 4121 fe:00:382079 0 EOF",
             "1: POSIX  ADVISORY  WRITE 4121 fe:01:382079 0 EOF",
             "1: POSIX  ADVISORY  WRITE 4121 fe:00:382078 0 EOF",
             "",
         ] {
-            assert_eq!(text(held), None, "{held}");
+            assert_eq!(text(proc_locks), None, "{proc_locks}");
         }
     }
 
     #[test]
-    fn rpm_ostree_and_flatcar_are_taken_at_their_word() {
+    fn parses_rpm_ostree_and_update_engine_status() {
         let blocks = |found: Option<HostFinding>| found.map(|finding| finding.blocks);
-        assert_eq!(blocks(transaction(&said(0, "State: idle\nDeployments:\n● fedora:x\n"))), None);
         assert_eq!(
-            blocks(transaction(&said(0, "State: busy\nTransaction: deploy --lock-finalization\n"))),
+            blocks(parse_rpm_ostree_status(&command_output(0, "State: idle\nDeployments:\n● fedora:x\n"))),
+            None
+        );
+        assert_eq!(
+            blocks(parse_rpm_ostree_status(&command_output(
+                0,
+                "State: busy\nTransaction: deploy --lock-finalization\n"
+            ))),
             Some(true)
         );
-        assert_eq!(blocks(transaction(&said(0, "State: busy\n"))), Some(true));
-        assert_eq!(blocks(transaction(&said(1, ""))), Some(false));
+        assert_eq!(blocks(parse_rpm_ostree_status(&command_output(0, "State: busy\n"))), Some(true));
+        assert_eq!(blocks(parse_rpm_ostree_status(&command_output(1, ""))), Some(false));
         let engine = |state: &str| {
-            updating(&said(
+            parse_update_engine_status(&command_output(
                 0,
                 &format!("LAST_CHECKED_TIME=1\nPROGRESS=0.2\nCURRENT_OP={state}\nNEW_VERSION=0\n"),
             ))
@@ -308,7 +331,7 @@ mod tests {
         ] {
             assert_eq!(blocks(engine(state)), is_written, "{state}");
         }
-        assert_eq!(blocks(updating(&said(127, ""))), None);
-        assert_eq!(blocks(updating(&said(1, ""))), Some(false));
+        assert_eq!(blocks(parse_update_engine_status(&command_output(127, ""))), None);
+        assert_eq!(blocks(parse_update_engine_status(&command_output(1, ""))), Some(false));
     }
 }

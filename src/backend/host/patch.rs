@@ -16,9 +16,9 @@
 use super::{CommandOutput, HostTarget, Hosts, quote, unit};
 use crate::backend::error::Error;
 use crate::domain::change::Change;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
 use crate::domain::node::NodeRow;
-use crate::domain::report::FailureKind;
 
 /// Arguments: the directory, [`RUN`], the command line, and the `systemd-run` command if there is one.
 const START: &str = "d=$1; run=$2; command=$3; shift 3; \
@@ -115,16 +115,16 @@ impl Hosts {
         permit.check(&Change::Patch { node: node.name.clone(), command: argv.join(" ") })?;
         let target = self.target(node);
         // a unit starts in the root directory
-        let command = format!("cd \"$PWD\"; {}", quote::command(argv)?);
+        let command = format!("cd \"$PWD\"; {}", quote::join_args(argv)?);
         let directory = patch_directory(name);
         let user = format!("--uid={}", self.uid(&target).await?);
         let launcher = unit::systemd_run(name, &[&[user.as_str()][..], &UNIT_OPTIONS].concat());
         let launcher: Vec<&str> = launcher.iter().map(String::as_str).collect();
         let mut script = vec!["sh", "-c", START, "pitstop-start", &directory, RUN, &command];
-        if self.privilege(&target).await?.may_read_as_root() {
+        if self.check_privilege(&target).await?.can_read_as_root() {
             script.extend(self.as_root(&target, &launcher).await?);
         }
-        let result = self.run_after(&target, &script, go).await;
+        let result = self.run_with_hook(&target, &script, go).await;
         let stdout = stdout_of("start the patch command on", &target, result)?;
         Ok(if stdout.trim_end().ends_with("pitstop-unit") {
             PatchLaunch::Unit
@@ -153,8 +153,8 @@ fn stdout_of(
 ) -> Result<String, Error> {
     let (kind, message) = match result {
         Ok(output) if output.status == Some(0) => return Ok(output.stdout),
-        Ok(output) if output.status.is_some() => (FailureKind::Refused, output.why()),
-        Ok(output) => (FailureKind::Unreachable, output.why()),
+        Ok(output) if output.status.is_some() => (FailureKind::Refused, output.failure_reason()),
+        Ok(output) => (FailureKind::Unreachable, output.failure_reason()),
         Err(error) if error.kind == FailureKind::Timeout => (error.kind, "timed out".to_owned()),
         Err(error) => return Err(error),
     };

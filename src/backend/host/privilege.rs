@@ -2,14 +2,14 @@
 //!
 //! Sources: sudo(8) and sudoers(5). The last matching rule wins.
 
-use super::readiness::REBOOT;
+use super::readiness::REBOOT_COMMAND;
 use super::{HostTarget, Hosts};
 use crate::backend::error::Error;
 use crate::domain::host::Privilege;
-use crate::domain::text::{clean, matches_glob};
+use crate::domain::text::{matches_glob, sanitize};
 
 /// The prefixes that start an entry in the output of `sudo -l -l`.
-const HEADS: [&str; 3] = ["Sudoers entry:", "LDAP Role:", "SSSD Role:"];
+const ENTRY_HEADERS: [&str; 3] = ["Sudoers entry:", "LDAP Role:", "SSSD Role:"];
 
 impl Hosts {
     /// Determines whether the SSH user may reboot the host.
@@ -17,88 +17,93 @@ impl Hosts {
     /// No single sudo query is sufficient: `sudo -n true` fails if a rule covers only the reboot command, `sudo -n -l
     /// COMMAND` succeeds even if the rule requires a password, and the rule list contains several kinds of unexpanded
     /// patterns.
-    pub(super) async fn privilege(&self, target: &HostTarget) -> Result<Privilege, Error> {
+    pub(super) async fn check_privilege(&self, target: &HostTarget) -> Result<Privilege, Error> {
         if self.uid(target).await? == 0 {
             return Ok(Privilege::Root);
         }
-        match self.ask(target, &["sudo", "-n", "true"]).await?.status {
+        match self.run_in_c_locale(target, &["sudo", "-n", "true"]).await?.status {
             Some(0) => return Ok(Privilege::Sudo),
             Some(127) => return Ok(Privilege::Doubtful("sudo is not there".to_owned())),
             _ => {}
         }
-        let command = ["sudo", "-n", "-l", REBOOT[0], REBOOT[1]];
-        let (fits, listed) =
-            tokio::join!(self.ask(target, &command), self.ask(target, &["sudo", "-n", "-l", "-l"]));
-        let (fits, listed) = (fits?, listed?);
-        let is_free = fits.status == Some(0) && needs_no_password(&listed.stdout, &REBOOT.join(" "));
-        if listed.status == Some(0) && is_free {
+        let command = ["sudo", "-n", "-l", REBOOT_COMMAND[0], REBOOT_COMMAND[1]];
+        let (allowed, listing) = tokio::join!(
+            self.run_in_c_locale(target, &command),
+            self.run_in_c_locale(target, &["sudo", "-n", "-l", "-l"])
+        );
+        let (allowed, listing) = (allowed?, listing?);
+        let is_passwordless =
+            allowed.status == Some(0) && runs_without_password(&listing.stdout, &REBOOT_COMMAND.join(" "));
+        if listing.status == Some(0) && is_passwordless {
             return Ok(Privilege::RebootOnly);
         }
-        let rule = || format!("USER ALL=(root) NOPASSWD: {}", REBOOT.join(" "));
-        let why = match listed.status {
+        let rule = || format!("USER ALL=(root) NOPASSWD: {}", REBOOT_COMMAND.join(" "));
+        let reason = match listing.status {
             Some(0) => format!("no sudo rule without a password covers the reboot. Add {}", rule()),
-            _ if listed.stderr.contains("password is required") => {
+            _ if listing.stderr.contains("password is required") => {
                 format!("sudo asks for a password. Allow this without one: {}", rule())
             }
-            _ if listed.stderr.contains("have a tty") => {
+            _ if listing.stderr.contains("have a tty") => {
                 "sudo needs a terminal here (requiretty). Allow it without one: Defaults:USER !requiretty"
                     .to_owned()
             }
-            _ => clean(&listed.why()),
+            _ => sanitize(&listing.failure_reason()),
         };
-        Ok(Privilege::Doubtful(why))
+        Ok(Privilege::Doubtful(reason))
     }
 }
 
 /// An entry in the output of `sudo -l -l`.
 struct SudoRule<'a> {
-    is_free: bool,
-    is_for_root: bool,
+    is_passwordless: bool,
+    runs_as_root: bool,
     commands: Vec<&'a str>,
 }
 
 /// Returns whether an allowed command runs without a password, given the output of `sudo -l -l`.
 ///
 /// This is the case if no rule requires a password, or if the last rule matching the command does not.
-fn needs_no_password(listed: &str, command: &str) -> bool {
-    let rules = rules(listed);
-    if rules.iter().all(|rule| rule.is_free) {
+fn runs_without_password(listing: &str, command: &str) -> bool {
+    let rules = parse_rules(listing);
+    if rules.iter().all(|rule| rule.is_passwordless) {
         return !rules.is_empty();
     }
-    let mut fitting = rules.iter().rev().filter(|rule| rule.is_for_root);
-    fitting
-        .find(|rule| rule.commands.iter().any(|pattern| covers(pattern, command)))
-        .is_some_and(|rule| rule.is_free)
+    let mut root_rules = rules.iter().rev().filter(|rule| rule.runs_as_root);
+    root_rules
+        .find(|rule| rule.commands.iter().any(|pattern| matches_command(pattern, command)))
+        .is_some_and(|rule| rule.is_passwordless)
 }
 
-fn rules(listed: &str) -> Vec<SudoRule<'_>> {
-    let lines: Vec<&str> = listed.lines().map(str::trim).collect();
-    let mut parts = lines.split(|line| HEADS.iter().any(|head| line.starts_with(head)));
+fn parse_rules(listing: &str) -> Vec<SudoRule<'_>> {
+    let lines: Vec<&str> = listing.lines().map(str::trim).collect();
+    let mut parts = lines.split(|line| ENTRY_HEADERS.iter().any(|header| line.starts_with(header)));
     // The user's defaults precede the first entry.
-    let is_free = parts.next().is_some_and(|lines| lines.iter().any(|line| has(line, "!authenticate")));
-    parts.map(|lines| rule(lines, is_free)).collect()
+    let is_passwordless =
+        parts.next().is_some_and(|lines| lines.iter().any(|line| list_contains(line, "!authenticate")));
+    parts.map(|lines| parse_rule(lines, is_passwordless)).collect()
 }
 
-fn rule<'a>(lines: &[&'a str], is_free: bool) -> SudoRule<'a> {
+fn parse_rule<'a>(lines: &[&'a str], is_passwordless: bool) -> SudoRule<'a> {
     let value = |key: &str| lines.iter().find_map(|line| line.strip_prefix(key)).unwrap_or_default().trim();
     let (options, users) = (value("Options:"), value("RunAsUsers:"));
     let commands = lines.iter().skip_while(|line| **line != "Commands:").skip(1);
     SudoRule {
-        is_free: has(options, "!authenticate") || (is_free && !has(options, "authenticate")),
-        is_for_root: users.is_empty() || has(users, "root") || has(users, "ALL"),
+        is_passwordless: list_contains(options, "!authenticate")
+            || (is_passwordless && !list_contains(options, "authenticate")),
+        runs_as_root: users.is_empty() || list_contains(users, "root") || list_contains(users, "ALL"),
         commands: commands.copied().filter(|line| !line.is_empty()).collect(),
     }
 }
 
-fn has(list: &str, word: &str) -> bool {
-    list.split(',').any(|one| one.trim() == word)
+fn list_contains(list: &str, item: &str) -> bool {
+    list.split(',').any(|entry| entry.trim() == item)
 }
 
 /// Returns whether the command pattern of a sudoers(5) rule matches `command`.
 ///
 /// A pattern matches if it is `ALL`, the bare program (which allows any arguments), or a glob matching the whole
 /// command line. `/bin` is treated as `/usr/bin`, since they are the same directory on systemd hosts.
-fn covers(rule: &str, command: &str) -> bool {
+fn matches_command(rule: &str, command: &str) -> bool {
     let program = command.split(' ').next().unwrap_or(command);
     let rule = match rule.strip_prefix("/bin/") {
         Some(rest) => format!("/usr/bin/{rest}"),
@@ -112,43 +117,47 @@ mod tests {
     use super::*;
 
     const REBOOT: &str = "/usr/bin/systemctl reboot";
-    const NARROW: &str = "User ops may run the following commands on cp-1:\n\nSudoers entry: /etc/sudoers.d/ops\n    \
+    const REBOOT_ONLY_RULE: &str = "User ops may run the following commands on cp-1:\n\nSudoers entry: /etc/sudoers.d/ops\n    \
         RunAsUsers: root\n    Options: !authenticate\n    Commands:\n\t/usr/bin/systemctl reboot\n";
-    const ASKS: &str = "\nSudoers entry:\n    RunAsUsers: ALL\n    RunAsGroups: ALL\n    Commands:\n\tALL\n";
+    const PASSWORD_RULE: &str =
+        "\nSudoers entry:\n    RunAsUsers: ALL\n    RunAsGroups: ALL\n    Commands:\n\tALL\n";
 
     #[test]
-    fn the_last_rule_that_covers_the_command_decides() {
-        let is_free = |text: &str| needs_no_password(text, REBOOT);
-        assert!(is_free(NARROW) && !is_free("") && !is_free(ASKS));
-        let (narrow_last, narrow_first) = (format!("{ASKS}{NARROW}"), format!("{NARROW}{ASKS}"));
-        assert!(is_free(&narrow_last));
-        assert!(!is_free(&narrow_first), "sudo would ask for a password");
+    fn last_matching_rule_wins() {
+        let is_passwordless = |text: &str| runs_without_password(text, REBOOT);
+        assert!(is_passwordless(REBOOT_ONLY_RULE) && !is_passwordless("") && !is_passwordless(PASSWORD_RULE));
+        let (narrow_last, narrow_first) =
+            (format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}"), format!("{REBOOT_ONLY_RULE}{PASSWORD_RULE}"));
+        assert!(is_passwordless(&narrow_last));
+        assert!(!is_passwordless(&narrow_first), "sudo would ask for a password");
         for other in ["systemctl", "systemctl re*"] {
-            assert!(is_free(&narrow_last.replace("systemctl reboot", other)), "{other}");
+            assert!(is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
         }
-        assert!(is_free(&narrow_last.replace("/usr/bin/", "/bin/")));
+        assert!(is_passwordless(&narrow_last.replace("/usr/bin/", "/bin/")));
         for other in ["systemctl reboot --force", "systemctl \"\"", "id"] {
-            assert!(!is_free(&narrow_last.replace("systemctl reboot", other)), "{other}");
+            assert!(!is_passwordless(&narrow_last.replace("systemctl reboot", other)), "{other}");
         }
-        assert!(!is_free(&narrow_last.replace("RunAsUsers: root", "RunAsUsers: backup")));
+        assert!(!is_passwordless(&narrow_last.replace("RunAsUsers: root", "RunAsUsers: backup")));
     }
 
     #[test]
-    fn rules_of_a_directory_count_like_those_of_a_file() {
-        for head in ["LDAP Role: node-reboot", "SSSD Role: node-reboot", "LDAP Role: UNKNOWN"] {
-            let text = format!("{ASKS}{NARROW}").replace("Sudoers entry: /etc/sudoers.d/ops", head);
-            assert!(needs_no_password(&text, REBOOT), "{head}");
+    fn parses_ldap_and_sssd_rules() {
+        for header in ["LDAP Role: node-reboot", "SSSD Role: node-reboot", "LDAP Role: UNKNOWN"] {
+            let text = format!("{PASSWORD_RULE}{REBOOT_ONLY_RULE}")
+                .replace("Sudoers entry: /etc/sudoers.d/ops", header);
+            assert!(runs_without_password(&text, REBOOT), "{header}");
             let text = text.replace("    Options: !authenticate\n", "    Options: setenv\n    Order: 3\n");
-            assert!(!needs_no_password(&text, REBOOT), "{head}");
+            assert!(!runs_without_password(&text, REBOOT), "{header}");
         }
     }
 
     #[test]
-    fn a_login_may_need_no_password_by_default() {
-        let text =
-            format!("Matching Defaults entries for ops on cp-1:\n    env_reset, !authenticate\n{ASKS}");
-        assert!(needs_no_password(&text, REBOOT));
+    fn honors_passwordless_default() {
+        let text = format!(
+            "Matching Defaults entries for ops on cp-1:\n    env_reset, !authenticate\n{PASSWORD_RULE}"
+        );
+        assert!(runs_without_password(&text, REBOOT));
         let text = text.replace("    Commands:", "    Options: authenticate\n    Commands:");
-        assert!(!needs_no_password(&text, REBOOT));
+        assert!(!runs_without_password(&text, REBOOT));
     }
 }

@@ -7,169 +7,171 @@ use crate::backend::store::part::hex;
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 
-const BLOCK: usize = 512;
+const BLOCK_SIZE: usize = 512;
 /// The maximum size in bytes of a long name or pax header that is buffered.
-const LONGEST: u64 = 64 * 1024;
+const MAX_METADATA_SIZE: u64 = 64 * 1024;
 
 /// A streaming tar parser that counts entries, hashes files and detects truncation.
 #[derive(Default)]
-pub(super) struct TarCheck {
+pub(super) struct TarValidator {
     block: Vec<u8>,
     /// The bytes left in the current entry, excluding padding.
-    content: u64,
-    now: Content,
+    remaining: u64,
+    current: EntryContent,
     long_name: Option<String>,
     entries: u64,
     /// Hex-encoded SHA-256 digests by file name.
-    files: BTreeMap<String, String>,
+    digests: BTreeMap<String, String>,
     zero_blocks: u64,
-    defect: Option<String>,
+    error: Option<String>,
 }
 
 /// Encodes a root-owned regular file as a tar entry that can be prepended to an archive.
 ///
 /// `name` is truncated to 100 bytes, and `mtime` is in seconds since the Unix epoch.
-pub(super) fn entry(name: &str, content: &[u8], written: i64) -> Vec<u8> {
-    let mut header = [0_u8; BLOCK];
-    let mut put = |at: usize, bytes: &[u8]| header[at..at + bytes.len()].copy_from_slice(bytes);
+pub(super) fn encode_entry(name: &str, content: &[u8], mtime: i64) -> Vec<u8> {
+    let mut header = [0_u8; BLOCK_SIZE];
+    let mut put = |offset: usize, bytes: &[u8]| header[offset..offset + bytes.len()].copy_from_slice(bytes);
     put(0, &name.as_bytes()[..name.len().min(100)]);
     put(100, b"0000600\0");
     put(108, b"0000000\0");
     put(116, b"0000000\0");
     put(124, format!("{:011o}\0", content.len()).as_bytes());
-    put(136, format!("{:011o}\0", written.max(0)).as_bytes());
+    put(136, format!("{:011o}\0", mtime.max(0)).as_bytes());
     // The checksum is computed with its own field set to spaces. The trailing `0` is the type flag of a regular file.
     put(148, b"        0");
     put(257, b"ustar\x0000");
-    let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-    header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-    let padding = content.len().next_multiple_of(BLOCK) - content.len();
-    [&header[..], content, &[0; BLOCK][..padding]].concat()
+    let checksum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
+    header[148..156].copy_from_slice(format!("{checksum:06o}\0 ").as_bytes());
+    let padding = content.len().next_multiple_of(BLOCK_SIZE) - content.len();
+    [&header[..], content, &[0; BLOCK_SIZE][..padding]].concat()
 }
 
 /// The content of the entry being read.
 #[derive(Default)]
-enum Content {
+enum EntryContent {
     #[default]
     Other,
     File(String, Box<Context>),
     /// A GNU long name for the next entry.
     LongName(Vec<u8>),
     /// Pax records for the next entry.
-    Records(Vec<u8>),
+    PaxRecords(Vec<u8>),
 }
 
-impl TarCheck {
+impl TarValidator {
     /// Processes the next chunk of the stream, which may have any length.
     pub(super) fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let count = (BLOCK - self.block.len()).min(bytes.len());
+            let count = (BLOCK_SIZE - self.block.len()).min(bytes.len());
             self.block.extend_from_slice(&bytes[..count]);
             bytes = &bytes[count..];
-            if self.block.len() == BLOCK {
+            if self.block.len() == BLOCK_SIZE {
                 let block = std::mem::take(&mut self.block);
-                self.take_block(&block);
+                self.process_block(&block);
             }
         }
     }
 
-    fn take_block(&mut self, block: &[u8]) {
-        if self.content > 0 {
-            let count = usize::try_from(self.content).unwrap_or(BLOCK).min(BLOCK);
-            self.take_content(&block[..count]);
-            self.content -= count as u64;
-            if self.content == 0 {
-                self.end_content();
+    fn process_block(&mut self, block: &[u8]) {
+        if self.remaining > 0 {
+            let count = usize::try_from(self.remaining).unwrap_or(BLOCK_SIZE).min(BLOCK_SIZE);
+            self.process_content(&block[..count]);
+            self.remaining -= count as u64;
+            if self.remaining == 0 {
+                self.finish_entry();
             }
         } else if block.iter().all(|byte| *byte == 0) {
             self.zero_blocks += 1;
-        } else if self.defect.is_none() && self.zero_blocks == 0 {
-            match header_size(block) {
-                Some(size) => self.begin(block, size),
-                None => self.defect = Some("what came is not a tar file".to_owned()),
+        } else if self.error.is_none() && self.zero_blocks == 0 {
+            match parse_size(block) {
+                Some(size) => self.begin_entry(block, size),
+                None => self.error = Some("what came is not a tar file".to_owned()),
             }
         }
     }
 
-    fn begin(&mut self, header: &[u8], size: u64) {
-        let kind = header[156];
+    fn begin_entry(&mut self, header: &[u8], size: u64) {
+        let type_flag = header[156];
         // Long names (over 100 characters) and pax records have their own headers, but are not entries.
-        let is_entry = !matches!(kind, b'L' | b'K' | b'x' | b'g');
+        let is_entry = !matches!(type_flag, b'L' | b'K' | b'x' | b'g');
         self.entries += u64::from(is_entry);
-        self.now = match kind {
+        self.current = match type_flag {
             b'0' | 0 | b'7' => {
-                let name = self.long_name.take().unwrap_or_else(|| name(header));
-                Content::File(name, Box::new(Context::new(&SHA256)))
+                let name = self.long_name.take().unwrap_or_else(|| parse_name(header));
+                EntryContent::File(name, Box::new(Context::new(&SHA256)))
             }
-            b'L' if size <= LONGEST => Content::LongName(Vec::new()),
-            b'x' if size <= LONGEST => Content::Records(Vec::new()),
-            _ => Content::Other,
+            b'L' if size <= MAX_METADATA_SIZE => EntryContent::LongName(Vec::new()),
+            b'x' if size <= MAX_METADATA_SIZE => EntryContent::PaxRecords(Vec::new()),
+            _ => EntryContent::Other,
         };
         if is_entry {
             self.long_name = None;
         }
-        self.content = size;
+        self.remaining = size;
         if size == 0 {
-            self.end_content();
+            self.finish_entry();
         }
     }
 
-    fn take_content(&mut self, bytes: &[u8]) {
-        match &mut self.now {
-            Content::File(_, hash) => hash.update(bytes),
-            Content::LongName(text) | Content::Records(text) => text.extend_from_slice(bytes),
-            Content::Other => {}
+    fn process_content(&mut self, bytes: &[u8]) {
+        match &mut self.current {
+            EntryContent::File(_, hash) => hash.update(bytes),
+            EntryContent::LongName(text) | EntryContent::PaxRecords(text) => text.extend_from_slice(bytes),
+            EntryContent::Other => {}
         }
     }
 
-    fn end_content(&mut self) {
-        match std::mem::take(&mut self.now) {
-            Content::File(name, hash) => {
-                self.files.insert(name, hex(hash.finish().as_ref()));
+    fn finish_entry(&mut self) {
+        match std::mem::take(&mut self.current) {
+            EntryContent::File(name, hash) => {
+                self.digests.insert(name, hex(hash.finish().as_ref()));
             }
-            Content::LongName(text) => self.long_name = Some(text_until_zero(&text)),
-            Content::Records(text) => self.long_name = path_record(&text).or(self.long_name.take()),
-            Content::Other => {}
+            EntryContent::LongName(text) => self.long_name = Some(parse_nul_terminated(&text)),
+            EntryContent::PaxRecords(text) => {
+                self.long_name = parse_pax_path(&text).or(self.long_name.take())
+            }
+            EntryContent::Other => {}
         }
     }
 
     /// Returns the number of entries and the file digests, or a message if the archive is invalid, truncated or empty.
     pub(super) fn finish(self) -> Result<(u64, BTreeMap<String, String>), String> {
-        if let Some(defect) = self.defect {
-            return Err(defect);
+        if let Some(error) = self.error {
+            return Err(error);
         }
-        if self.content > 0 || !self.block.is_empty() || self.zero_blocks < 2 {
+        if self.remaining > 0 || !self.block.is_empty() || self.zero_blocks < 2 {
             return Err("the archive was cut off".to_owned());
         }
         if self.entries == 0 {
             Err("the archive is empty".to_owned())
         } else {
-            Ok((self.entries, self.files))
+            Ok((self.entries, self.digests))
         }
     }
 }
 
-fn text_until_zero(bytes: &[u8]) -> String {
+fn parse_nul_terminated(bytes: &[u8]) -> String {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
-    crate::domain::text::clean(&String::from_utf8_lossy(&bytes[..end]))
+    crate::domain::text::sanitize(&String::from_utf8_lossy(&bytes[..end]))
 }
 
-fn name(header: &[u8]) -> String {
-    let (name, prefix) = (text_until_zero(&header[..100]), text_until_zero(&header[345..500]));
+fn parse_name(header: &[u8]) -> String {
+    let (name, prefix) = (parse_nul_terminated(&header[..100]), parse_nul_terminated(&header[345..500]));
     // GNU headers store timestamps where POSIX headers store the prefix.
     let is_posix = header.get(257..263) == Some(b"ustar\0".as_slice());
     if prefix.is_empty() || !is_posix { name } else { format!("{prefix}/{name}") }
 }
 
 /// Extracts the path from pax records, where it is a line of the form `LENGTH path=NAME`.
-fn path_record(records: &[u8]) -> Option<String> {
+fn parse_pax_path(records: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(records);
     let mut paths = text.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix("path="));
-    paths.next().map(crate::domain::text::clean)
+    paths.next().map(crate::domain::text::sanitize)
 }
 
 /// Returns the content size from a header, or `None` if `block` is not a valid header.
-fn header_size(block: &[u8]) -> Option<u64> {
+fn parse_size(block: &[u8]) -> Option<u64> {
     if block.get(257..262) != Some(b"ustar") {
         return None;
     }
@@ -187,7 +189,7 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    fn tar(dir: &Path, format: &str) -> Vec<u8> {
+    fn create_archive(dir: &Path, format: &str) -> Vec<u8> {
         let output = std::process::Command::new("tar")
             .arg("-C")
             .arg(dir)
@@ -198,14 +200,14 @@ mod tests {
         output.stdout
     }
 
-    fn judge(bytes: &[u8], portion: usize) -> Result<(u64, BTreeMap<String, String>), String> {
-        let mut check = TarCheck::default();
-        bytes.chunks(portion).for_each(|chunk| check.update(chunk));
-        check.finish()
+    fn validate(bytes: &[u8], chunk_size: usize) -> Result<(u64, BTreeMap<String, String>), String> {
+        let mut validator = TarValidator::default();
+        bytes.chunks(chunk_size).for_each(|chunk| validator.update(chunk));
+        validator.finish()
     }
 
     #[test]
-    fn a_real_archive_is_counted_its_files_digested_and_a_cut_one_noticed() {
+    fn hashes_files_and_detects_invalid_archives() {
         let dir = tempfile::tempdir().expect("dir");
         let deep = dir.path().join("a").join("n".repeat(120));
         std::fs::create_dir_all(&deep).expect("dirs");
@@ -215,27 +217,28 @@ mod tests {
         let long = format!("a/{}/key", "n".repeat(120));
         let files = BTreeMap::from([("a/empty".to_owned(), digest(b"")), (long, digest(&[7; 5000]))]);
         for format in ["gnu", "posix"] {
-            let bytes = tar(dir.path(), format);
-            for portion in [1, 511, 512, 4096] {
-                assert_eq!(judge(&bytes, portion), Ok((4, files.clone())), "{format} {portion}");
+            let bytes = create_archive(dir.path(), format);
+            for chunk_size in [1, 511, 512, 4096] {
+                assert_eq!(validate(&bytes, chunk_size), Ok((4, files.clone())), "{format} {chunk_size}");
             }
-            assert!(judge(&bytes[..4000], 512).is_err());
-            assert!(judge(&bytes[..4100], 512).is_err());
+            assert!(validate(&bytes[..4000], 512).is_err());
+            assert!(validate(&bytes[..4100], 512).is_err());
         }
         assert!(
-            judge(b"Sorry, user ops is not allowed to execute tar. ".repeat(20).as_slice(), 512).is_err()
+            validate(b"Sorry, user ops is not allowed to execute tar. ".repeat(20).as_slice(), 512).is_err()
         );
-        assert!(judge(&[0; 1024], 512).is_err());
+        assert!(validate(&[0; 1024], 512).is_err());
     }
 
     #[test]
-    fn an_entry_of_ours_stands_before_those_of_tar() {
+    fn encoded_entry_can_be_prepended_to_archive() {
         let dir = tempfile::tempdir().expect("dir");
         std::fs::create_dir(dir.path().join("a")).expect("dir");
         std::fs::write(dir.path().join("a/file"), "x").expect("write");
         let name = "configmaps/kube-system/kubeadm-config.json";
-        let bytes = [entry(name, &[b'y'; 700], 1_790_000_000), tar(dir.path(), "gnu")].concat();
-        let (entries, files) = judge(&bytes, 512).expect("whole");
+        let bytes =
+            [encode_entry(name, &[b'y'; 700], 1_790_000_000), create_archive(dir.path(), "gnu")].concat();
+        let (entries, files) = validate(&bytes, 512).expect("whole");
         assert_eq!((entries, files.len()), (3, 2));
         let path = dir.path().join("both.tar");
         std::fs::write(&path, &bytes).expect("write");

@@ -17,7 +17,7 @@ pub(super) struct SshTokens {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Connection<'a> {
     /// The host as given on the command line, before `HostName` is applied.
-    pub(super) asked: &'a str,
+    pub(super) destination: &'a str,
     pub(super) host: &'a str,
     pub(super) alias: Option<&'a str>,
     pub(super) port: u16,
@@ -27,56 +27,62 @@ pub(super) struct Connection<'a> {
 }
 
 impl SshTokens {
-    pub(super) fn new(to: &Connection<'_>) -> Self {
-        let this = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    pub(super) fn new(connection: &Connection<'_>) -> Self {
+        let local_host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let home = var("HOME").unwrap_or_default();
         let mut hash = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-        for part in [this.as_str(), to.host, &to.port.to_string(), to.user, to.jump] {
+        for part in [
+            local_host.as_str(),
+            connection.host,
+            &connection.port.to_string(),
+            connection.user,
+            connection.jump,
+        ] {
             hash.update(part.as_bytes());
         }
-        let short = this.split('.').next().unwrap_or_default().to_owned();
+        let short_host = local_host.split('.').next().unwrap_or_default().to_owned();
         let values = vec![
             ('%', "%".to_owned()),
             ('C', crate::backend::store::part::hex(hash.finish().as_ref())),
             ('d', home.clone()),
-            ('h', to.host.to_owned()),
+            ('h', connection.host.to_owned()),
             ('i', rustix::process::getuid().as_raw().to_string()),
-            ('j', to.jump.to_owned()),
-            ('k', to.alias.unwrap_or(to.asked).to_owned()),
-            ('L', short),
-            ('l', this),
-            ('n', to.asked.to_owned()),
-            ('p', to.port.to_string()),
-            ('r', to.user.to_owned()),
+            ('j', connection.jump.to_owned()),
+            ('k', connection.alias.unwrap_or(connection.destination).to_owned()),
+            ('L', short_host),
+            ('l', local_host),
+            ('n', connection.destination.to_owned()),
+            ('p', connection.port.to_string()),
+            ('r', connection.user.to_owned()),
             ('u', super::route::local_user()),
         ];
         Self { values, home }
     }
 
     /// Returns a copy with additional tokens.
-    pub(super) fn with(&self, more: impl IntoIterator<Item = (char, String)>) -> Self {
-        let mut all = self.clone();
-        all.values.extend(more);
-        all
+    pub(super) fn with(&self, extra: impl IntoIterator<Item = (char, String)>) -> Self {
+        let mut tokens = self.clone();
+        tokens.values.extend(extra);
+        tokens
     }
 
     /// Expands tokens and `${VAR}` references. Fails on an unknown token or an unset variable.
     pub(super) fn expand(&self, text: &str) -> Result<String, String> {
-        self.replace(text, true)
+        self.substitute(text, true)
     }
 
     /// Expands the tokens in a command, leaving variables to the shell.
-    pub(super) fn command(&self, text: &str) -> Result<String, String> {
-        self.replace(text, false)
+    pub(super) fn expand_command(&self, text: &str) -> Result<String, String> {
+        self.substitute(text, false)
     }
 
-    fn replace(&self, text: &str, with_variables: bool) -> Result<String, String> {
+    fn substitute(&self, text: &str, with_variables: bool) -> Result<String, String> {
         let mut out = String::new();
         let mut rest = text;
-        while let Some(at) = rest.find(['%', '$']) {
-            out.push_str(&rest[..at]);
-            rest = &rest[at..];
-            if let Some((name, after)) = variable(rest).filter(|_| with_variables) {
+        while let Some(index) = rest.find(['%', '$']) {
+            out.push_str(&rest[..index]);
+            rest = &rest[index..];
+            if let Some((name, after)) = split_variable(rest).filter(|_| with_variables) {
                 out.push_str(&var(name).map_err(|_| format!("{text}: the variable {name} is not set"))?);
                 rest = after;
             } else if let Some(token) = rest.strip_prefix('%') {
@@ -94,7 +100,7 @@ impl SshTokens {
     }
 
     /// Expands tokens, variables and a leading `~/` in a path.
-    pub(super) fn path(&self, text: &str) -> Result<PathBuf, String> {
+    pub(super) fn expand_path(&self, text: &str) -> Result<PathBuf, String> {
         let text = self.expand(text)?;
         Ok(match text.strip_prefix("~/") {
             Some(rest) => PathBuf::from(&self.home).join(rest),
@@ -104,7 +110,7 @@ impl SshTokens {
 }
 
 /// Splits a leading `${NAME}` into the name and the remaining text.
-fn variable(text: &str) -> Option<(&str, &str)> {
+fn split_variable(text: &str) -> Option<(&str, &str)> {
     text.strip_prefix("${")?.split_once('}')
 }
 
@@ -115,9 +121,9 @@ mod tests {
     /// Compares against the control socket path in the error message of `ssh -O check`, so no connection is made.
     /// Socket paths must be shorter than 108 bytes.
     #[test]
-    fn tokens_are_what_ssh_makes_of_them() {
-        let to = Connection {
-            asked: "Node.Lab",
+    fn expansion_matches_openssh() {
+        let connection = Connection {
+            destination: "Node.Lab",
             host: "127.0.0.1",
             alias: Some("other"),
             port: 2222,
@@ -141,23 +147,23 @@ mod tests {
                 .args(["-o", "HostKeyAlias=other", "-o", &format!("ControlPath={text}"), "Node.Lab"])
                 .output()
                 .expect("ssh is there: tests/run installs it");
-            let ours = SshTokens::new(&to).expand(text).expect("known");
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            assert!(said.contains(&format!("({ours})")), "{ours}: {said}");
+            let expanded = SshTokens::new(&connection).expand(text).expect("known");
+            let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+            assert!(stderr.contains(&format!("({expanded})")), "{expanded}: {stderr}");
         }
     }
 
     #[test]
-    fn what_ssh_would_not_go_on_with_is_said() {
+    fn rejects_unknown_tokens_and_unset_variables() {
         let tokens = SshTokens::new(&Connection::default());
-        for odd in ["/a/%Q", "100%"] {
-            assert!(tokens.expand(odd).expect_err("no token").contains("unknown"), "{odd}");
+        for invalid in ["/a/%Q", "100%"] {
+            assert!(tokens.expand(invalid).expect_err("no token").contains("unknown"), "{invalid}");
         }
         assert!(tokens.expand("${NO_SUCH_VARIABLE}/a").expect_err("not set").contains("NO_SUCH_VARIABLE"));
         assert_eq!(
             tokens.with([('H', "[h]:22".to_owned())]).expand("%H 100%%").as_deref(),
             Ok("[h]:22 100%")
         );
-        assert!(tokens.path("~/a").expect("a path").ends_with("a"));
+        assert!(tokens.expand_path("~/a").expect("a path").ends_with("a"));
     }
 }

@@ -1,15 +1,15 @@
 //! Host key verification, and the errors shown when it fails.
 
-use super::ask::PendingQuestions;
 use super::keys::fingerprint;
-use super::known_hosts::{HostCertificate, HostKey, HostNames, KeyPlace, KeyVerdict, KnownHosts};
+use super::known_hosts::{EntryLocation, HostCertificate, HostKey, HostNames, KeyVerdict, KnownHosts};
+use super::prompts::PromptState;
 use super::route::Hop;
 use super::tokens::SshTokens;
 use super::{known_hosts_command, revoked};
 use crate::backend::clock;
 use crate::backend::error::Error;
-use crate::domain::host::{HostQuestion, UnknownHost};
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
+use crate::domain::host::{SshPrompt, UnknownHost};
 use parking_lot::Mutex;
 use russh::client;
 use russh::keys::ssh_key::certificate::CertType;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Returns the hint for an unknown host key. Logging in with `ssh` shows the fingerprint and records the key where
 /// pitstop reads it.
-fn log_in(hop: &Hop) -> String {
+fn unknown_key_hint(hop: &Hop) -> String {
     if hop.known_hosts.first().is_some_and(|file| file.as_path() == Path::new("/dev/null")) {
         let host = &hop.target.host;
         return format!(
@@ -30,111 +30,115 @@ fn log_in(hop: &Hop) -> String {
 }
 
 /// A slot in which the handler stores a rejected key and its verdict.
-pub(super) type Refused = Arc<Mutex<Option<(KeyVerdict, PublicKey)>>>;
+pub(super) type RejectedKey = Arc<Mutex<Option<(KeyVerdict, PublicKey)>>>;
 
 /// The russh handler that verifies the host key during the handshake.
-pub(super) struct HostKeyGuard {
+pub(super) struct HostKeyVerifier {
     /// Cleared once a key is accepted, because known hosts files can be large.
-    known: KnownHosts,
+    known_hosts: KnownHosts,
     /// The key accepted in the initial handshake. Later key exchanges must present the same key.
     accepted: Option<PublicKey>,
     names: Vec<HostNames>,
-    revoked: Option<PathBuf>,
+    revoked_keys_file: Option<PathBuf>,
     command: Option<(String, SshTokens)>,
-    refused: Refused,
+    rejected: RejectedKey,
 }
 
-impl HostKeyGuard {
-    pub(super) fn new(known: KnownHosts, hop: &Hop, refused: Refused) -> Self {
+impl HostKeyVerifier {
+    pub(super) fn new(known_hosts: KnownHosts, hop: &Hop, rejected: RejectedKey) -> Self {
         Self {
-            known,
+            known_hosts,
             accepted: None,
             names: hop.all_names().cloned().collect(),
-            revoked: hop.revoked.clone(),
+            revoked_keys_file: hop.revoked_keys_file.clone(),
             command: hop.known_hosts_command.clone(),
-            refused,
+            rejected,
         }
     }
 
     /// Checks the key against `RevokedHostKeys`, then against `KnownHostsCommand` and the known hosts files.
-    async fn judge(
+    async fn verify(
         &mut self,
-        shown: &PublicKeyOrCertificate,
+        presented: &PublicKeyOrCertificate,
         key: &PublicKey,
     ) -> Result<KeyVerdict, russh::Error> {
-        if let Some(file) = &self.revoked {
-            let place = KeyPlace { file: file.clone(), line: 0 };
-            match revoked::is_revoked(file, shown).await {
+        if let Some(file) = &self.revoked_keys_file {
+            let location = EntryLocation { file: file.clone(), line: 0 };
+            match revoked::is_revoked(file, presented).await {
                 Ok(false) => {}
-                Ok(true) => return Ok(KeyVerdict::Revoked(place)),
-                Err(why) => return Ok(KeyVerdict::Unreadable(place, why)),
+                Ok(true) => return Ok(KeyVerdict::Revoked(location)),
+                Err(reason) => return Ok(KeyVerdict::Unreadable(location, reason)),
             }
         }
         if let Some(command) = &self.command {
             match known_hosts_command::run(command, &self.names[0], Some(key)).await {
-                Ok(lines) => self.known.add(known_hosts_command::NAME, lines),
-                Err(why) => {
-                    let place = KeyPlace { file: known_hosts_command::NAME.into(), line: 0 };
-                    return Ok(KeyVerdict::Unreadable(place, why));
+                Ok(lines) => self.known_hosts.add(known_hosts_command::OPTION_NAME, lines),
+                Err(reason) => {
+                    let location = EntryLocation { file: known_hosts_command::OPTION_NAME.into(), line: 0 };
+                    return Ok(KeyVerdict::Unreadable(location, reason));
                 }
             }
         }
-        self.by_files(shown, key)
+        self.check_known_hosts(presented, key)
     }
 
-    fn by_files(&self, shown: &PublicKeyOrCertificate, key: &PublicKey) -> Result<KeyVerdict, russh::Error> {
+    fn check_known_hosts(
+        &self,
+        presented: &PublicKeyOrCertificate,
+        key: &PublicKey,
+    ) -> Result<KeyVerdict, russh::Error> {
         let blob = key.to_bytes()?;
         let algorithm = key.algorithm();
         let plain = HostKey { algorithm: algorithm.as_str(), blob: &blob };
-        let Some(certificate) = shown.certificate() else {
-            return Ok(self.by_any_name(|names| self.known.check(names, plain)));
+        let Some(certificate) = presented.certificate() else {
+            return Ok(self.check_all_names(|names| self.known_hosts.check(names, plain)));
         };
         let authority = PublicKey::new(certificate.signature_key().clone(), "").to_bytes()?;
-        let defect = defect(certificate);
-        let shown = HostCertificate {
+        let problem = certificate_problem(certificate);
+        let presented = HostCertificate {
             key: plain,
             authority: &authority,
             principals: certificate.valid_principals(),
-            defect: defect.as_deref(),
+            problem: problem.as_deref(),
         };
-        Ok(self.by_any_name(|names| self.known.check_certificate(names, &shown)))
+        Ok(self.check_all_names(|names| self.known_hosts.check_certificate(names, &presented)))
     }
 
     /// Combines the verdicts for all names of the host.
     ///
     /// A key revoked under any name is rejected, and otherwise a key known under any name is accepted. Failing both,
     /// the name used to connect decides, because the other names may belong to a host in another cluster.
-    fn by_any_name(&self, judge: impl Fn(&HostNames) -> KeyVerdict) -> KeyVerdict {
-        let mut verdicts: Vec<KeyVerdict> = self.names.iter().map(judge).collect();
+    fn check_all_names(&self, check: impl Fn(&HostNames) -> KeyVerdict) -> KeyVerdict {
+        let mut verdicts: Vec<KeyVerdict> = self.names.iter().map(check).collect();
         let is_revoked = |verdict: &KeyVerdict| matches!(verdict, KeyVerdict::Revoked(_));
-        let decides = verdicts.iter().position(is_revoked);
-        let decides = decides.or_else(|| verdicts.iter().position(|verdict| *verdict == KeyVerdict::Known));
-        verdicts.swap_remove(decides.unwrap_or_default())
+        let index = verdicts.iter().position(is_revoked);
+        let index = index.or_else(|| verdicts.iter().position(|verdict| *verdict == KeyVerdict::Known));
+        verdicts.swap_remove(index.unwrap_or_default())
     }
 }
 
-impl client::Handler for HostKeyGuard {
+impl client::Handler for HostKeyVerifier {
     type Error = russh::Error;
 
-    async fn check_server_key(&mut self, shown: &PublicKeyOrCertificate) -> Result<bool, Self::Error> {
-        let key = shown.public_key();
+    async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, Self::Error> {
+        let key = presented.public_key();
         if let Some(accepted) = &self.accepted {
             return Ok(accepted.key_data() == key.key_data());
         }
-        let verdict = self.judge(shown, &key).await?;
+        let verdict = self.verify(presented, &key).await?;
         if verdict == KeyVerdict::Known {
             self.accepted = Some(key);
-            self.known = KnownHosts::default();
+            self.known_hosts = KnownHosts::default();
             return Ok(true);
         }
-        *self.refused.lock() = Some((verdict, key));
+        *self.rejected.lock() = Some((verdict, key));
         Ok(false)
     }
 }
 
 /// Describes why a host certificate is invalid, if it is. Checks the type, critical options, validity period and
 /// signature, but not the principals (see `PROTOCOL.certkeys`).
-fn defect(certificate: &Certificate) -> Option<String> {
+fn certificate_problem(certificate: &Certificate) -> Option<String> {
     let seconds = u64::try_from(clock::now().0 / 1000).unwrap_or_default();
     if certificate.cert_type() != CertType::Host {
         return Some("it is a user's certificate".to_owned());
@@ -155,64 +159,66 @@ fn defect(certificate: &Certificate) -> Option<String> {
 /// Builds the error for a rejected host key, with the location of the conflicting entry and a hint.
 ///
 /// For an unknown key, this also queues a prompt to accept it. Other rejections cannot be overridden.
-pub(super) fn not_trusted(
+pub(super) fn untrusted_key_error(
     verdict: &KeyVerdict,
     key: &PublicKey,
     hop: &Hop,
-    desk: &PendingQuestions,
+    prompts: &PromptState,
 ) -> Error {
     let algorithm = key.algorithm();
     let algorithm = algorithm.as_str();
-    let shown = format!("{algorithm} {}", fingerprint(key));
+    let presented = format!("{algorithm} {}", fingerprint(key));
     let fail = |message: String| Error::new(FailureKind::Identity, "trust", hop.target.label(), message);
-    let changed = "if the host was not reinstalled, another machine answers. Compare the new key on the host's \
+    let changed_hint = "if the host was not reinstalled, another machine answers. Compare the new key on the host's \
                    own console before you replace the line";
     match verdict {
         KeyVerdict::Known | KeyVerdict::Unknown => {
-            ask(key, hop, desk);
-            fail("host key unknown".to_owned()).hint(log_in(hop))
+            prompt_for_key(key, hop, prompts);
+            fail("host key unknown".to_owned()).hint(unknown_key_hint(hop))
         }
-        KeyVerdict::Changed(place) => {
-            fail(format!("the host shows another key than the one in {place}: {shown}")).hint(changed)
+        KeyVerdict::Changed(location) => {
+            fail(format!("the host shows another key than the one in {location}: {presented}"))
+                .hint(changed_hint)
         }
-        KeyVerdict::OtherAlgorithm(place, recorded) => {
-            fail(format!("the host shows {shown}, but {place} records a key of type {recorded}"))
-                .hint(changed)
+        KeyVerdict::OtherAlgorithm(location, recorded) => {
+            fail(format!("the host shows {presented}, but {location} records a key of type {recorded}"))
+                .hint(changed_hint)
         }
-        KeyVerdict::Revoked(place) => {
-            fail(format!("the host's key is revoked in {place}: {shown}")).hint("the host needs a new key")
+        KeyVerdict::Revoked(location) => {
+            fail(format!("the host's key is revoked in {location}: {presented}"))
+                .hint("the host needs a new key")
         }
-        KeyVerdict::AuthorityOnly(place) => {
-            ask(key, hop, desk);
+        KeyVerdict::AuthorityOnly(location) => {
+            prompt_for_key(key, hop, prompts);
             fail(format!(
-                "a certificate authority is recorded ({place}), but the host shows a plain key, or one that another authority signed: {shown}"
+                "a certificate authority is recorded ({location}), but the host shows a plain key, or one that another authority signed: {presented}"
             ))
-            .hint(log_in(hop))
+            .hint(unknown_key_hint(hop))
         }
-        KeyVerdict::BadCertificate(place, why) => {
-            fail(format!("the host's certificate by the authority in {place} does not hold: {why}"))
+        KeyVerdict::BadCertificate(location, reason) => {
+            fail(format!("the host's certificate by the authority in {location} does not hold: {reason}"))
                 .hint("the host needs a new certificate")
         }
-        KeyVerdict::Unreadable(place, why) => {
-            fail(format!("{place} cannot be read: {why}")).hint("repair or remove it")
+        KeyVerdict::Unreadable(location, reason) => {
+            fail(format!("{location} cannot be read: {reason}")).hint("repair or remove it")
         }
     }
 }
 
 /// Queues a prompt to accept `key`, unless there is no file to store it in.
-fn ask(key: &PublicKey, hop: &Hop, desk: &PendingQuestions) {
-    let Some(file) = &hop.record else { return };
-    desk.ask(HostQuestion::HostKey(UnknownHost {
+fn prompt_for_key(key: &PublicKey, hop: &Hop, prompts: &PromptState) {
+    let Some(file) = &hop.accepted_keys_file else { return };
+    prompts.add(SshPrompt::HostKey(UnknownHost {
         node: hop.node.clone(),
         name: hop.names.recorded.clone(),
-        key: line_of(key),
+        key: format_key(key),
         algorithm: key.algorithm().as_str().to_owned(),
         fingerprint: fingerprint(key),
         file: file.display().to_string(),
     }));
 }
 
-fn line_of(key: &PublicKey) -> String {
+fn format_key(key: &PublicKey) -> String {
     let bare = PublicKey::new(key.key_data().clone(), "");
     bare.to_openssh().unwrap_or_default().trim().to_owned()
 }

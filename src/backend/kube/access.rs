@@ -4,8 +4,8 @@ use super::Cluster;
 use super::request::ApiRequest;
 use super::shapes::KubeObject;
 use crate::backend::error::Error;
-use crate::domain::access::{AccessReview, Right};
-use crate::domain::text::clean;
+use crate::domain::access::{AccessReview, Permission};
+use crate::domain::text::sanitize;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -20,7 +20,7 @@ struct AccessStatus {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct WhoStatus {
+struct SubjectReviewStatus {
     user_info: UserInfo,
 }
 
@@ -32,51 +32,55 @@ struct UserInfo {
 }
 
 /// The superuser group, which bypasses RBAC.
-const MASTERS: &str = "system:masters";
+const SUPERUSER_GROUP: &str = "system:masters";
 
 impl Cluster {
     /// Returns the authenticated user name from a SelfSubjectReview, with a warning appended if the user is in
     /// `system:masters`.
-    pub async fn who(&self) -> Result<String, Error> {
+    pub async fn whoami(&self) -> Result<String, Error> {
         let body = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
-        let to = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
-        let who: KubeObject<IgnoredAny, WhoStatus> =
-            self.inner.fetch(&ApiRequest::review("ask who we are", to, &body)).await?;
-        let UserInfo { username, groups } = who.status.user_info;
-        let all = if groups.iter().any(|group| group == MASTERS) {
-            format!("; in group {MASTERS}, whose rights no role limits: better a user of your own")
+        let url = "/apis/authentication.k8s.io/v1/selfsubjectreviews".to_owned();
+        let review: KubeObject<IgnoredAny, SubjectReviewStatus> =
+            self.inner.fetch(&ApiRequest::review("ask who we are", url, &body)).await?;
+        let UserInfo { username, groups } = review.status.user_info;
+        let warning = if groups.iter().any(|group| group == SUPERUSER_GROUP) {
+            format!("; in group {SUPERUSER_GROUP}, whose rights no role limits: better a user of your own")
         } else {
             String::new()
         };
-        Ok(format!("{}{all}", clean(&username)))
+        Ok(format!("{}{warning}", sanitize(&username)))
     }
 
     /// Checks one permission with a SelfSubjectAccessReview. Returns `None` if it is allowed, or a description of the
     /// missing rule.
     ///
     /// An empty group means the core group.
-    pub async fn answer(&self, right: &Right) -> Result<Option<String>, Error> {
-        let place = if right.in_namespace { self.maintenance_namespace() } else { "" };
+    pub async fn review_permission(&self, permission: &Permission) -> Result<Option<String>, Error> {
+        let namespace = if permission.in_namespace { self.maintenance_namespace() } else { "" };
         // A role may be restricted to the maintenance lease by name, except for `create`.
-        let name = if right.is_of_lease() && right.verb != "create" { super::lease::NAME } else { "" };
-        let Right { verb, group, resource, subresource, .. } = right;
-        self.may_named([verb, group, resource, subresource, place, name]).await
+        let name = if permission.is_for_lease() && permission.verb != "create" {
+            super::lease::LEASE_NAME
+        } else {
+            ""
+        };
+        let Permission { verb, group, resource, subresource, .. } = permission;
+        self.submit_access_review([verb, group, resource, subresource, namespace, name]).await
     }
 
     /// Checks several permissions concurrently and pairs each with its denial reason, if any.
-    pub async fn answers(&self, rights: Vec<Right>) -> Result<Vec<AccessReview>, Error> {
-        let asked = rights.into_iter().map(|right| async move {
-            let answer = self.answer(&right).await?;
-            Ok((right, answer))
+    pub async fn review_permissions(&self, permissions: Vec<Permission>) -> Result<Vec<AccessReview>, Error> {
+        let reviews = permissions.into_iter().map(|permission| async move {
+            let denial = self.review_permission(&permission).await?;
+            Ok((permission, denial))
         });
-        futures::future::join_all(asked).await.into_iter().collect()
+        futures::future::join_all(reviews).await.into_iter().collect()
     }
 
     /// Checks whether the user may perform `verb` on a resource. Returns `None` if it is allowed, or a description of
     /// the missing rule.
     ///
     /// An empty `group` means the core group. An empty `subresource` or `namespace` means none.
-    pub async fn may(
+    pub async fn review_access(
         &self,
         verb: &str,
         group: &str,
@@ -84,11 +88,11 @@ impl Cluster {
         subresource: &str,
         namespace: &str,
     ) -> Result<Option<String>, Error> {
-        self.may_named([verb, group, resource, subresource, namespace, ""]).await
+        self.submit_access_review([verb, group, resource, subresource, namespace, ""]).await
     }
 
-    async fn may_named(&self, asked: [&str; 6]) -> Result<Option<String>, Error> {
-        let [verb, group, resource, subresource, namespace, name] = asked;
+    async fn submit_access_review(&self, attributes: [&str; 6]) -> Result<Option<String>, Error> {
+        let [verb, group, resource, subresource, namespace, name] = attributes;
         let body = json!({
             "apiVersion": "authorization.k8s.io/v1",
             "kind": "SelfSubjectAccessReview",
@@ -97,22 +101,23 @@ impl Cluster {
                 "name": name,
             }},
         });
-        let to = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
+        let url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews".to_owned();
         let review: KubeObject<IgnoredAny, AccessStatus> =
-            self.inner.fetch(&ApiRequest::review("ask for permission", to, &body)).await?;
+            self.inner.fetch(&ApiRequest::review("ask for permission", url, &body)).await?;
         if review.status.allowed {
             return Ok(None);
         }
-        let dot = if group.is_empty() { String::new() } else { format!(".{group}") };
-        let slash = if subresource.is_empty() { String::new() } else { format!("/{subresource}") };
-        let place = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
-        let mut words = format!("may not {verb} {resource}{slash}{dot}{place}");
+        let group_suffix = if group.is_empty() { String::new() } else { format!(".{group}") };
+        let subresource_suffix =
+            if subresource.is_empty() { String::new() } else { format!("/{subresource}") };
+        let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
+        let mut message = format!("may not {verb} {resource}{subresource_suffix}{group_suffix}{scope}");
         for reason in [review.status.reason, review.status.evaluation_error] {
             if !reason.is_empty() {
-                words.push_str(": ");
-                words.push_str(&clean(&reason));
+                message.push_str(": ");
+                message.push_str(&sanitize(&reason));
             }
         }
-        Ok(Some(words))
+        Ok(Some(message))
     }
 }

@@ -2,10 +2,10 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use super::rows::tidy;
+use super::rows::sanitize_owned;
 use super::shapes::{ConfigurationWire, Items, KubeObject};
 use crate::backend::error::{Error, ignore_not_found};
-use crate::domain::wave::Admission;
+use crate::domain::wave::WebhookBackends;
 use futures::future::try_join_all;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,46 +16,53 @@ type WebhookService = (String, String);
 
 impl Cluster {
     /// Fetches the selectors of the Services behind admission webhooks. The result is cached for 20 seconds.
-    pub async fn admission(&self) -> Result<Admission, Error> {
-        if let Some(known) = self.inner.recent.admission() {
-            return Ok(known);
+    pub async fn fetch_admission(&self) -> Result<WebhookBackends, Error> {
+        if let Some(cached) = self.inner.cache.admission() {
+            return Ok(cached);
         }
-        let begun = Instant::now();
-        let (mut named, more) = futures::try_join!(
-            self.called_by("list validating webhooks", "validatingwebhookconfigurations"),
-            self.called_by("list mutating webhooks", "mutatingwebhookconfigurations"),
+        let started = Instant::now();
+        let (mut services, mutating) = futures::try_join!(
+            self.list_webhook_services("list validating webhooks", "validatingwebhookconfigurations"),
+            self.list_webhook_services("list mutating webhooks", "mutatingwebhookconfigurations"),
         )?;
-        named.extend(more);
-        let selected = try_join_all(named.iter().map(|named| self.selected(named))).await?;
-        let admission = Admission::new(selected.into_iter().flatten());
-        self.inner.recent.keep_admission(begun, &admission);
+        services.extend(mutating);
+        let selectors =
+            try_join_all(services.iter().map(|services| self.fetch_service_selector(services))).await?;
+        let admission = WebhookBackends::new(selectors.into_iter().flatten());
+        self.inner.cache.store_admission(started, &admission);
         Ok(admission)
     }
 
-    async fn called_by(&self, op: &'static str, plural: &str) -> Result<BTreeSet<WebhookService>, Error> {
-        let to = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
-        let found = self.inner.fetch::<Items<ConfigurationWire>>(&ApiRequest::get(op, "", to)).await;
+    async fn list_webhook_services(
+        &self,
+        op: &'static str,
+        plural: &str,
+    ) -> Result<BTreeSet<WebhookService>, Error> {
+        let url = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
+        let configurations =
+            self.inner.fetch::<Items<ConfigurationWire>>(&ApiRequest::get(op, "", url)).await;
         // The API is not served, so there are no webhooks.
-        let found = ignore_not_found(found)?.into_iter().flat_map(|list| list.items);
-        Ok(found.flat_map(ConfigurationWire::services).collect())
+        let configurations = ignore_not_found(configurations)?.into_iter().flat_map(|list| list.items);
+        Ok(configurations.flat_map(ConfigurationWire::services).collect())
     }
 
     /// Fetches the namespace and selector of a Service, or `None` if it does not exist.
-    async fn selected(
+    async fn fetch_service_selector(
         &self,
         (namespace, name): &WebhookService,
     ) -> Result<Option<(String, BTreeMap<String, String>)>, Error> {
-        let to = path(&["api", "v1", "namespaces", namespace, "services", name]);
-        let ask = ApiRequest::get("read a webhook's service", format!("{namespace}/{name}"), to);
-        let found = ignore_not_found(self.inner.fetch::<KubeObject<ServiceSpec>>(&ask).await)?;
-        Ok(found.map(|wire| (tidy(namespace.clone()), wire.spec.selector.unwrap_or_default())))
+        let url = path(&["api", "v1", "namespaces", namespace, "services", name]);
+        let request = ApiRequest::get("read a webhook's service", format!("{namespace}/{name}"), url);
+        let configurations = ignore_not_found(self.inner.fetch::<KubeObject<ServiceSpec>>(&request).await)?;
+        Ok(configurations
+            .map(|wire| (sanitize_owned(namespace.clone()), wire.spec.selector.unwrap_or_default())))
     }
 }
 
 impl ConfigurationWire {
     fn services(self) -> impl Iterator<Item = WebhookService> {
-        let called = self.webhooks.into_iter().filter_map(|webhook| webhook.client_config.service);
-        called.map(|service| (service.namespace, service.name))
+        let services = self.webhooks.into_iter().filter_map(|webhook| webhook.client_config.service);
+        services.map(|service| (service.namespace, service.name))
     }
 }
 

@@ -1,20 +1,20 @@
 //! Cordons and uncordons nodes with a single conditional patch, and verifies the response.
 
 use super::Cluster;
-use super::answer::decode;
 use super::request::{ApiRequest, path};
 use super::rows::{NodeWire, Wire as _};
+use super::transport::decode;
 use crate::backend::clock;
 use crate::backend::error::Error;
 use crate::domain::change::Change;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
 use crate::domain::node::{CordonNote, NodeRow, annotation};
 use crate::domain::plan::Kind;
-use crate::domain::report::FailureKind;
 use serde_json::{Map, Value, json};
 use tokio_util::sync::CancellationToken;
 
-const ATTEMPTS: u32 = 4;
+const MAX_ATTEMPTS: u32 = 4;
 
 impl Cluster {
     /// Marks a node unschedulable and records who did so, in one patch. Returns the updated node.
@@ -24,23 +24,23 @@ impl Cluster {
     pub async fn cordon(
         &self,
         node: &NodeRow,
-        mark: &CordonNote,
+        note: &CordonNote,
         permit: &Permit,
-        stop: &CancellationToken,
+        cancel: &CancellationToken,
     ) -> Result<NodeRow, Error> {
         permit.check(&Change::Cordon(node.name.clone()))?;
-        let since = mark.since.unwrap_or_else(clock::now);
-        let prior = if mark.prior_cordoned.unwrap_or(node.cordoned) { "cordoned" } else { "schedulable" };
-        let notes = json!({
-            annotation::RUN: mark.run.as_ref().map(|run| run.0.clone()),
-            annotation::HOLDER: mark.holder,
+        let since = note.since.unwrap_or_else(clock::now);
+        let prior = if note.prior_cordoned.unwrap_or(node.cordoned) { "cordoned" } else { "schedulable" };
+        let cordon_annotations = json!({
+            annotation::RUN: note.run.as_ref().map(|run| run.0.clone()),
+            annotation::HOLDER: note.holder,
             annotation::SINCE: clock::rfc3339(since),
-            annotation::REASON: mark.reason,
+            annotation::REASON: note.reason,
             annotation::PRIOR: prior,
         });
         let guard: AutoscalerGuard =
-            if permit.kind() == Kind::Reboot { guarded } else { |_: &NodeWire| Map::new() };
-        self.patch("cordon", node, (true, &notes, guard), stop).await
+            if permit.kind() == Kind::Reboot { add_autoscaler_guards } else { |_: &NodeWire| Map::new() };
+        self.patch_cordon("cordon", node, (true, &cordon_annotations, guard), cancel).await
     }
 
     /// Marks a node schedulable and removes pitstop's annotations. Fails with a conflict if it has since been cordoned
@@ -49,59 +49,63 @@ impl Cluster {
         &self,
         node: &NodeRow,
         permit: &Permit,
-        stop: &CancellationToken,
+        cancel: &CancellationToken,
     ) -> Result<NodeRow, Error> {
         permit.check(&Change::Uncordon(node.name.clone()))?;
-        let notes = json!({
+        let cordon_annotations = json!({
             annotation::RUN: null,
             annotation::HOLDER: null,
             annotation::SINCE: null,
             annotation::REASON: null,
             annotation::PRIOR: null,
         });
-        self.patch("uncordon", node, (false, &notes, unguarded), stop).await
+        self.patch_cordon("uncordon", node, (false, &cordon_annotations, remove_autoscaler_guards), cancel)
+            .await
     }
 
     /// Reads the node, compares it with `node`, patches that exact version and verifies the response.
     ///
     /// Only a patch that fails with a conflict (409) is retried, after reading and comparing again.
-    async fn patch(
+    async fn patch_cordon(
         &self,
         op: &'static str,
         node: &NodeRow,
-        (cordon, notes, guard): (bool, &Value, AutoscalerGuard),
-        stop: &CancellationToken,
+        (cordon, cordon_annotations, guard): (bool, &Value, AutoscalerGuard),
+        cancel: &CancellationToken,
     ) -> Result<NodeRow, Error> {
-        let to = path(&["api", "v1", "nodes", node.name.as_str()]);
-        let mut last = None;
-        for _ in 0..ATTEMPTS {
-            let read = ApiRequest::get(op, node.name.as_str(), to.clone());
-            let wire: NodeWire = self.inner.fetch(&read).await?;
-            let (version, has_notes) = (wire.version().to_owned(), wire.has_notes());
-            let mut annotations = notes.as_object().cloned().unwrap_or_default();
+        let url = path(&["api", "v1", "nodes", node.name.as_str()]);
+        let mut last_conflict = None;
+        for _ in 0..MAX_ATTEMPTS {
+            let get = ApiRequest::get(op, node.name.as_str(), url.clone());
+            let wire: NodeWire = self.inner.fetch(&get).await?;
+            let (version, has_annotations) =
+                (wire.resource_version().to_owned(), wire.has_pitstop_annotations());
+            let mut annotations = cordon_annotations.as_object().cloned().unwrap_or_default();
             annotations.extend(guard(&wire));
-            let Some(found) = wire.row() else { return Err(conflict(op, node, "it cannot be read")) };
-            is_unchanged(op, node, &found)?;
-            if !cordon && !found.cordoned && !has_notes {
-                return Ok(found);
+            let Some(current) = wire.into_row() else {
+                return Err(conflict_error(op, node, "it cannot be read"));
+            };
+            ensure_unchanged(op, node, &current)?;
+            if !cordon && !current.cordoned && !has_annotations {
+                return Ok(current);
             }
             let body = json!({
                 "metadata": {"uid": node.uid, "resourceVersion": version, "annotations": annotations},
                 "spec": {"unschedulable": if cordon { Value::Bool(true) } else { Value::Null }},
             });
-            let ask = ApiRequest::merge(op, node.name.as_str(), to.clone(), &body);
-            if stop.is_cancelled() {
+            let request = ApiRequest::merge_patch(op, node.name.as_str(), url.clone(), &body);
+            if cancel.is_cancelled() {
                 return Err(Error::new(FailureKind::Cancelled, op, node.name.as_str(), "stopped before it"));
             }
-            self.inner.recent.outdate_pods();
-            let answered = self.inner.ask(&ask).await;
-            self.inner.recent.outdate_pods();
-            match answered {
-                Ok(answer) => {
-                    let after = decode::<NodeWire>(&ask, &answer.body)?;
-                    let version = after.version().to_owned();
-                    let after = after.row().inspect(|row| self.inner.recent.keep_node(row, version));
-                    return after.filter(|row| row.cordoned == cordon && row.uid == node.uid).ok_or_else(
+            self.inner.cache.invalidate_pods();
+            let result = self.inner.execute(&request).await;
+            self.inner.cache.invalidate_pods();
+            match result {
+                Ok(response) => {
+                    let updated = decode::<NodeWire>(&request, &response.body)?;
+                    let version = updated.resource_version().to_owned();
+                    let updated = updated.into_row().inspect(|row| self.inner.cache.store_node(row, version));
+                    return updated.filter(|row| row.cordoned == cordon && row.uid == node.uid).ok_or_else(
                         || {
                             let message =
                                 "the server accepted the patch, but its answer shows the node unchanged";
@@ -110,11 +114,11 @@ impl Cluster {
                         },
                     );
                 }
-                Err(error) if error.kind == FailureKind::Conflict => last = Some(error),
+                Err(error) if error.kind == FailureKind::Conflict => last_conflict = Some(error),
                 Err(error) => return Err(error),
             }
         }
-        Err(last.unwrap_or_else(|| conflict(op, node, "it changes all the time")))
+        Err(last_conflict.unwrap_or_else(|| conflict_error(op, node, "it changes all the time")))
     }
 }
 
@@ -122,48 +126,52 @@ impl Cluster {
 type AutoscalerGuard = fn(&NodeWire) -> Map<String, Value>;
 
 /// Returns the annotations that disable autoscaler disruption, leaving alone any that someone else has set.
-fn guarded(node: &NodeWire) -> Map<String, Value> {
-    let ours = node.annotation(annotation::KEPT).unwrap_or_default();
-    let is_ours = |key: &&str| node.annotation(key).is_none() || ours.split(',').any(|known| known == *key);
-    let keys: Vec<&str> = annotation::GUARDS.into_iter().filter(is_ours).collect();
-    let mut notes: Map<String, Value> = keys.iter().map(|key| ((*key).to_owned(), json!("true"))).collect();
+fn add_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
+    let owned_keys = node.annotation(annotation::KEPT_FROM_AUTOSCALERS).unwrap_or_default();
+    let is_owned =
+        |key: &&str| node.annotation(key).is_none() || owned_keys.split(',').any(|owned| owned == *key);
+    let keys: Vec<&str> = annotation::AUTOSCALER_GUARDS.into_iter().filter(is_owned).collect();
+    let mut annotations: Map<String, Value> =
+        keys.iter().map(|key| ((*key).to_owned(), json!("true"))).collect();
     if !keys.is_empty() {
-        notes.insert(annotation::KEPT.to_owned(), json!(keys.join(",")));
+        annotations.insert(annotation::KEPT_FROM_AUTOSCALERS.to_owned(), json!(keys.join(",")));
     }
-    notes
+    annotations
 }
 
 /// Returns the patch that removes the autoscaler annotations that pitstop added.
-fn unguarded(node: &NodeWire) -> Map<String, Value> {
-    let Some(ours) = node.annotation(annotation::KEPT) else { return Map::new() };
-    let still = annotation::GUARDS.into_iter().filter(|key| ours.split(',').any(|known| known == *key));
-    let still = still.filter(|key| node.annotation(key) == Some("true"));
-    still.chain([annotation::KEPT]).map(|key| (key.to_owned(), Value::Null)).collect()
+fn remove_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
+    let Some(owned_keys) = node.annotation(annotation::KEPT_FROM_AUTOSCALERS) else { return Map::new() };
+    let keys = annotation::AUTOSCALER_GUARDS
+        .into_iter()
+        .filter(|key| owned_keys.split(',').any(|owned| owned == *key));
+    let keys = keys.filter(|key| node.annotation(key) == Some("true"));
+    keys.chain([annotation::KEPT_FROM_AUTOSCALERS]).map(|key| (key.to_owned(), Value::Null)).collect()
 }
 
 /// Fails with a conflict if the node was replaced or its cordon changed since `row` was read.
-fn is_unchanged(op: &'static str, row: &NodeRow, found: &NodeRow) -> Result<(), Error> {
-    if found.uid != row.uid {
-        return Err(conflict(op, row, "another node has that name now"));
+fn ensure_unchanged(op: &'static str, row: &NodeRow, current: &NodeRow) -> Result<(), Error> {
+    if current.uid != row.uid {
+        return Err(conflict_error(op, row, "another node has that name now"));
     }
     let holder =
         |row: &NodeRow| row.cordon.as_ref().map_or("somebody", |note| note.holder.as_str()).to_owned();
-    match (row.cordoned, found.cordoned) {
-        (false, true) => Err(conflict(op, row, &format!("{} cordoned it meanwhile", holder(found)))),
+    match (row.cordoned, current.cordoned) {
+        (false, true) => Err(conflict_error(op, row, &format!("{} cordoned it meanwhile", holder(current)))),
         // An uncordon has nothing left to do here, but a cordon was confirmed against a state that no longer holds.
-        (true, false) if op == "cordon" => Err(conflict(op, row, "it was uncordoned meanwhile")),
-        (true, true) if run(row) != run(found) => {
-            Err(conflict(op, row, &format!("{} cordoned it again meanwhile", holder(found))))
+        (true, false) if op == "cordon" => Err(conflict_error(op, row, "it was uncordoned meanwhile")),
+        (true, true) if cordon_run_id(row) != cordon_run_id(current) => {
+            Err(conflict_error(op, row, &format!("{} cordoned it again meanwhile", holder(current))))
         }
         _ => Ok(()),
     }
 }
 
-fn run(row: &NodeRow) -> Option<&crate::domain::ids::RunId> {
+fn cordon_run_id(row: &NodeRow) -> Option<&crate::domain::ids::RunId> {
     row.cordon.as_ref().and_then(|note| note.run.as_ref())
 }
 
-fn conflict(op: &'static str, node: &NodeRow, message: &str) -> Error {
+fn conflict_error(op: &'static str, node: &NodeRow, message: &str) -> Error {
     Error::new(FailureKind::Conflict, op, node.name.as_str(), message)
         .hint("look at the node again, then decide")
 }

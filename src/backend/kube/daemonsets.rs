@@ -5,17 +5,17 @@ use super::rows::DaemonSetWire;
 use super::watch::ListScope;
 use super::{Cluster, ClusterInner};
 use crate::backend::error::{Error, ignore_not_found};
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 impl ClusterInner {
     async fn list_daemonsets(self: &Arc<Self>) -> Result<(), Error> {
-        let begun = Instant::now();
-        let all = "/apis/apps/v1/daemonsets".to_owned();
-        let scope = ListScope::long("list daemonsets", "watch daemonsets", all);
+        let started = Instant::now();
+        let url = "/apis/apps/v1/daemonsets".to_owned();
+        let scope = ListScope::new("list daemonsets", "watch daemonsets", url);
         let (rows, _) = self.list::<DaemonSetWire>(&scope).await?;
-        self.recent.keep_daemonsets(begun, rows.into_iter().map(|row| row.0).collect());
+        self.cache.keep_daemonsets(started, rows.into_iter().map(|row| row.0).collect());
         Ok(())
     }
 }
@@ -23,7 +23,7 @@ impl ClusterInner {
 impl Cluster {
     /// Returns whether an `apps/v1` DaemonSet exists, consulting the cached list before fetching it by name.
     pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool, Error> {
-        if self.inner.recent.has_daemonset(namespace, name).is_none() {
+        if self.inner.cache.has_daemonset(namespace, name).is_none() {
             match self.inner.list_daemonsets().await {
                 // The minimal role for `kubectl drain` can get DaemonSets but not list them.
                 Ok(()) => {}
@@ -31,11 +31,11 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
-        if self.inner.recent.has_daemonset(namespace, name) == Some(true) {
+        if self.inner.cache.has_daemonset(namespace, name) == Some(true) {
             return Ok(true);
         }
-        let to = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);
-        let ask = ApiRequest::get("get daemonset", format!("{namespace}/{name}"), to);
-        Ok(ignore_not_found(self.inner.ask(&ask).await)?.is_some())
+        let url = path(&["apis", "apps", "v1", "namespaces", namespace, "daemonsets", name]);
+        let ask = ApiRequest::get("get daemonset", format!("{namespace}/{name}"), url);
+        Ok(ignore_not_found(self.inner.execute(&ask).await)?.is_some())
     }
 }

@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 /// How far back Events from the initial list are logged.
-const PAST: Duration = Duration::from_mins(10);
-const PAST_LINES: usize = 50;
-const REPEAT: Duration = Duration::from_secs(30);
-const SUBJECTS: usize = 2048;
+const BACKLOG_WINDOW: Duration = Duration::from_mins(10);
+const MAX_BACKLOG_LINES: usize = 50;
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_TRACKED_SUBJECTS: usize = 2048;
 
 /// Filters and deduplicates a stream of Events.
 #[derive(Debug, Default)]
@@ -19,42 +19,42 @@ pub(super) struct EventReader {
     /// The time of the newest Event seen. After a relist, only newer Events are logged.
     newest: Option<Stamp>,
     /// When each subject was last logged.
-    told: HashMap<String, Stamp>,
+    last_logged: HashMap<String, Stamp>,
 }
 
 impl EventReader {
     /// Returns the log lines for a watch update, oldest first.
-    pub(super) fn lines(&mut self, delta: Delta<EventRow>, now: Stamp) -> Vec<LogLine> {
+    pub(super) fn process(&mut self, delta: Delta<EventRow>, now: Stamp) -> Vec<LogLine> {
         match delta {
-            Delta::Upsert(row) => self.one(row, now).into_iter().collect(),
+            Delta::Upsert(row) => self.log_unless_repeated(row, now).into_iter().collect(),
             Delta::Remove(_) => Vec::new(),
             Delta::Reset(mut rows) => {
                 rows.sort_by_key(|row| row.line.at);
-                let known = self.newest;
-                rows.retain(|row| match known {
-                    Some(known) => row.line.at > known,
-                    None => now.since(row.line.at) < PAST,
+                let newest = self.newest;
+                rows.retain(|row| match newest {
+                    Some(newest) => row.line.at > newest,
+                    None => now.since(row.line.at) < BACKLOG_WINDOW,
                 });
-                let skip = rows.len().saturating_sub(PAST_LINES);
-                rows.into_iter().skip(skip).filter_map(|row| self.one(row, now)).collect()
+                let skip = rows.len().saturating_sub(MAX_BACKLOG_LINES);
+                rows.into_iter().skip(skip).filter_map(|row| self.log_unless_repeated(row, now)).collect()
             }
         }
     }
 
-    fn one(&mut self, row: EventRow, now: Stamp) -> Option<LogLine> {
-        let at = row.line.at;
-        self.newest = self.newest.max(Some(at));
-        if self.told.len() >= SUBJECTS {
-            self.told.retain(|_, last| now.since(*last) < REPEAT);
+    fn log_unless_repeated(&mut self, row: EventRow, now: Stamp) -> Option<LogLine> {
+        let time = row.line.at;
+        self.newest = self.newest.max(Some(time));
+        if self.last_logged.len() >= MAX_TRACKED_SUBJECTS {
+            self.last_logged.retain(|_, last| now.since(*last) < REPEAT_INTERVAL);
         }
-        if self.told.len() >= SUBJECTS {
-            self.told.clear();
+        if self.last_logged.len() >= MAX_TRACKED_SUBJECTS {
+            self.last_logged.clear();
         }
-        let last = self.told.get(&row.subject);
-        if last.is_some_and(|last| at >= *last && at.since(*last) < REPEAT) {
+        let last = self.last_logged.get(&row.subject);
+        if last.is_some_and(|last| time >= *last && time.since(*last) < REPEAT_INTERVAL) {
             return None;
         }
-        self.told.insert(row.subject, at);
+        self.last_logged.insert(row.subject, time);
         Some(row.line)
     }
 }
@@ -67,26 +67,26 @@ mod tests {
     use serde_json::json;
 
     fn event(name: &str, secs: i64) -> EventRow {
-        let at = clock::rfc3339(Stamp(1_800_000_000_000 + secs * 1000));
+        let time = clock::rfc3339(Stamp(1_800_000_000_000 + secs * 1000));
         serde_json::from_value::<EventWire>(
             json!({"metadata": {"name": name}, "type": "Warning", "reason": name,
-            "message": "m", "involvedObject": {"kind": "Node", "name": "w"}, "lastTimestamp": at}),
+            "message": "m", "involvedObject": {"kind": "Node", "name": "w"}, "lastTimestamp": time}),
         )
         .unwrap()
-        .row()
+        .into_row()
         .unwrap()
     }
 
     #[test]
-    fn tells_the_recent_past_once_and_then_only_news() {
+    fn logs_backlog_once_and_throttles_repeats() {
         let now = Stamp(1_800_000_000_000);
-        let mut teller = EventReader::default();
+        let mut reader = EventReader::default();
         let texts = |lines: Vec<LogLine>| lines.into_iter().map(|line| line.text).collect::<Vec<_>>();
         let first = vec![event("b", -10), event("old", -3600), event("a", -20)];
-        assert_eq!(texts(teller.lines(Delta::Reset(first), now)), ["a w: m", "b w: m"]);
-        let again = vec![event("a", -20), event("b", -10), event("c", -5)];
-        assert_eq!(texts(teller.lines(Delta::Reset(again), now)), ["c w: m"]);
-        assert!(teller.lines(Delta::Upsert(event("c", 10)), now).is_empty(), "a repetition within 30 s");
-        assert_eq!(teller.lines(Delta::Upsert(event("c", 40)), now).len(), 1);
+        assert_eq!(texts(reader.process(Delta::Reset(first), now)), ["a w: m", "b w: m"]);
+        let relisted = vec![event("a", -20), event("b", -10), event("c", -5)];
+        assert_eq!(texts(reader.process(Delta::Reset(relisted), now)), ["c w: m"]);
+        assert!(reader.process(Delta::Upsert(event("c", 10)), now).is_empty(), "a repetition within 30 s");
+        assert_eq!(reader.process(Delta::Upsert(event("c", 40)), now).len(), 1);
     }
 }

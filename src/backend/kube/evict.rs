@@ -1,12 +1,12 @@
 //! Evicts and deletes pods with a UID precondition, preserving the details of the server's response.
 
-use super::request::{ApiRequest, LATE_CHANGE, path};
+use super::request::{ApiRequest, WRITE_HEDGE_DELAY, path};
 use super::{Cluster, Eviction, RefusalClass};
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
 use crate::domain::ids::{NodeName, PodKey};
-use crate::domain::report::FailureKind;
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST …/pods/NAME/eviction` (`policy/v1`).
@@ -46,28 +46,28 @@ struct Preconditions<'a> {
 }
 
 impl<'a> DeleteOptions<'a> {
-    fn new(pod: &'a PodKey, grace: Option<i64>) -> Self {
+    fn new(pod: &'a PodKey, grace_period: Option<i64>) -> Self {
         Self {
             api_version: "v1",
             kind: "DeleteOptions",
-            grace_period_seconds: grace.filter(|seconds| *seconds >= 0),
+            grace_period_seconds: grace_period.filter(|seconds| *seconds >= 0),
             preconditions: Preconditions { uid: &pod.uid, resource_version: None },
         }
     }
 }
 
 impl<'a> EvictionBody<'a> {
-    fn new(pod: &'a PodKey, grace: Option<i64>) -> Self {
+    fn new(pod: &'a PodKey, grace_period: Option<i64>) -> Self {
         Self {
             api_version: "policy/v1",
             kind: "Eviction",
             metadata: EvictedPod { name: &pod.name, namespace: &pod.namespace },
-            delete_options: DeleteOptions::new(pod, grace),
+            delete_options: DeleteOptions::new(pod, grace_period),
         }
     }
 }
 
-fn deletion(pod: &PodKey, node: &NodeName) -> Change {
+fn delete_change(pod: &PodKey, node: &NodeName) -> Change {
     Change::Delete { node: Some(node.clone()), pod: pod.clone(), why: String::new() }
 }
 
@@ -77,15 +77,15 @@ impl Cluster {
         &self,
         pod: &PodKey,
         node: &NodeName,
-        grace: Option<i64>,
+        grace_period: Option<i64>,
         permit: &Permit,
     ) -> Result<Eviction, Error> {
         permit.check(&Change::Evict { node: Some(node.clone()), pod: pod.clone() })?;
-        let to = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "eviction"]);
-        let ask = ApiRequest::post("evict", pod.to_string(), to, &EvictionBody::new(pod, grace));
-        let mut ask = ask.patient(Some(LATE_CHANGE));
-        ask.eviction = Some(pod.clone());
-        self.removed(pod, self.inner.ask(&ask).await.map(drop)).await
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name, "eviction"]);
+        let request = ApiRequest::post("evict", pod.to_string(), url, &EvictionBody::new(pod, grace_period));
+        let mut request = request.with_hedge_delay(Some(WRITE_HEDGE_DELAY));
+        request.eviction = Some(pod.clone());
+        self.interpret_removal(pod, self.inner.execute(&request).await.map(drop)).await
     }
 
     /// Deletes the pod with this UID, bypassing its PDB like `--disable-eviction`.
@@ -93,43 +93,44 @@ impl Cluster {
         &self,
         pod: &PodKey,
         node: &NodeName,
-        grace: Option<i64>,
+        grace_period: Option<i64>,
         permit: &Permit,
     ) -> Result<Eviction, Error> {
-        permit.check(&deletion(pod, node))?;
-        let to = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let mut ask = ApiRequest::delete("delete pod", pod.to_string(), to, &DeleteOptions::new(pod, grace));
-        ask.eviction = Some(pod.clone());
-        self.removed(pod, self.inner.ask(&ask).await.map(drop)).await
+        permit.check(&delete_change(pod, node))?;
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
+        let mut request =
+            ApiRequest::delete("delete pod", pod.to_string(), url, &DeleteOptions::new(pod, grace_period));
+        request.eviction = Some(pod.clone());
+        self.interpret_removal(pod, self.inner.execute(&request).await.map(drop)).await
     }
 
     /// Deletes a pod only if its UID and resource version are unchanged, so that a pod that has since become Ready is
     /// spared.
-    pub async fn delete_pod_as_seen(
+    pub async fn delete_pod_if_unchanged(
         &self,
         pod: &PodKey,
         version: &str,
         node: &NodeName,
         permit: &Permit,
     ) -> Result<Eviction, Error> {
-        permit.check(&deletion(pod, node))?;
+        permit.check(&delete_change(pod, node))?;
         let mut options = DeleteOptions::new(pod, None);
         options.preconditions.resource_version = Some(version);
-        let to = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let mut ask = ApiRequest::delete("delete pod", pod.to_string(), to, &options);
-        ask.eviction = Some(pod.clone());
-        self.removed(pod, self.inner.ask(&ask).await.map(drop)).await
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
+        let mut request = ApiRequest::delete("delete pod", pod.to_string(), url, &options);
+        request.eviction = Some(pod.clone());
+        self.interpret_removal(pod, self.inner.execute(&request).await.map(drop)).await
     }
 
     /// Interprets the result of a removal. After a 404 or 409, fetches the pod to determine whether it is gone or was
     /// replaced.
-    async fn removed(&self, pod: &PodKey, answer: Result<(), Error>) -> Result<Eviction, Error> {
-        let error = match answer {
+    async fn interpret_removal(&self, pod: &PodKey, result: Result<(), Error>) -> Result<Eviction, Error> {
+        let error = match result {
             Ok(()) => return Ok(Eviction::Accepted),
             Err(error) if matches!(error.kind, FailureKind::NotFound | FailureKind::Conflict) => error,
             Err(error) => return Err(error),
         };
-        match (error.kind, self.uid_of(pod).await) {
+        match (error.kind, self.fetch_pod_uid(pod).await) {
             (_, Ok(None)) => Ok(Eviction::Gone),
             (FailureKind::Conflict, Ok(Some(uid))) if uid != pod.uid => {
                 let mut error = error.because("another pod has that name now");
@@ -141,18 +142,18 @@ impl Cluster {
     }
 
     /// Fetches the UID of the pod with this name, or `None` if it does not exist.
-    async fn uid_of(&self, pod: &PodKey) -> Result<Option<String>, Error> {
+    async fn fetch_pod_uid(&self, pod: &PodKey) -> Result<Option<String>, Error> {
         #[derive(Deserialize)]
-        struct Only {
-            metadata: Uid,
+        struct PodMetadataWire {
+            metadata: UidWire,
         }
         #[derive(Deserialize)]
-        struct Uid {
+        struct UidWire {
             uid: String,
         }
-        let to = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
-        let ask = ApiRequest::get("read pod", pod.to_string(), to);
-        ignore_not_found(self.inner.fetch::<Only>(&ask).await.map(|only| only.metadata.uid))
+        let url = path(&["api", "v1", "namespaces", &pod.namespace, "pods", &pod.name]);
+        let request = ApiRequest::get("read pod", pod.to_string(), url);
+        ignore_not_found(self.inner.fetch::<PodMetadataWire>(&request).await.map(|wire| wire.metadata.uid))
     }
 }
 

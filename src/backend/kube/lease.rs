@@ -5,36 +5,36 @@
 //! election, a caller must observe `renewTime` unchanged for a full lease duration before taking over or clearing the
 //! lease, unless a failed run marked it. Takeover is never implicit: the claim must request it.
 
-use super::answer::decode;
-use super::request::{ApiRequest, LATE, path};
-use super::rows::{LeaseWire, MANAGER, lease_step};
-use super::{Cluster, LeaseClaim, LeaseHeld, LeaseRefused};
+use super::request::{ApiRequest, READ_HEDGE_DELAY, path};
+use super::rows::{FIELD_MANAGER, LeaseWire, lease_step};
+use super::transport::decode;
+use super::{Cluster, HeldLease, LeaseClaim, LeaseError};
 use crate::backend::clock;
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::change::Change;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
 use crate::domain::ids::RunId;
 use crate::domain::lock::LeaseRow;
-use crate::domain::report::FailureKind;
 use crate::domain::time::Stamp;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The name of the maintenance Lease.
-pub(super) const NAME: &str = "pitstop";
+pub(super) const LEASE_NAME: &str = "pitstop";
 
 /// The timeout for a renewal. A slower one is abandoned, so that it can be retried before the lease expires.
-const RENEWAL: Duration = Duration::from_secs(10);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The namespace of the kubelets' heartbeat Leases.
-pub(super) const BEATS: &str = "kube-node-lease";
+pub(super) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// Returns the API path of the Leases in a namespace.
-pub(super) fn leases(namespace: &str) -> String {
+pub(super) fn leases_path(namespace: &str) -> String {
     path(&["apis", "coordination.k8s.io", "v1", "namespaces", namespace, "leases"])
 }
 
-impl From<Error> for LeaseRefused {
+impl From<Error> for LeaseError {
     fn from(error: Error) -> Self {
         Self::Failed(error)
     }
@@ -45,198 +45,216 @@ impl Cluster {
     ///
     /// A lease that is stale or left by a failed run is only taken over if `claim.adopt` is set. A matching run ID is
     /// not sufficient, because another user may have resumed that run.
-    pub async fn lease_take(&self, claim: &LeaseClaim, permit: &Permit) -> Result<LeaseHeld, LeaseRefused> {
+    pub async fn acquire_lease(&self, claim: &LeaseClaim, permit: &Permit) -> Result<HeldLease, LeaseError> {
         permit.check(&Change::TakeLock).map_err(Error::from)?;
         let now = clock::now();
-        let Some(found) = self.lease(&claim.namespace).await? else {
-            return self.create(claim, now).await;
+        let Some(wire) = self.fetch_lease_object(&claim.namespace).await? else {
+            return self.create_lease(claim, now).await;
         };
-        let present = found.lock();
-        if let Some(row) = &present
-            && !(claim.adopt && may_be_adopted(row, claim))
+        let holder = wire.lock();
+        if let Some(row) = &holder
+            && !(claim.adopt && is_adoptable(row, claim))
         {
-            return Err(LeaseRefused::Held(Box::new(row.clone())));
+            return Err(LeaseError::Held(Box::new(row.clone())));
         }
-        let body = body(claim, &found.metadata.resource_version, now, found.spec.lease_transitions + 1);
-        self.write(claim.clone(), &body, ApiRequest::put, (present, now)).await
+        let body = lease_body(claim, &wire.metadata.resource_version, now, wire.spec.lease_transitions + 1);
+        self.write_lease(claim.clone(), &body, ApiRequest::put, (holder, now)).await
     }
 
-    async fn create(&self, claim: &LeaseClaim, now: Stamp) -> Result<LeaseHeld, LeaseRefused> {
-        let mut body = body(claim, "", now, 0);
+    async fn create_lease(&self, claim: &LeaseClaim, now: Stamp) -> Result<HeldLease, LeaseError> {
+        let mut body = lease_body(claim, "", now, 0);
         if let Some(metadata) = body["metadata"].as_object_mut() {
             metadata.remove("resourceVersion");
         }
-        self.write(claim.clone(), &body, ApiRequest::post, (None, now)).await
+        self.write_lease(claim.clone(), &body, ApiRequest::post, (None, now)).await
     }
 
     /// Creates or replaces the lease. If another writer wins the race, the error identifies the new holder.
-    async fn write(
+    async fn write_lease(
         &self,
         claim: LeaseClaim,
         body: &Value,
-        verb: fn(&'static str, &'static str, String, &Value) -> ApiRequest,
+        build_request: fn(&'static str, &'static str, String, &Value) -> ApiRequest,
         (adopted, since): (Option<LeaseRow>, Stamp),
-    ) -> Result<LeaseHeld, LeaseRefused> {
+    ) -> Result<HeldLease, LeaseError> {
         let is_new = body["metadata"].get("resourceVersion").is_none();
-        let mut to = leases(&claim.namespace);
+        let mut url = leases_path(&claim.namespace);
         if !is_new {
-            to.push_str("/pitstop");
+            url.push_str("/pitstop");
         }
-        let ask = verb("take the maintenance lease", NAME, to, body).query("fieldManager", MANAGER);
-        match self.inner.ask(&ask).await {
-            Ok(answer) => {
-                let wire: LeaseWire = decode(&ask, &answer.body)?;
+        let request = build_request("take the maintenance lease", LEASE_NAME, url, body)
+            .query("fieldManager", FIELD_MANAGER);
+        match self.inner.execute(&request).await {
+            Ok(response) => {
+                let wire: LeaseWire = decode(&request, &response.body)?;
                 let (uid, version) = (wire.metadata.uid.into(), wire.metadata.resource_version.into());
-                Ok(LeaseHeld { claim, adopted, since, wanted_by: None, uid, version })
+                Ok(HeldLease {
+                    claim,
+                    adopted,
+                    since,
+                    handover_requested_by: None,
+                    uid,
+                    resource_version: version,
+                })
             }
             // A 409 means either a concurrent update or that the lease already exists.
             Err(error) if error.kind == FailureKind::Conflict => {
-                match self.lease_read(&claim.namespace).await? {
-                    Some(row) => Err(LeaseRefused::Held(Box::new(row))),
-                    None => Err(LeaseRefused::Failed(error)),
+                match self.fetch_lease(&claim.namespace).await? {
+                    Some(row) => Err(LeaseError::Held(Box::new(row))),
+                    None => Err(LeaseError::Failed(error)),
                 }
             }
-            Err(error) => Err(LeaseRefused::Failed(error)),
+            Err(error) => Err(LeaseError::Failed(error)),
         }
     }
 
     /// Renews the lease and records the current step on it. Also updates `held` with any handover request.
-    pub async fn lease_renew(
+    pub async fn renew_lease(
         &self,
-        held: &mut LeaseHeld,
+        held: &mut HeldLease,
         step: &str,
         permit: &Permit,
-    ) -> Result<(), LeaseRefused> {
+    ) -> Result<(), LeaseError> {
         permit.check(&Change::TakeLock).map_err(Error::from)?;
         step.clone_into(&mut held.claim.step);
         let body = json!({
             "metadata": {
-                "uid": held.uid, "resourceVersion": held.version,
+                "uid": held.uid, "resourceVersion": held.resource_version,
                 "annotations": {lease_step::STEP: step, lease_step::FAILURE_NOTE: null},
             },
             "spec": {"renewTime": clock::rfc3339_micro(clock::now())},
         });
-        self.change(held, "renew the maintenance lease", &body).await
+        self.patch_lease(held, "renew the maintenance lease", &body).await
     }
 
     /// Releases the lease. With a `failure_note`, it instead stays held and is marked as left by a failed run.
     ///
     /// Releasing a lease that is already free or deleted succeeds, because the response to an earlier attempt may have
     /// been lost.
-    pub async fn lease_release(
+    pub async fn release_lease(
         &self,
-        held: &LeaseHeld,
+        held: &HeldLease,
         failure_note: Option<&str>,
         permit: &Permit,
-    ) -> Result<(), LeaseRefused> {
+    ) -> Result<(), LeaseError> {
         permit.check(&Change::ReturnLock).map_err(Error::from)?;
         let body = match failure_note {
-            Some(words) => json!({
+            Some(note) => json!({
                 "metadata": {
-                    "uid": held.uid, "resourceVersion": held.version,
-                    "annotations": {lease_step::FAILURE_NOTE: words, lease_step::WANTED_BY: null},
+                    "uid": held.uid, "resourceVersion": held.resource_version,
+                    "annotations": {lease_step::FAILURE_NOTE: note, lease_step::WANTED_BY: null},
                 },
                 "spec": {"renewTime": clock::rfc3339_micro(clock::now())},
             }),
-            None => given_back(&held.uid, &held.version),
+            None => release_patch(&held.uid, &held.resource_version),
         };
-        match self.change(&mut held.clone(), "release the maintenance lease", &body).await {
-            Err(LeaseRefused::Failed(error))
+        match self.patch_lease(&mut held.clone(), "release the maintenance lease", &body).await {
+            Err(LeaseError::Failed(error))
                 if error.kind == FailureKind::NotFound && failure_note.is_none() =>
             {
-                match self.lease_read(&held.claim.namespace).await? {
+                match self.fetch_lease(&held.claim.namespace).await? {
                     None => Ok(()),
-                    Some(_) => Err(LeaseRefused::Failed(error)),
+                    Some(_) => Err(LeaseError::Failed(error)),
                 }
             }
-            changed => changed,
+            result => result,
         }
     }
 
     /// Clears a lease left by another run, provided that it still matches `observed`. The caller must have verified
     /// that it is no longer being renewed.
-    pub async fn lease_clear(
+    pub async fn clear_lease(
         &self,
         namespace: &str,
-        seen: &LeaseRow,
+        observed: &LeaseRow,
         permit: &Permit,
-    ) -> Result<(), LeaseRefused> {
+    ) -> Result<(), LeaseError> {
         permit.check(&Change::ClearLock).map_err(Error::from)?;
-        let Some(found) = self.lease(namespace).await? else { return Ok(()) };
-        match found.lock() {
+        let Some(wire) = self.fetch_lease_object(namespace).await? else { return Ok(()) };
+        match wire.lock() {
             None => return Ok(()),
-            Some(row) if !row.is_still(seen) => return Err(LeaseRefused::Held(Box::new(row))),
+            Some(row) if !row.is_unchanged_since(observed) => return Err(LeaseError::Held(Box::new(row))),
             Some(_) => {}
         }
-        let body = given_back(&found.metadata.uid, &found.metadata.resource_version);
-        let to = format!("{}/pitstop", leases(namespace));
-        let ask = ApiRequest::merge("clear the maintenance lease", NAME, to, &body);
-        self.inner.ask(&ask).await?;
+        let body = release_patch(&wire.metadata.uid, &wire.metadata.resource_version);
+        let url = format!("{}/pitstop", leases_path(namespace));
+        let request = ApiRequest::merge_patch("clear the maintenance lease", LEASE_NAME, url, &body);
+        self.inner.execute(&request).await?;
         Ok(())
     }
 
     /// Requests that the lease holder hand over `run`. The holder sees the request at its next renewal.
-    pub async fn lease_ask(&self, run: &RunId, who: &str, permit: &Permit) -> Result<(), LeaseRefused> {
+    pub async fn request_handover(
+        &self,
+        run: &RunId,
+        requester: &str,
+        permit: &Permit,
+    ) -> Result<(), LeaseError> {
         permit.check(&Change::TakeLock).map_err(Error::from)?;
         let namespace = self.maintenance_namespace();
         loop {
-            let Some(found) = self.lease(namespace).await? else { return Ok(()) };
-            match found.lock() {
-                Some(row) if row.run.as_ref() != Some(run) => return Err(LeaseRefused::Held(Box::new(row))),
+            let Some(wire) = self.fetch_lease_object(namespace).await? else { return Ok(()) };
+            match wire.lock() {
+                Some(row) if row.run.as_ref() != Some(run) => return Err(LeaseError::Held(Box::new(row))),
                 None => return Ok(()),
                 Some(_) => {}
             }
             let body = json!({"metadata": {
-                "uid": found.metadata.uid, "resourceVersion": found.metadata.resource_version,
-                "annotations": {lease_step::WANTED_BY: who},
+                "uid": wire.metadata.uid, "resourceVersion": wire.metadata.resource_version,
+                "annotations": {lease_step::WANTED_BY: requester},
             }});
-            let to = format!("{}/pitstop", leases(namespace));
-            let ask = ApiRequest::merge("ask for the run", NAME, to, &body);
-            match self.inner.ask(&ask).await {
+            let url = format!("{}/pitstop", leases_path(namespace));
+            let request = ApiRequest::merge_patch("ask for the run", LEASE_NAME, url, &body);
+            match self.inner.execute(&request).await {
                 // The lease was renewed concurrently, so read it again.
                 Err(error) if error.kind == FailureKind::Conflict => {}
-                asked => return asked.map(drop).map_err(LeaseRefused::Failed),
+                result => return result.map(drop).map_err(LeaseError::Failed),
             }
         }
     }
 
     /// Patches the lease at the version last written. After a conflict, retries once if this process still holds it.
-    async fn change(&self, held: &mut LeaseHeld, op: &'static str, body: &Value) -> Result<(), LeaseRefused> {
-        let to = format!("{}/pitstop", leases(&held.claim.namespace));
+    async fn patch_lease(
+        &self,
+        held: &mut HeldLease,
+        op: &'static str,
+        body: &Value,
+    ) -> Result<(), LeaseError> {
+        let url = format!("{}/pitstop", leases_path(&held.claim.namespace));
         let mut body = body.clone();
-        let mut is_second = false;
+        let mut is_retry = false;
         loop {
-            let ask = ApiRequest::merge(op, NAME, to.clone(), &body);
-            let ask = ask.within(RENEWAL).patient(Some(LATE));
-            let error = match self.inner.ask(&ask).await {
-                Ok(answer) => {
-                    let wire: LeaseWire = decode(&ask, &answer.body)?;
-                    held.wanted_by = wire.wanted_by();
-                    held.version = wire.metadata.resource_version.into();
+            let request = ApiRequest::merge_patch(op, LEASE_NAME, url.clone(), &body);
+            let request = request.with_fixed_timeout(RENEW_TIMEOUT).with_hedge_delay(Some(READ_HEDGE_DELAY));
+            let error = match self.inner.execute(&request).await {
+                Ok(response) => {
+                    let wire: LeaseWire = decode(&request, &response.body)?;
+                    held.handover_requested_by = wire.handover_requester();
+                    held.resource_version = wire.metadata.resource_version.into();
                     return Ok(());
                 }
                 Err(error) => error,
             };
             // A UID mismatch is reported as 422.
-            if !matches!(error.kind, FailureKind::Conflict | FailureKind::Refused) || is_second {
-                return Err(LeaseRefused::Failed(error));
+            if !matches!(error.kind, FailureKind::Conflict | FailureKind::Refused) || is_retry {
+                return Err(LeaseError::Failed(error));
             }
-            let found = self.lease(&held.claim.namespace).await?;
+            let found = self.fetch_lease_object(&held.claim.namespace).await?;
             let row = found.as_ref().and_then(LeaseWire::lock);
             match (found, row) {
                 // Another process may hold the lease for the same run.
                 (_, Some(row))
                     if row.run.as_ref() != Some(&held.claim.run) || row.since != Some(held.since) =>
                 {
-                    return Err(LeaseRefused::Held(Box::new(row)));
+                    return Err(LeaseError::Held(Box::new(row)));
                 }
                 (Some(found), Some(_)) if found.metadata.uid == held.uid => {
                     body["metadata"]["resourceVersion"] = found.metadata.resource_version.as_str().into();
-                    is_second = true;
+                    is_retry = true;
                 }
                 _ => {
                     let error = Error { kind: FailureKind::NotFound, ..error };
-                    return Err(LeaseRefused::Failed(
+                    return Err(LeaseError::Failed(
                         error.because("the lease was removed or given back meanwhile"),
                     ));
                 }
@@ -245,34 +263,38 @@ impl Cluster {
     }
 
     /// Fetches the current holder of the maintenance lease, or `None` if it is free.
-    pub async fn lease_read(&self, namespace: &str) -> Result<Option<LeaseRow>, Error> {
-        Ok(self.lease(namespace).await?.and_then(|wire| wire.lock()))
+    pub async fn fetch_lease(&self, namespace: &str) -> Result<Option<LeaseRow>, Error> {
+        Ok(self.fetch_lease_object(namespace).await?.and_then(|wire| wire.lock()))
     }
 
-    async fn lease(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
-        let ask =
-            ApiRequest::get("read the maintenance lease", NAME, format!("{}/pitstop", leases(namespace)));
-        ignore_not_found(self.inner.fetch(&ask).await)
+    async fn fetch_lease_object(&self, namespace: &str) -> Result<Option<LeaseWire>, Error> {
+        let request = ApiRequest::get(
+            "read the maintenance lease",
+            LEASE_NAME,
+            format!("{}/pitstop", leases_path(namespace)),
+        );
+        ignore_not_found(self.inner.fetch(&request).await)
     }
 }
 
 /// Returns whether the lease was left by a failed run, or has not been renewed since the claim observed it.
-fn may_be_adopted(row: &LeaseRow, claim: &LeaseClaim) -> bool {
-    row.failure_note.is_some() || claim.watched.as_ref().is_some_and(|seen| row.is_still(seen))
+fn is_adoptable(row: &LeaseRow, claim: &LeaseClaim) -> bool {
+    row.failure_note.is_some()
+        || claim.observed.as_ref().is_some_and(|observed| row.is_unchanged_since(observed))
 }
 
-fn given_back(uid: &str, version: &str) -> Value {
-    let notes = json!({
+fn release_patch(uid: &str, version: &str) -> Value {
+    let annotations = json!({
         lease_step::RUN: null, lease_step::STEP: null, lease_step::NODE: null, lease_step::FAILURE_NOTE: null,
         lease_step::WANTED_BY: null,
     });
     json!({
-        "metadata": {"uid": uid, "resourceVersion": version, "annotations": notes},
+        "metadata": {"uid": uid, "resourceVersion": version, "annotations": annotations},
         "spec": {"holderIdentity": null, "acquireTime": null, "renewTime": null},
     })
 }
 
-fn body(claim: &LeaseClaim, version: &str, now: Stamp, transitions: i64) -> Value {
+fn lease_body(claim: &LeaseClaim, version: &str, now: Stamp, transitions: i64) -> Value {
     let mut annotations = json!({lease_step::RUN: claim.run.0, lease_step::STEP: claim.step});
     if let Some(node) = &claim.node {
         annotations[lease_step::NODE] = json!(node.0);
@@ -281,11 +303,11 @@ fn body(claim: &LeaseClaim, version: &str, now: Stamp, transitions: i64) -> Valu
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
         "metadata": {
-            "name": NAME, "namespace": claim.namespace, "resourceVersion": version, "annotations": annotations,
+            "name": LEASE_NAME, "namespace": claim.namespace, "resourceVersion": version, "annotations": annotations,
         },
         "spec": {
             "holderIdentity": claim.holder,
-            "leaseDurationSeconds": claim.lasts.as_secs().max(1),
+            "leaseDurationSeconds": claim.duration.as_secs().max(1),
             "acquireTime": clock::rfc3339_micro(now),
             "renewTime": clock::rfc3339_micro(now),
             "leaseTransitions": transitions,

@@ -4,7 +4,7 @@ use super::Cluster;
 use super::request::{ApiRequest, path};
 use crate::backend::error::Error;
 use crate::domain::ids::PodKey;
-use crate::domain::secret::{REMOVED, is_secret_name, scrub};
+use crate::domain::secret::{REDACTED, is_secret_name, redact};
 use serde_json::{Value, json};
 
 /// A manifest that recreates a pod.
@@ -12,20 +12,20 @@ use serde_json::{Value, json};
 pub struct Manifest {
     pub text: String,
     /// The names of values that were redacted as possible secrets. The user must restore them manually.
-    pub missing: Vec<String>,
+    pub redacted: Vec<String>,
 }
 
 impl Cluster {
     /// Fetches a pod's manifest, without server-populated fields and with likely secrets redacted.
-    pub async fn manifest(&self, key: &PodKey) -> Result<Manifest, Error> {
-        let place = path(&["api", "v1", "namespaces", &key.namespace, "pods", &key.name]);
-        let pod: Value = self.inner.fetch(&ApiRequest::get("read pod", key.to_string(), place)).await?;
-        let (pod, missing) = plain(pod);
-        Ok(Manifest { text: format!("{pod:#}\n"), missing })
+    pub async fn fetch_manifest(&self, key: &PodKey) -> Result<Manifest, Error> {
+        let url = path(&["api", "v1", "namespaces", &key.namespace, "pods", &key.name]);
+        let pod: Value = self.inner.fetch(&ApiRequest::get("read pod", key.to_string(), url)).await?;
+        let (pod, redacted) = sanitize_pod(pod);
+        Ok(Manifest { text: format!("{pod:#}\n"), redacted })
     }
 }
 
-fn plain(mut pod: Value) -> (Value, Vec<String>) {
+fn sanitize_pod(mut pod: Value) -> (Value, Vec<String>) {
     let meta = &mut pod["metadata"];
     // `kubectl apply` stores the whole manifest here, including its secrets.
     if let Some(annotations) = meta["annotations"].as_object_mut() {
@@ -39,50 +39,49 @@ fn plain(mut pod: Value) -> (Value, Vec<String>) {
         spec.remove("nodeName");
         // The server injects a new service account token volume.
         let is_token = |name: &Value| name.as_str().is_some_and(|name| name.starts_with("kube-api-access-"));
-        retain(spec.get_mut("volumes"), |volume| !is_token(&volume["name"]));
+        retain_items(spec.get_mut("volumes"), |volume| !is_token(&volume["name"]));
         for group in ["containers", "initContainers"] {
             for container in spec.get_mut(group).and_then(Value::as_array_mut).into_iter().flatten() {
-                retain(container.get_mut("volumeMounts"), |mount| !is_token(&mount["name"]));
+                retain_items(container.get_mut("volumeMounts"), |mount| !is_token(&mount["name"]));
             }
         }
     }
     let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-    let mut missing = Vec::new();
-    hide(&mut pod, "", &mut missing);
-    missing.dedup();
-    (pod, missing)
+    let mut redacted = Vec::new();
+    redact_secrets(&mut pod, "", &mut redacted);
+    redacted.dedup();
+    (pod, redacted)
 }
 
 /// Redacts likely secrets in place and appends their names to `redacted`.
 ///
 /// This covers the values of sensitively named variables and headers, arguments that follow a sensitive flag, and
 /// secrets embedded in strings.
-fn hide(value: &mut Value, at: &str, missing: &mut Vec<String>) {
+fn redact_secrets(value: &mut Value, parent_key: &str, redacted: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
             let name = fields.get("name").and_then(Value::as_str).filter(|name| is_secret_name(name));
             if let (Some(name), Some(secret)) = (name.map(str::to_owned), fields.get_mut("value")) {
-                take(secret, name, missing);
+                redact_value(secret, name, redacted);
             }
-            fields.iter_mut().for_each(|(key, value)| hide(value, key, missing));
+            fields.iter_mut().for_each(|(key, value)| redact_secrets(value, key, redacted));
         }
-        Value::Array(all) => {
+        Value::Array(items) => {
             let mut flag = None;
-            for one in all {
-                let word = one.as_str().map(str::to_owned);
+            for item in items {
+                let arg = item.as_str().map(str::to_owned);
                 match flag.take() {
-                    Some(flag) => take(one, flag, missing),
-                    None => hide(one, at, missing),
+                    Some(flag) => redact_value(item, flag, redacted),
+                    None => redact_secrets(item, parent_key, redacted),
                 }
-                flag =
-                    word.filter(|word| word.starts_with('-') && !word.contains('=') && is_secret_name(word));
+                flag = arg.filter(|arg| arg.starts_with('-') && !arg.contains('=') && is_secret_name(arg));
             }
         }
-        Value::String(text) if text != REMOVED => {
-            let plain = scrub(text);
-            if plain != *text {
-                *text = plain;
-                missing.push(at.to_owned());
+        Value::String(text) if text != REDACTED => {
+            let scrubbed = redact(text);
+            if scrubbed != *text {
+                *text = scrubbed;
+                redacted.push(parent_key.to_owned());
             }
         }
         _ => {}
@@ -90,16 +89,16 @@ fn hide(value: &mut Value, at: &str, missing: &mut Vec<String>) {
 }
 
 /// Redacts a string value, unless it is only a `$(VAR)` reference.
-fn take(value: &mut Value, what: String, missing: &mut Vec<String>) {
+fn redact_value(value: &mut Value, name: String, redacted: &mut Vec<String>) {
     if value.as_str().is_some_and(|text| !text.starts_with("$(")) {
-        *value = json!(REMOVED);
-        missing.push(what);
+        *value = json!(REDACTED);
+        redacted.push(name);
     }
 }
 
-fn retain(list: Option<&mut Value>, keeps: impl Fn(&Value) -> bool) {
+fn retain_items(list: Option<&mut Value>, predicate: impl Fn(&Value) -> bool) {
     if let Some(list) = list.and_then(Value::as_array_mut) {
-        list.retain(keeps);
+        list.retain(predicate);
     }
 }
 
@@ -108,9 +107,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_can_be_created_again_and_holds_no_secret() {
+    fn strips_server_fields_and_redacts_secrets() {
         let applied = r#"{"spec":{"containers":[{"env":[{"name":"DB_PASSWORD","value":"hunter2"}]}]}}"#;
-        let (manifest, missing) = plain(json!({
+        let (manifest, redacted) = sanitize_pod(json!({
             "metadata": {
                 "name": "shell", "namespace": "default", "uid": "u", "resourceVersion": "7", "labels": {"a": "b"},
                 "annotations": {"kubectl.kubernetes.io/last-applied-configuration": applied, "owner": "ann"},
@@ -129,10 +128,10 @@ mod tests {
             "status": {"phase": "Running"},
         }));
         let text = manifest.to_string();
-        for gone in ["hunter2", "worker-1", "kube-api-access", "Running", "resourceVersion"] {
-            assert!(!text.contains(gone), "{gone} in {text}");
+        for removed in ["hunter2", "worker-1", "kube-api-access", "Running", "resourceVersion"] {
+            assert!(!text.contains(removed), "{removed} in {text}");
         }
-        assert_eq!(missing, ["--password", "DB_PASSWORD", "Authorization"]);
+        assert_eq!(redacted, ["--password", "DB_PASSWORD", "Authorization"]);
         assert_eq!(manifest["metadata"]["annotations"], json!({"owner": "ann"}));
         assert_eq!(manifest["spec"]["containers"][0]["env"][1]["value"], "blue");
         assert_eq!(manifest["spec"]["volumes"][0]["name"], "data");

@@ -18,35 +18,32 @@
 
 mod access;
 mod admission;
-mod answer;
+mod api_error;
 mod backups;
-mod borrow;
+mod cache;
 mod connect;
-mod control;
-mod copies;
+mod control_plane;
 mod cordon;
 mod daemonsets;
 mod denial;
+mod diagnostics;
 mod endpoints;
 mod events;
 mod evict;
 pub mod extract;
-mod fault;
-mod forward;
+mod hedge;
 mod inspect;
+mod journal_copies;
 mod kured;
-mod last;
-mod late;
 mod lease;
 mod list;
 mod manifest;
-mod mark;
 mod observe;
-mod others;
+mod other_tools;
 mod owners;
 mod pods;
+mod port_forward;
 mod probe;
-mod recent;
 pub mod refusal;
 mod removal;
 mod request;
@@ -54,26 +51,32 @@ mod service;
 mod shapes;
 mod sizes;
 mod survey;
+mod taint;
+mod temporary;
+mod transport;
 mod versions;
 mod watch;
 
 #[cfg(test)]
 mod testing;
 
-pub use borrow::{Bound, ScaleObject};
-pub use connect::{Entries, KubeconfigNames, command_target, hear_plugins, names};
-pub use copies::Copies;
+pub use connect::{
+    KubeconfigNames, KubeconfigOverrides, capture_plugin_output, command_target, kubeconfig_names,
+};
 pub use endpoints::ServerReadiness;
-pub use inspect::LogWish;
+pub use inspect::LogRequest;
+pub use journal_copies::JournalCopies;
 pub use observe::observe;
 pub use owners::BudgetDetail;
 pub use refusal::RefusalClass;
 pub use survey::NotReadyCount;
+pub use temporary::{AutoscalerMinimum, ScaleObject};
 
 use crate::backend::error::Error;
 use crate::domain::budget::BudgetRow;
-use crate::domain::cluster::name_control_planes;
+use crate::domain::cluster::infer_control_plane_roles;
 use crate::domain::command::CommandTarget;
+use crate::domain::failure::FailureKind;
 use crate::domain::feed::Delta;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::job::JobRow;
@@ -81,14 +84,13 @@ use crate::domain::lock::LeaseRow;
 use crate::domain::node::NodeRow;
 use crate::domain::placement::{SlotRow, VolumeRow};
 use crate::domain::pod::PodRow;
-use crate::domain::report::FailureKind;
 use crate::domain::time::Stamp;
+use api_error::ClientIdentity;
 use endpoints::{Route, Routes};
-use fault::UserName;
 use futures::stream::BoxStream;
 use pitstop_rows as rows;
 use request::{ApiRequest, path};
-use rows::{BeatWire, BudgetWire, NodeWire, PodWire, Wire as _};
+use rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -99,12 +101,12 @@ use watch::ListScope;
 
 /// Converts a Node object to a row. Returns `None` if it is malformed.
 pub fn node_row(object: &serde_json::Value) -> Option<NodeRow> {
-    NodeWire::deserialize(object).ok()?.row()
+    NodeWire::deserialize(object).ok()?.into_row()
 }
 
 /// Converts a Pod object to a row. Returns `None` if it is malformed.
 pub fn pod_row(object: &serde_json::Value) -> Option<PodRow> {
-    PodWire::deserialize(object).ok()?.row()
+    PodWire::deserialize(object).ok()?.into_row()
 }
 
 /// Options that select the cluster and user. Most mirror kubectl's flags.
@@ -118,7 +120,7 @@ pub struct KubeOptions {
     pub cluster: Option<String>,
     /// The user to use instead of the context's (`--user`).
     pub user: Option<String>,
-    pub entries: Entries,
+    pub overrides: KubeconfigOverrides,
     /// The user to impersonate (`--as`).
     pub as_user: Option<String>,
     /// The groups to impersonate (`--as-group`).
@@ -133,7 +135,7 @@ pub struct KubeOptions {
 /// An endless stream of changes to a resource, which reconnects and relists automatically.
 ///
 /// An `Err` reports a failed attempt and does not end the stream. The next successful item is a `Delta::Reset`.
-pub type Feed<R> = BoxStream<'static, Result<Delta<R>, Error>>;
+pub type WatchStream<R> = BoxStream<'static, Result<Delta<R>, Error>>;
 
 /// A client for one cluster. Clones share their connections and caches.
 #[derive(Clone)]
@@ -146,11 +148,11 @@ pub struct Cluster {
 struct ClusterInner {
     context: String,
     routes: Routes,
-    who: UserName,
+    identity: ClientIdentity,
     request_timeout: Option<Duration>,
     read_only: bool,
-    recent: recent::Recent,
-    refusals: late::Refusals,
+    cache: cache::ListCache,
+    auth_errors: hedge::AuthErrorState,
 }
 
 /// The outcome of a successful eviction or deletion.
@@ -171,31 +173,31 @@ pub struct LeaseClaim {
     pub run: RunId,
     pub step: String,
     pub node: Option<NodeName>,
-    pub lasts: Duration,
+    pub duration: Duration,
     /// Whether to take over a lease that is stale or was left by a failed run.
     pub adopt: bool,
     /// A lease that was observed without renewal for a full lease duration. It is only taken over if it is still
     /// unchanged.
-    pub watched: Option<Box<LeaseRow>>,
+    pub observed: Option<Box<LeaseRow>>,
 }
 
 /// The maintenance lease while this process holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaseHeld {
+pub struct HeldLease {
     pub claim: LeaseClaim,
     /// The previous holder, if the lease was taken over.
     pub adopted: Option<LeaseRow>,
     /// When this process acquired the lease. This distinguishes it from other processes that resume the same run.
     pub since: Stamp,
     /// The user who requested a handover of the run, if any.
-    pub wanted_by: Option<String>,
+    pub handover_requested_by: Option<String>,
     uid: String,
-    version: String,
+    resource_version: String,
 }
 
 /// The error from an operation on the maintenance lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LeaseRefused {
+pub enum LeaseError {
     /// Someone else holds the lease or left it behind.
     Held(Box<LeaseRow>),
     Failed(Error),
@@ -204,30 +206,30 @@ pub enum LeaseRefused {
 impl Cluster {
     /// Creates a handle from an existing client, such as one for the simulated cluster.
     pub fn from_client(client: ::kube::Client, context: &str) -> Self {
-        Self::from_connections(move || client.clone(), context)
+        Self::from_client_factory(move || client.clone(), context)
     }
 
     /// Creates a handle that calls `connect` whenever it needs a new connection.
-    pub fn from_connections(
+    pub fn from_client_factory(
         connect: impl Fn() -> ::kube::Client + Send + Sync + 'static,
         context: &str,
     ) -> Self {
-        let who = UserName { context: context.to_owned(), ..UserName::default() };
-        Self::over(Route::given(Arc::new(connect)), who, &KubeOptions::default())
+        let identity = ClientIdentity { context: context.to_owned(), ..ClientIdentity::default() };
+        Self::from_route(Route::from_factory(Arc::new(connect)), identity, &KubeOptions::default())
     }
 
-    fn over(route: Route, who: UserName, options: &KubeOptions) -> Self {
+    fn from_route(route: Route, identity: ClientIdentity, options: &KubeOptions) -> Self {
         Self {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
             target: CommandTarget::current(),
             inner: Arc::new(ClusterInner {
-                context: who.context.clone(),
+                context: identity.context.clone(),
                 routes: Routes::new(route),
-                who,
+                identity,
                 request_timeout: options.request_timeout,
                 read_only: options.read_only,
-                recent: recent::Recent::default(),
-                refusals: late::Refusals::default(),
+                cache: cache::ListCache::default(),
+                auth_errors: hedge::AuthErrorState::default(),
             }),
         }
     }
@@ -237,12 +239,12 @@ impl Cluster {
     pub fn read_only(&self) -> Self {
         let inner = ClusterInner {
             context: self.inner.context.clone(),
-            routes: Routes::over(&self.inner.routes),
-            who: self.inner.who.clone(),
+            routes: Routes::fork(&self.inner.routes),
+            identity: self.inner.identity.clone(),
             request_timeout: self.inner.request_timeout,
             read_only: true,
-            recent: recent::Recent::default(),
-            refusals: late::Refusals::default(),
+            cache: cache::ListCache::default(),
+            auth_errors: hedge::AuthErrorState::default(),
         };
         Self { inner: Arc::new(inner), ..self.clone() }
     }
@@ -263,8 +265,8 @@ impl Cluster {
     }
 
     /// Returns a warning if an API server was seen accepting requests without responding.
-    pub fn silence(&self) -> Option<String> {
-        self.inner.routes.silence()
+    pub fn stall_warning(&self) -> Option<String> {
+        self.inner.routes.stall_warning()
     }
 
     /// Returns an identifier that distinguishes clusters with the same context name: a digest of the CA, or else the
@@ -288,41 +290,41 @@ impl Cluster {
     pub async fn version(&self) -> Result<String, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
-        struct GitVersion {
+        struct VersionInfo {
             git_version: String,
         }
-        let version: GitVersion =
+        let version: VersionInfo =
             self.inner.fetch(&ApiRequest::get("read the version", "", "/version".into())).await?;
-        Ok(crate::domain::text::clean(&version.git_version))
+        Ok(crate::domain::text::sanitize(&version.git_version))
     }
 
     /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes old.
-    pub async fn node_objects(&self) -> Result<Vec<NodeRow>, Error> {
-        let begun = Instant::now();
-        let rows = self.named(self.inner.list::<NodeWire>(&scope_of_nodes()).await?.0).await;
-        self.inner.recent.keep_nodes(begun, &rows);
+    pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>, Error> {
+        let started = Instant::now();
+        let rows = self.infer_control_plane_roles(self.inner.list::<NodeWire>(&nodes_scope()).await?.0).await;
+        self.inner.cache.store_nodes(started, &rows);
         Ok(rows)
     }
 
     /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane pods.
-    async fn named(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
+    async fn infer_control_plane_roles(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
         if !rows.iter().any(NodeRow::is_control_plane) {
-            let to = path(&["api", "v1", "namespaces", "kube-system", "pods"]);
-            let scope = ListScope::long("list pods", "watch pods", to).labels("tier=control-plane");
+            let url = path(&["api", "v1", "namespaces", "kube-system", "pods"]);
+            let scope = ListScope::new("list pods", "watch pods", url).labels("tier=control-plane");
             let (addresses, pods) =
-                futures::join!(self.learn_endpoints(), self.inner.list::<PodWire>(&scope));
+                futures::join!(self.discover_endpoints(), self.inner.list::<PodWire>(&scope));
             // Missing permissions are reported by the checks, so ignore errors here.
             let pods = pods.map(|(pods, _)| pods).unwrap_or_default();
-            name_control_planes(&mut rows, &addresses.unwrap_or_default(), &pods);
+            infer_control_plane_roles(&mut rows, &addresses.unwrap_or_default(), &pods);
         }
         rows
     }
 
     /// Like `list_node_objects`, but reuses a list that is at most two seconds old. Intended for predictions.
-    pub async fn node_objects_lately(&self) -> Result<Vec<NodeRow>, Error> {
-        match self.inner.recent.nodes() {
+    pub async fn list_node_objects_cached(&self) -> Result<Vec<NodeRow>, Error> {
+        match self.inner.cache.take_nodes() {
             Some(rows) => Ok(rows),
-            None => self.node_objects().await,
+            None => self.list_node_objects().await,
         }
     }
 
@@ -330,148 +332,162 @@ impl Cluster {
     ///
     /// Kubelets renew their Lease every 10 seconds, but rewrite an unchanged status only every 5 minutes. If the Leases
     /// cannot be read, the status heartbeat is used.
-    pub async fn nodes(&self) -> Result<Vec<NodeRow>, Error> {
-        Ok(self.nodes_and_beats().await?.0)
+    pub async fn list_nodes(&self) -> Result<Vec<NodeRow>, Error> {
+        Ok(self.list_nodes_with_leases().await?.0)
     }
 
     /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the heartbeats are
     /// stale.
-    pub async fn nodes_and_beats(&self) -> Result<(Vec<NodeRow>, Result<(), Error>), Error> {
-        let (of_nodes, of_beats) = (scope_of_nodes(), scope_of_beats());
-        let (nodes, beats) =
-            futures::join!(self.inner.list::<NodeWire>(&of_nodes), self.inner.list::<BeatWire>(&of_beats));
-        let mut rows = self.named(nodes?.0).await;
-        let (beats, answer) = match beats {
-            Ok((beats, _)) => (beats, Ok(())),
+    pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<(), Error>), Error> {
+        let (node_scope, lease_scope) = (nodes_scope(), node_leases_scope());
+        let (nodes, heartbeats) = futures::join!(
+            self.inner.list::<NodeWire>(&node_scope),
+            self.inner.list::<HeartbeatWire>(&lease_scope)
+        );
+        let mut rows = self.infer_control_plane_roles(nodes?.0).await;
+        let (heartbeats, lease_result) = match heartbeats {
+            Ok((heartbeats, _)) => (heartbeats, Ok(())),
             Err(error) => (Vec::new(), Err(error)),
         };
-        let beats: BTreeMap<NodeName, Stamp> = beats.into_iter().map(|beat| (beat.node, beat.at)).collect();
+        let heartbeats: BTreeMap<NodeName, Stamp> =
+            heartbeats.into_iter().map(|heartbeat| (heartbeat.node, heartbeat.at)).collect();
         for row in &mut rows {
-            row.heartbeat = row.heartbeat.max(beats.get(&row.name).copied());
+            row.heartbeat = row.heartbeat.max(heartbeats.get(&row.name).copied());
         }
-        Ok((rows, answer))
+        Ok((rows, lease_result))
     }
 
     /// Fetches a node without reading its Lease. The heartbeat comes from the node status and may be minutes old.
-    pub async fn node_object(&self, name: &NodeName) -> Result<NodeRow, Error> {
-        let ask = ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
-        let wire: NodeWire = self.inner.fetch(&ask).await?;
-        wire.row().ok_or_else(|| {
+    pub async fn fetch_node_object(&self, name: &NodeName) -> Result<NodeRow, Error> {
+        let request =
+            ApiRequest::get("read node", name.as_str(), path(&["api", "v1", "nodes", name.as_str()]));
+        let wire: NodeWire = self.inner.fetch(&request).await?;
+        wire.into_row().ok_or_else(|| {
             Error::new(FailureKind::Unexpected, "read node", name.as_str(), "it is not a node")
         })
     }
 
     /// Fetches a node, with the later of its status and Lease heartbeats.
-    pub async fn node(&self, name: &NodeName) -> Result<NodeRow, Error> {
-        let lease = format!("{}/{name}", lease::leases(lease::BEATS));
-        let beat = ApiRequest::get("read the node's lease", name.as_str(), lease);
-        let (row, beat) = futures::join!(self.node_object(name), self.inner.fetch::<BeatWire>(&beat));
+    pub async fn fetch_node(&self, name: &NodeName) -> Result<NodeRow, Error> {
+        let lease = format!("{}/{name}", lease::leases_path(lease::NODE_LEASE_NAMESPACE));
+        let heartbeat = ApiRequest::get("read the node's lease", name.as_str(), lease);
+        let (row, heartbeat) =
+            futures::join!(self.fetch_node_object(name), self.inner.fetch::<HeartbeatWire>(&heartbeat));
         let mut row = row?;
-        row.heartbeat = row.heartbeat.max(beat.ok().and_then(BeatWire::row).map(|beat| beat.at));
+        row.heartbeat =
+            row.heartbeat.max(heartbeat.ok().and_then(HeartbeatWire::into_row).map(|heartbeat| heartbeat.at));
         Ok(row)
     }
 
     /// Lists the pods in a namespace.
-    pub async fn pods_in(&self, namespace: &str) -> Result<Vec<PodRow>, Error> {
-        let to = path(&["api", "v1", "namespaces", namespace, "pods"]);
-        Ok(self.inner.list::<PodWire>(&ListScope::long("list pods", "watch pods", to)).await?.0)
+    pub async fn list_pods_in_namespace(&self, namespace: &str) -> Result<Vec<PodRow>, Error> {
+        let url = path(&["api", "v1", "namespaces", namespace, "pods"]);
+        Ok(self.inner.list::<PodWire>(&ListScope::new("list pods", "watch pods", url)).await?.0)
     }
 
     /// Lists the pods bound to a node.
-    pub async fn pods_on(&self, node: &NodeName) -> Result<Vec<PodRow>, Error> {
-        Ok(self.inner.list::<PodWire>(&scope_of_pods().fields(format!("spec.nodeName={node}"))).await?.0)
+    pub async fn list_pods_on_node(&self, node: &NodeName) -> Result<Vec<PodRow>, Error> {
+        Ok(self.inner.list::<PodWire>(&pods_scope().fields(format!("spec.nodeName={node}"))).await?.0)
     }
 
     /// Lists the PDBs in all namespaces.
-    pub async fn budgets(&self) -> Result<Vec<BudgetRow>, Error> {
-        let begun = Instant::now();
-        let (rows, version) = self.inner.list::<BudgetWire>(&scope_of_budgets()).await?;
-        self.inner.recent.keep_budgets(begun, &rows, version);
+    pub async fn list_budgets(&self) -> Result<Vec<BudgetRow>, Error> {
+        let started = Instant::now();
+        let (rows, version) = self.inner.list::<BudgetWire>(&budgets_scope()).await?;
+        self.inner.cache.store_budgets(started, &rows, version);
         Ok(rows)
     }
 
     /// Lists the volume attachment limits of each node, from CSINode objects.
-    pub async fn slots(&self) -> Result<Vec<SlotRow>, Error> {
-        Ok(self.inner.list::<rows::SlotWire>(&scope_of_slots()).await?.0)
+    pub async fn list_csi_nodes(&self) -> Result<Vec<SlotRow>, Error> {
+        Ok(self.inner.list::<rows::CsiNodeWire>(&csi_nodes_scope()).await?.0)
     }
 
     /// Lists the Jobs in all namespaces.
-    pub async fn jobs(&self) -> Result<Vec<JobRow>, Error> {
-        Ok(self.inner.list::<rows::JobWire>(&scope_of_jobs()).await?.0)
+    pub async fn list_jobs(&self) -> Result<Vec<JobRow>, Error> {
+        Ok(self.inner.list::<rows::JobWire>(&jobs_scope()).await?.0)
     }
 
     /// Lists the PersistentVolumes that constrain scheduling: local, zonal and attachable ones.
-    pub async fn volumes(&self) -> Result<Vec<VolumeRow>, Error> {
-        Ok(self.inner.list::<rows::VolumeWire>(&scope_of_volumes()).await?.0)
+    pub async fn list_volumes(&self) -> Result<Vec<VolumeRow>, Error> {
+        Ok(self.inner.list::<rows::VolumeWire>(&volumes_scope()).await?.0)
     }
 
     /// Lists the volumes attached to a node. An attachment without a volume name is listed under its own name.
-    pub async fn attachments_on(&self, node: &NodeName) -> Result<Vec<String>, Error> {
-        let scope = ListScope::long(
+    pub async fn list_attachments(&self, node: &NodeName) -> Result<Vec<String>, Error> {
+        let scope = ListScope::new(
             "list volume attachments",
             "watch volume attachments",
             path(&["apis", "storage.k8s.io", "v1", "volumeattachments"]),
         );
-        let (all, _) = self.inner.list::<rows::AttachmentWire>(&scope).await?;
-        Ok(all.into_iter().filter(|one| one.node == *node).map(|one| one.volume).collect())
+        let (attachments, _) = self.inner.list::<rows::AttachmentWire>(&scope).await?;
+        Ok(attachments
+            .into_iter()
+            .filter(|attachment| attachment.node == *node)
+            .map(|attachment| attachment.volume)
+            .collect())
     }
 
     /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.
-    pub fn watch_node_pods(&self, node: &NodeName) -> Feed<PodRow> {
-        let scope = scope_of_pods().brisk().fields(format!("spec.nodeName={node}"));
-        watch::feed::<PodWire>(&self.inner, scope, None)
+    pub fn watch_node_pods(&self, node: &NodeName) -> WatchStream<PodRow> {
+        let scope = pods_scope().with_short_timeouts().fields(format!("spec.nodeName={node}"));
+        watch::spawn_watcher::<PodWire>(&self.inner, scope, None)
     }
 
     /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected within 25
     /// seconds.
-    pub fn watch_pods(&self) -> Feed<PodRow> {
-        watch::feed::<PodWire>(&self.inner, scope_of_pods().brisk(), self.inner.recent.take_pods())
+    pub fn watch_pods(&self) -> WatchStream<PodRow> {
+        watch::spawn_watcher::<PodWire>(
+            &self.inner,
+            pods_scope().with_short_timeouts(),
+            self.inner.cache.take_pods(),
+        )
     }
 
     /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected within 25
     /// seconds.
-    pub fn watch_budgets(&self) -> Feed<BudgetRow> {
-        let start = self.inner.recent.take_budgets();
-        watch::feed::<BudgetWire>(&self.inner, scope_of_budgets().brisk(), start)
+    pub fn watch_budgets(&self) -> WatchStream<BudgetRow> {
+        let start = self.inner.cache.take_budgets();
+        watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
     }
 
     /// Watches all PDBs starting from a new list, for callers that must see the effect of a recent change.
-    pub fn watch_budgets_anew(&self) -> Feed<BudgetRow> {
-        watch::feed::<BudgetWire>(&self.inner, scope_of_budgets().brisk(), None)
+    pub fn watch_budgets_uncached(&self) -> WatchStream<BudgetRow> {
+        watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), None)
     }
 
     /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is detected within
     /// 25 seconds.
-    pub fn watch_node(&self, node: &NodeName) -> Feed<NodeRow> {
-        let scope = scope_of_nodes().brisk().fields(format!("metadata.name={node}"));
-        watch::feed::<NodeWire>(&self.inner, scope, self.inner.recent.take_node(node))
+    pub fn watch_node(&self, node: &NodeName) -> WatchStream<NodeRow> {
+        let scope = nodes_scope().with_short_timeouts().fields(format!("metadata.name={node}"));
+        watch::spawn_watcher::<NodeWire>(&self.inner, scope, self.inner.cache.take_node(node))
     }
 }
 
-fn scope_of_nodes() -> ListScope {
-    ListScope::long("list nodes", "watch nodes", "/api/v1/nodes".into())
+fn nodes_scope() -> ListScope {
+    ListScope::new("list nodes", "watch nodes", "/api/v1/nodes".into())
 }
 
-fn scope_of_beats() -> ListScope {
-    ListScope::long("list node leases", "watch node leases", lease::leases(lease::BEATS))
+fn node_leases_scope() -> ListScope {
+    ListScope::new("list node leases", "watch node leases", lease::leases_path(lease::NODE_LEASE_NAMESPACE))
 }
 
-fn scope_of_pods() -> ListScope {
-    ListScope::long("list pods", "watch pods", "/api/v1/pods".into())
+fn pods_scope() -> ListScope {
+    ListScope::new("list pods", "watch pods", "/api/v1/pods".into())
 }
 
-fn scope_of_budgets() -> ListScope {
-    ListScope::long("list budgets", "watch budgets", "/apis/policy/v1/poddisruptionbudgets".into())
+fn budgets_scope() -> ListScope {
+    ListScope::new("list budgets", "watch budgets", "/apis/policy/v1/poddisruptionbudgets".into())
 }
 
-fn scope_of_slots() -> ListScope {
-    ListScope::long("list CSI nodes", "watch CSI nodes", "/apis/storage.k8s.io/v1/csinodes".into())
+fn csi_nodes_scope() -> ListScope {
+    ListScope::new("list CSI nodes", "watch CSI nodes", "/apis/storage.k8s.io/v1/csinodes".into())
 }
 
-fn scope_of_jobs() -> ListScope {
-    ListScope::long("list jobs", "watch jobs", "/apis/batch/v1/jobs".into())
+fn jobs_scope() -> ListScope {
+    ListScope::new("list jobs", "watch jobs", "/apis/batch/v1/jobs".into())
 }
 
-fn scope_of_volumes() -> ListScope {
-    ListScope::long("list persistent volumes", "watch persistent volumes", "/api/v1/persistentvolumes".into())
+fn volumes_scope() -> ListScope {
+    ListScope::new("list persistent volumes", "watch persistent volumes", "/api/v1/persistentvolumes".into())
 }

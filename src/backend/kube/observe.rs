@@ -5,14 +5,14 @@
 
 use super::events::EventReader;
 use super::rows::{
-    Beat, BeatWire, BudgetWire, EventWire, JobWire, Lock, LockWire, NodeWire, SharedPodWire, SlotWire,
-    VolumeWire,
+    BudgetWire, CsiNodeWire, EventWire, Heartbeat, HeartbeatWire, JobWire, Lock, LockWire, NodeWire,
+    SharedPodWire, VolumeWire,
 };
 use super::watch::{self, ListScope};
 use super::{Cluster, lease, probe};
 use crate::backend::clock;
 use crate::backend::error::Error;
-use crate::domain::feed::{Delta, KeptTable, Liveness, Observation};
+use crate::domain::feed::{Delta, Liveness, Observation, TableKind};
 use crate::domain::ids::{Generation, NodeName};
 use crate::domain::log::{Level, LogLine, Origin};
 use crate::domain::node::NodeRow;
@@ -26,11 +26,11 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-const QUEUE: usize = 64;
-const BATCH: usize = 512;
-const PART: usize = 1_000;
-const BEATS: Duration = Duration::from_secs(10);
-const ENDPOINTS: Duration = Duration::from_mins(1);
+const CHANNEL_CAPACITY: usize = 64;
+const POD_BATCH_SIZE: usize = 512;
+const POD_CHUNK_SIZE: usize = 1_000;
+const HEARTBEAT_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
+const ENDPOINT_REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Spawns a task that watches nodes, pods, PDBs, heartbeats, the maintenance lease and Events, and sends their changes.
 ///
@@ -41,94 +41,98 @@ pub fn observe(
     generation: Generation,
     cancel: CancellationToken,
 ) -> mpsc::Receiver<Observation> {
-    let (to, from) = mpsc::channel(QUEUE);
+    let (tx, rx) = mpsc::channel(CHANNEL_CAPACITY);
     let cluster = cluster.clone();
     tokio::spawn(async move {
         tracing::debug!(generation = generation.0, context = cluster.context(), "observing begins");
-        let out = ObservationSender { to: to.clone() };
+        let out = ObservationSender { tx: tx.clone() };
         tokio::select! {
             () = cancel.cancelled() => {}
-            () = to.closed() => {}
+            () = tx.closed() => {}
             () = run(&cluster, out) => {}
         }
         tracing::debug!(generation = generation.0, "observing ends");
     });
-    from
+    rx
 }
 
-fn fields(of: &str) -> ListScope {
-    let all = "/api/v1/events".to_owned();
-    ListScope::long("list events", "watch events", all).fields(format!("involvedObject.kind={of}"))
+fn events_scope(kind: &str) -> ListScope {
+    let url = "/api/v1/events".to_owned();
+    ListScope::new("list events", "watch events", url).fields(format!("involvedObject.kind={kind}"))
 }
 
 /// Runs the observer until the future is dropped.
 async fn run(cluster: &Cluster, out: ObservationSender) {
     let inner = &cluster.inner;
-    let mut nodes = watch::feed::<NodeWire>(inner, super::scope_of_nodes(), None);
-    let mut pods = watch::feed::<SharedPodWire>(inner, super::scope_of_pods(), None).ready_chunks(BATCH);
-    let mut budgets = watch::feed::<BudgetWire>(inner, super::scope_of_budgets(), None);
-    let mut volumes = watch::feed::<VolumeWire>(inner, super::scope_of_volumes(), None);
-    let mut slots = watch::feed::<SlotWire>(inner, super::scope_of_slots(), None);
-    let mut jobs = watch::feed::<JobWire>(inner, super::scope_of_jobs(), None);
-    let mut beats = watch::feed::<BeatWire>(inner, super::scope_of_beats(), None);
-    let lock = ListScope::long(
+    let mut nodes = watch::spawn_watcher::<NodeWire>(inner, super::nodes_scope(), None);
+    let mut pods =
+        watch::spawn_watcher::<SharedPodWire>(inner, super::pods_scope(), None).ready_chunks(POD_BATCH_SIZE);
+    let mut budgets = watch::spawn_watcher::<BudgetWire>(inner, super::budgets_scope(), None);
+    let mut volumes = watch::spawn_watcher::<VolumeWire>(inner, super::volumes_scope(), None);
+    let mut slots = watch::spawn_watcher::<CsiNodeWire>(inner, super::csi_nodes_scope(), None);
+    let mut jobs = watch::spawn_watcher::<JobWire>(inner, super::jobs_scope(), None);
+    let mut heartbeats = watch::spawn_watcher::<HeartbeatWire>(inner, super::node_leases_scope(), None);
+    let lock = ListScope::new(
         "read the maintenance lease",
         "watch the maintenance lease",
-        lease::leases(cluster.maintenance_namespace()),
+        lease::leases_path(cluster.maintenance_namespace()),
     );
-    let mut lock =
-        watch::feed::<LockWire>(inner, lock.fields(format!("metadata.name={}", lease::NAME)), None);
-    let mut of_nodes = watch::feed::<EventWire>(inner, fields("Node"), None);
-    let mut of_pods = watch::feed::<EventWire>(inner, fields("Pod"), None);
-    let mut answers = probe::start(inner);
-    let mut beat = tokio::time::interval(BEATS);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut endpoints = tokio::time::interval(ENDPOINTS);
-    endpoints.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut lock = watch::spawn_watcher::<LockWire>(
+        inner,
+        lock.fields(format!("metadata.name={}", lease::LEASE_NAME)),
+        None,
+    );
+    let mut node_events = watch::spawn_watcher::<EventWire>(inner, events_scope("Node"), None);
+    let mut pod_events = watch::spawn_watcher::<EventWire>(inner, events_scope("Pod"), None);
+    let mut probes = probe::spawn(inner);
+    let mut flush_timer = tokio::time::interval(HEARTBEAT_FLUSH_INTERVAL);
+    flush_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut endpoint_timer = tokio::time::interval(ENDPOINT_REFRESH_INTERVAL);
+    endpoint_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut state = ObserverState::new(out);
     state.out.send(Observation::Liveness(Liveness::Connecting)).await;
     loop {
         tokio::select! {
-            Some(answer) = answers.recv() => state.answered(cluster, answer).await,
-            Some(word) = nodes.next() => state.nodes(word).await,
-            Some(words) = pods.next() => state.pods(words).await,
-            Some(word) = budgets.next() => if let Some(delta) = state.sort("budgets", KeptTable::Budgets, word).await {
+            Some(result) = probes.recv() => state.handle_probe(cluster, result).await,
+            Some(item) = nodes.next() => state.handle_nodes(item).await,
+            Some(items) = pods.next() => state.handle_pods(items).await,
+            Some(item) = budgets.next() => if let Some(delta) = state.report_errors("budgets", TableKind::Budgets, item).await {
                 state.out.send(Observation::Budgets(delta)).await;
             },
-            Some(word) = volumes.next() => if let Some(delta) = state.sort("persistent volumes", KeptTable::Volumes, word).await {
+            Some(item) = volumes.next() => if let Some(delta) = state.report_errors("persistent volumes", TableKind::Volumes, item).await {
                 state.out.send(Observation::Volumes(delta)).await;
             },
-            Some(word) = slots.next() => if let Some(delta) = state.sort("CSI nodes", KeptTable::Slots, word).await {
+            Some(item) = slots.next() => if let Some(delta) = state.report_errors("CSI nodes", TableKind::Slots, item).await {
                 state.out.send(Observation::Slots(delta)).await;
             },
-            Some(word) = jobs.next() => if let Some(delta) = state.sort("jobs", KeptTable::Jobs, word).await {
+            Some(item) = jobs.next() => if let Some(delta) = state.report_errors("jobs", TableKind::Jobs, item).await {
                 state.out.send(Observation::Jobs(delta)).await;
             },
-            Some(word) = beats.next() => state.beats(word).await,
-            Some(word) = lock.next() => state.lock(word).await,
-            Some(word) = of_nodes.next() => if let Some(delta) = state.sort("events of nodes", KeptTable::Events, word).await {
-                state.events(true, delta).await;
+            Some(item) = heartbeats.next() => state.handle_heartbeats(item).await,
+            Some(item) = lock.next() => state.handle_lock(item).await,
+            Some(item) = node_events.next() => if let Some(delta) = state.report_errors("events of nodes", TableKind::Events, item).await {
+                state.handle_events(true, delta).await;
             },
-            Some(word) = of_pods.next() => if let Some(delta) = state.sort("events of pods", KeptTable::Events, word).await {
-                state.events(false, delta).await;
+            Some(item) = pod_events.next() => if let Some(delta) = state.report_errors("events of pods", TableKind::Events, item).await {
+                state.handle_events(false, delta).await;
             },
-            _ = beat.tick() => {
-                state.flush().await;
-                state.tell_silence(cluster).await;
+            _ = flush_timer.tick() => {
+                state.flush_heartbeats().await;
+                state.log_stall_warning(cluster).await;
             }
-            _ = endpoints.tick() => state.learn_servers(cluster).await,
+            _ = endpoint_timer.tick() => state.refresh_endpoints(cluster).await,
         }
     }
 }
 
 struct ObservationSender {
-    to: mpsc::Sender<Observation>,
+    tx: mpsc::Sender<Observation>,
 }
 
 impl ObservationSender {
     async fn send(&self, observation: Observation) {
         // If the receiver was dropped, `closed` ends the task.
-        let _ = self.to.send(observation).await;
+        let _ = self.tx.send(observation).await;
     }
 }
 
@@ -136,72 +140,72 @@ impl ObservationSender {
 struct ObserverState {
     out: ObservationSender,
     /// The latest heartbeat of each node.
-    beats: BTreeMap<NodeName, Stamp>,
+    heartbeats: BTreeMap<NodeName, Stamp>,
     /// The heartbeats that have not been sent yet.
-    fresh: BTreeMap<NodeName, Stamp>,
+    pending_heartbeats: BTreeMap<NodeName, Stamp>,
     /// Each node's boot ID, and when it was seen to change.
     boots: BTreeMap<NodeName, (String, Option<Stamp>)>,
-    of_nodes: EventReader,
-    of_pods: EventReader,
+    node_events: EventReader,
+    pod_events: EventReader,
     /// The current error message of each failing watch, and whether it was logged.
-    complaints: BTreeMap<&'static str, (String, bool)>,
-    last: Option<Stamp>,
+    watch_errors: BTreeMap<&'static str, (String, bool)>,
+    last_live: Option<Stamp>,
     has_failed: bool,
     version: Option<String>,
-    silence: Option<String>,
+    stall_warning: Option<String>,
 }
 
 impl ObserverState {
     fn new(out: ObservationSender) -> Self {
         Self {
             out,
-            beats: BTreeMap::new(),
-            fresh: BTreeMap::new(),
+            heartbeats: BTreeMap::new(),
+            pending_heartbeats: BTreeMap::new(),
             boots: BTreeMap::new(),
-            of_nodes: EventReader::default(),
-            of_pods: EventReader::default(),
-            complaints: BTreeMap::new(),
-            last: None,
+            node_events: EventReader::default(),
+            pod_events: EventReader::default(),
+            watch_errors: BTreeMap::new(),
+            last_live: None,
             has_failed: false,
             version: None,
-            silence: None,
+            stall_warning: None,
         }
     }
 
-    async fn answered(&mut self, cluster: &Cluster, answer: Result<(), Error>) {
+    async fn handle_probe(&mut self, cluster: &Cluster, result: Result<(), Error>) {
         let now = clock::now();
-        let liveness = match answer {
+        let liveness = match result {
             Ok(()) => {
-                self.last = Some(now);
+                self.last_live = Some(now);
                 if std::mem::take(&mut self.has_failed) {
-                    cluster.inner.routes.call();
+                    cluster.inner.routes.restart_watches();
                     self.version = None;
                 }
                 Liveness::Live(now)
             }
             Err(error) => {
                 self.has_failed = true;
-                Liveness::Failing { last: self.last, report: error.report() }
+                Liveness::Failing { last: self.last_live, report: error.to_failure() }
             }
         };
         self.out.send(Observation::Liveness(liveness)).await;
         if !self.has_failed && self.version.is_none() {
-            self.learn_version(cluster).await;
+            self.refresh_version(cluster).await;
         }
     }
 
-    async fn learn_servers(&mut self, cluster: &Cluster) {
+    async fn refresh_endpoints(&mut self, cluster: &Cluster) {
         // Without permission to list endpoints, there is simply no failover.
-        if let Ok(addresses) = cluster.learn_endpoints().await {
+        if let Ok(addresses) = cluster.discover_endpoints().await {
             self.out.send(Observation::ApiServers(addresses)).await;
         }
         // An upgrade changes the version without an outage, because other API servers keep responding.
         if !self.has_failed {
-            self.learn_version(cluster).await;
+            self.refresh_version(cluster).await;
         }
     }
 
-    async fn learn_version(&mut self, cluster: &Cluster) {
+    async fn refresh_version(&mut self, cluster: &Cluster) {
         let Ok(version) = cluster.version().await else { return };
         if self.version.as_ref() != Some(&version) {
             self.version = Some(version.clone());
@@ -213,31 +217,31 @@ impl ObserverState {
     ///
     /// Each distinct error is reported once, as is the recovery. Transient errors are not logged, so that an API outage
     /// appears once rather than once per watch.
-    async fn sort<R>(
+    async fn report_errors<R>(
         &mut self,
         source: &'static str,
-        kept: KeptTable,
-        word: Result<Delta<R>, Error>,
+        table: TableKind,
+        item: Result<Delta<R>, Error>,
     ) -> Option<Delta<R>> {
-        match word {
+        match item {
             Ok(delta) => {
-                if let Some((_, is_told)) = self.complaints.remove(source) {
-                    self.out.send(Observation::Trouble(kept, None)).await;
-                    if is_told {
-                        self.tell(Level::Info, format!("{source} can be read again")).await;
+                if let Some((_, is_logged)) = self.watch_errors.remove(source) {
+                    self.out.send(Observation::TableFailure(table, None)).await;
+                    if is_logged {
+                        self.log(Level::Info, format!("{source} can be read again")).await;
                     }
                 }
                 Some(delta)
             }
             Err(error) => {
-                let words = error.to_string();
-                let report = error.report();
-                let is_told = !report.kind.is_passing();
-                if self.complaints.get(source).is_none_or(|(known, _)| *known != words) {
-                    self.complaints.insert(source, (words.clone(), is_told));
-                    self.out.send(Observation::Trouble(kept, Some(report))).await;
-                    if is_told {
-                        self.tell(Level::Warn, words).await;
+                let message = error.to_string();
+                let report = error.to_failure();
+                let is_logged = !report.kind.is_transient();
+                if self.watch_errors.get(source).is_none_or(|(previous, _)| *previous != message) {
+                    self.watch_errors.insert(source, (message.clone(), is_logged));
+                    self.out.send(Observation::TableFailure(table, Some(report))).await;
+                    if is_logged {
+                        self.log(Level::Warn, message).await;
                     }
                 }
                 None
@@ -245,23 +249,23 @@ impl ObserverState {
         }
     }
 
-    async fn tell(&self, level: Level, text: String) {
+    async fn log(&self, level: Level, text: String) {
         let line = LogLine { at: clock::now(), level, origin: Origin::System, op: None, node: None, text };
         self.out.send(Observation::Event(line)).await;
     }
 
-    async fn nodes(&mut self, word: Result<Delta<NodeRow>, Error>) {
-        let Some(delta) = self.sort("nodes", KeptTable::Nodes, word).await else { return };
+    async fn handle_nodes(&mut self, item: Result<Delta<NodeRow>, Error>) {
+        let Some(delta) = self.report_errors("nodes", TableKind::Nodes, item).await else { return };
         let delta = match delta {
             Delta::Reset(rows) => {
-                let known: Vec<NodeName> = rows.iter().map(|row| row.name.clone()).collect();
-                self.beats.retain(|name, _| known.contains(name));
-                self.boots.retain(|name, _| known.contains(name));
-                Delta::Reset(rows.into_iter().map(|row| self.complete(row)).collect())
+                let names: Vec<NodeName> = rows.iter().map(|row| row.name.clone()).collect();
+                self.heartbeats.retain(|name, _| names.contains(name));
+                self.boots.retain(|name, _| names.contains(name));
+                Delta::Reset(rows.into_iter().map(|row| self.enrich_node(row)).collect())
             }
-            Delta::Upsert(row) => Delta::Upsert(self.complete(row)),
+            Delta::Upsert(row) => Delta::Upsert(self.enrich_node(row)),
             Delta::Remove(row) => {
-                self.beats.remove(&row.name);
+                self.heartbeats.remove(&row.name);
                 self.boots.remove(&row.name);
                 Delta::Remove(row)
             }
@@ -270,30 +274,30 @@ impl ObserverState {
     }
 
     /// Adds the Lease heartbeat and observed boot time, which the Node object lacks.
-    fn complete(&mut self, mut row: NodeRow) -> NodeRow {
-        row.heartbeat = row.heartbeat.max(self.beats.get(&row.name).copied());
+    fn enrich_node(&mut self, mut row: NodeRow) -> NodeRow {
+        row.heartbeat = row.heartbeat.max(self.heartbeats.get(&row.name).copied());
         let boot = self.boots.entry(row.name.clone()).or_insert_with(|| (row.boot_id.clone(), None));
         if boot.0 != row.boot_id && !row.boot_id.is_empty() {
             // The first boot ID of a new node is not an observed reboot.
-            let seen = (!boot.0.is_empty()).then(clock::now);
-            *boot = (row.boot_id.clone(), seen);
+            let booted_at = (!boot.0.is_empty()).then(clock::now);
+            *boot = (row.boot_id.clone(), booted_at);
         }
         row.booted = row.booted.or(boot.1);
         row
     }
 
-    async fn pods(&mut self, words: Vec<Result<Delta<Shared<PodRow>>, Error>>) {
-        let mut batch = Vec::with_capacity(words.len());
-        for word in words {
-            if let Some(delta) = self.sort("pods", KeptTable::Pods, word).await {
+    async fn handle_pods(&mut self, items: Vec<Result<Delta<Shared<PodRow>>, Error>>) {
+        let mut batch = Vec::with_capacity(items.len());
+        for item in items {
+            if let Some(delta) = self.report_errors("pods", TableKind::Pods, item).await {
                 let Delta::Reset(mut rows) = delta else {
                     batch.push(delta);
                     continue;
                 };
                 batch.clear();
                 // Send a long list in chunks, so that the receiver can keep drawing.
-                while rows.len() > PART {
-                    let rest = rows.split_off(PART);
+                while rows.len() > POD_CHUNK_SIZE {
+                    let rest = rows.split_off(POD_CHUNK_SIZE);
                     self.out.send(Observation::PodsArriving(std::mem::replace(&mut rows, rest))).await;
                 }
                 batch.push(Delta::Reset(rows));
@@ -304,40 +308,44 @@ impl ObserverState {
         }
     }
 
-    async fn beats(&mut self, word: Result<Delta<Beat>, Error>) {
-        let Some(delta) = self.sort("node leases", KeptTable::Heartbeats, word).await else { return };
+    async fn handle_heartbeats(&mut self, item: Result<Delta<Heartbeat>, Error>) {
+        let Some(delta) = self.report_errors("node leases", TableKind::Heartbeats, item).await else {
+            return;
+        };
         let is_reset = matches!(delta, Delta::Reset(_));
-        let beats = match delta {
-            Delta::Reset(beats) => beats,
+        let heartbeats = match delta {
+            Delta::Reset(heartbeats) => heartbeats,
             Delta::Upsert(beat) => vec![beat],
             Delta::Remove(_) => Vec::new(),
         };
-        for Beat { node, at } in beats {
-            self.beats.insert(node.clone(), at);
-            self.fresh.insert(node, at);
+        for Heartbeat { node, at } in heartbeats {
+            self.heartbeats.insert(node.clone(), at);
+            self.pending_heartbeats.insert(node, at);
         }
         if is_reset {
-            self.flush().await;
+            self.flush_heartbeats().await;
         }
     }
 
-    async fn tell_silence(&mut self, cluster: &Cluster) {
-        let silence = cluster.silence();
-        if let Some(words) = silence.clone().filter(|_| silence != self.silence) {
-            self.tell(Level::Warn, words).await;
+    async fn log_stall_warning(&mut self, cluster: &Cluster) {
+        let warning = cluster.stall_warning();
+        if let Some(message) = warning.clone().filter(|_| warning != self.stall_warning) {
+            self.log(Level::Warn, message).await;
         }
-        self.silence = silence;
+        self.stall_warning = warning;
     }
 
-    async fn flush(&mut self) {
-        if !self.fresh.is_empty() {
-            let beats = std::mem::take(&mut self.fresh).into_iter().collect();
-            self.out.send(Observation::Heartbeats(beats)).await;
+    async fn flush_heartbeats(&mut self) {
+        if !self.pending_heartbeats.is_empty() {
+            let heartbeats = std::mem::take(&mut self.pending_heartbeats).into_iter().collect();
+            self.out.send(Observation::Heartbeats(heartbeats)).await;
         }
     }
 
-    async fn lock(&mut self, word: Result<Delta<Lock>, Error>) {
-        let Some(delta) = self.sort("the maintenance lease", KeptTable::Lock, word).await else { return };
+    async fn handle_lock(&mut self, item: Result<Delta<Lock>, Error>) {
+        let Some(delta) = self.report_errors("the maintenance lease", TableKind::Lock, item).await else {
+            return;
+        };
         let lock = match delta {
             Delta::Reset(rows) => rows.into_iter().next().and_then(|lock| lock.0),
             Delta::Upsert(lock) => lock.0,
@@ -348,9 +356,9 @@ impl ObserverState {
         self.out.send(Observation::Lock(lock)).await;
     }
 
-    async fn events(&mut self, of_nodes: bool, delta: Delta<super::rows::EventRow>) {
-        let teller = if of_nodes { &mut self.of_nodes } else { &mut self.of_pods };
-        for line in teller.lines(delta, clock::now()) {
+    async fn handle_events(&mut self, is_node_event: bool, delta: Delta<super::rows::EventRow>) {
+        let reader = if is_node_event { &mut self.node_events } else { &mut self.pod_events };
+        for line in reader.process(delta, clock::now()) {
             self.out.send(Observation::Event(line)).await;
         }
     }

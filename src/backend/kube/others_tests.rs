@@ -1,24 +1,24 @@
 //! Tests for detecting other tools, using objects as their controllers write them.
 
 use super::*;
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-fn answer(code: u16, body: &Value) -> Response {
+fn json_response(code: u16, body: &Value) -> Response {
     (http::StatusCode::from_u16(code).unwrap(), body.to_string()).into_response()
 }
 
-fn group(name: &str, version: &str) -> Value {
+fn api_group(name: &str, version: &str) -> Value {
     json!({"name": name, "preferredVersion": {"groupVersion": format!("{name}/{version}"), "version": version}})
 }
 
-fn object(uri: &http::Uri) -> Option<Value> {
+fn fixture(uri: &http::Uri) -> Option<Value> {
     let now = "2026-01-02T03:04:05Z";
     Some(match uri.path() {
         "/apis" => json!({"kind": "APIGroupList", "groups": [
-            group("upgrade.cattle.io", "v1"), group("cluster.x-k8s.io", "v1beta2"),
-            group("nodemaintenance.medik8s.io", "v1beta1"),
+            api_group("upgrade.cattle.io", "v1"), api_group("cluster.x-k8s.io", "v1beta2"),
+            api_group("nodemaintenance.medik8s.io", "v1beta1"),
         ]}),
         "/apis/upgrade.cattle.io/v1/plans" => json!({"items": [
             {"metadata": {"name": "k3s-server", "namespace": "system-upgrade"}, "status": {"applying": ["worker-1"]}},
@@ -56,28 +56,28 @@ fn object(uri: &http::Uri) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn each_tool_is_named_with_its_node_and_silence_is_no_proof() {
+async fn reports_active_tools_and_unreadable_groups() {
     let router = axum::Router::new().fallback(|uri: http::Uri| async move {
         if uri.path().contains("nodemaintenances") {
             let body = json!({"kind": "Status", "status": "Failure", "code": 403, "message": "no"});
-            return answer(403, &body);
+            return json_response(403, &body);
         }
-        object(&uri).map_or_else(|| answer(404, &json!({})), |body| answer(200, &body))
+        fixture(&uri).map_or_else(|| json_response(404, &json!({})), |body| json_response(200, &body))
     });
     let api = Cluster::from_client(::kube::Client::new(router, "default"), "test");
-    let at = crate::domain::time::Stamp::parse("2026-01-02T03:10:00Z").unwrap();
-    let seen = api.others(at).await;
-    let mut told: Vec<(String, String)> = seen
+    let now = crate::domain::time::Stamp::parse("2026-01-02T03:10:00Z").unwrap();
+    let results = api.detect_other_tools(now).await;
+    let mut active: Vec<(String, String)> = results
         .iter()
-        .filter_map(|sighting| sighting.as_ref().ok())
+        .filter_map(|result| result.as_ref().ok())
         .flatten()
         .map(|actor| (actor.tool.clone(), actor.node.as_ref().map(ToString::to_string).unwrap_or_default()))
         .collect();
-    told.sort();
+    active.sort();
     let pair = |tool: &str, node: &str| (tool.to_owned(), node.to_owned());
     let upgrade = pair("system-upgrade-controller", "worker-1");
     assert_eq!(
-        told,
+        active,
         [
             pair("Cluster API", "worker-2"),
             pair("node-maintenance lease", "worker-3"),
@@ -86,6 +86,6 @@ async fn each_tool_is_named_with_its_node_and_silence_is_no_proof() {
         ]
     );
     let failed: Vec<FailureKind> =
-        seen.iter().filter_map(|sighting| sighting.as_ref().err()).map(|error| error.kind).collect();
+        results.iter().filter_map(|result| result.as_ref().err()).map(|error| error.kind).collect();
     assert_eq!(failed, [FailureKind::Forbidden]);
 }

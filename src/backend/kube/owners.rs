@@ -3,16 +3,16 @@
 
 use super::Cluster;
 use super::request::{ApiRequest, path};
-use super::rows::{BeatWire, BudgetWire, PodWire, Wire as _, tidy};
+use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
 use crate::backend::clock;
 use crate::backend::error::{Error, ignore_not_found};
 use crate::domain::budget::{Amount, BudgetRow, UnhealthyPolicy};
 use crate::domain::change::{BudgetSpec, ObjectKey};
+use crate::domain::failure::FailureKind;
 use crate::domain::ids::{BudgetKey, PodKey, Text};
 use crate::domain::pod::{Owner, PodRow};
 use crate::domain::remedy::facts::{Autoscaler, Rollout, Strategy, Workload};
-use crate::domain::remedy::keepers::{Keepers, Tool};
-use crate::domain::report::FailureKind;
+use crate::domain::remedy::managers::{DeployTool, Ownership};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,13 +22,13 @@ use std::time::Duration;
 pub struct BudgetDetail {
     pub row: BudgetRow,
     pub spec: BudgetSpec,
-    pub keepers: Keepers,
+    pub keepers: Ownership,
     /// The PDB's `metadata.resourceVersion`.
-    pub version: String,
+    pub resource_version: String,
 }
 
 /// Returns the API path prefix and plural name of a supported built-in kind.
-pub(super) fn collection(api_version: &str, kind: &str) -> Option<(&'static [&'static str], &'static str)> {
+pub(super) fn api_resource(api_version: &str, kind: &str) -> Option<(&'static [&'static str], &'static str)> {
     Some(match (api_version, kind) {
         ("apps/v1", "Deployment") => (&["apis", "apps", "v1"], "deployments"),
         ("apps/v1", "ReplicaSet") => (&["apis", "apps", "v1"], "replicasets"),
@@ -45,7 +45,7 @@ pub(super) fn collection(api_version: &str, kind: &str) -> Option<(&'static [&'s
 
 /// Returns the API path of an object or its subresource, or `None` if its kind is not supported.
 pub(super) fn object_path(key: &ObjectKey, subresource: &[&str]) -> Option<String> {
-    let (root, plural) = collection(&key.api_version, &key.kind)?;
+    let (root, plural) = api_resource(&key.api_version, &key.kind)?;
     let mut segments = root.to_vec();
     segments.extend(["namespaces", &key.namespace, plural, &key.name]);
     segments.extend(subresource);
@@ -59,47 +59,49 @@ pub(super) fn budget_path(key: &BudgetKey) -> String {
 
 impl Cluster {
     /// Fetches a PDB with its field managers and resource version.
-    pub async fn budget(&self, key: &BudgetKey) -> Result<BudgetDetail, Error> {
-        let ask = ApiRequest::get("read budget", key.to_string(), budget_path(key));
-        let object: Value = self.inner.fetch(&ask).await?;
-        detail(&object).ok_or_else(|| {
+    pub async fn fetch_budget(&self, key: &BudgetKey) -> Result<BudgetDetail, Error> {
+        let request = ApiRequest::get("read budget", key.to_string(), budget_path(key));
+        let object: Value = self.inner.fetch(&request).await?;
+        parse_budget_detail(&object).ok_or_else(|| {
             Error::new(FailureKind::Unexpected, "read budget", key.to_string(), "it is not a budget")
         })
     }
 
     /// Fetches a pod and its `resourceVersion`, or `None` if it does not exist.
-    pub async fn pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>, Error> {
-        let to = path(&["api", "v1", "namespaces", namespace, "pods", name]);
-        let ask = ApiRequest::get("read pod", format!("{namespace}/{name}"), to);
-        let Some(wire) = ignore_not_found(self.inner.fetch::<PodWire>(&ask).await)? else { return Ok(None) };
-        let version = wire.version().to_owned();
-        Ok(wire.row().map(|row| (row, version)))
+    pub async fn fetch_pod(&self, namespace: &str, name: &str) -> Result<Option<(PodRow, String)>, Error> {
+        let url = path(&["api", "v1", "namespaces", namespace, "pods", name]);
+        let request = ApiRequest::get("read pod", format!("{namespace}/{name}"), url);
+        let Some(wire) = ignore_not_found(self.inner.fetch::<PodWire>(&request).await)? else {
+            return Ok(None);
+        };
+        let version = wire.resource_version().to_owned();
+        Ok(wire.into_row().map(|row| (row, version)))
     }
 
     /// Like `fetch_pod`, but returns `None` unless the UID also matches.
-    pub async fn pod_as_is(&self, key: &PodKey) -> Result<Option<(PodRow, String)>, Error> {
-        let found = self.pod(&key.namespace, &key.name).await?;
+    pub async fn fetch_pod_by_uid(&self, key: &PodKey) -> Result<Option<(PodRow, String)>, Error> {
+        let found = self.fetch_pod(&key.namespace, &key.name).await?;
         Ok(found.filter(|(row, _)| row.key.uid == key.uid))
     }
 
     /// Follows a pod's owner references to its top-level workload, such as the Deployment behind a ReplicaSet. For a
     /// custom kind, only the reference is returned.
-    pub async fn workload(&self, namespace: &str, owner: &Owner) -> Result<Workload, Error> {
+    pub async fn fetch_workload(&self, namespace: &str, owner: &Owner) -> Result<Workload, Error> {
         let mut uids = Vec::new();
         let mut owner = owner.clone();
         // The longest built-in chain is a ReplicaSet owned by a Deployment.
         for _ in 0..3 {
             uids.push(owner.uid.clone());
-            let key = key_of(namespace, &owner);
-            let Some(to) = object_path(&key, &[]) else { return Ok(foreign(key, &owner, uids)) };
-            let ask = ApiRequest::get("read the pods' owner", key.to_string(), to);
-            let object: Value = self.inner.fetch(&ask).await?;
-            let keepers = keepers(&object);
-            match &keepers.controller {
-                Some(above) if above.is_builtin() => owner = above.clone(),
+            let key = owner_key(namespace, &owner);
+            let Some(url) = object_path(&key, &[]) else { return Ok(custom_workload(key, &owner, uids)) };
+            let request = ApiRequest::get("read the pods' owner", key.to_string(), url);
+            let object: Value = self.inner.fetch(&request).await?;
+            let management = parse_management(&object);
+            match &management.controller {
+                Some(parent) if parent.is_builtin() => owner = parent.clone(),
                 _ => {
-                    let autoscaler = self.autoscaler(&key).await.map_err(|error| error.to_string());
-                    return Ok(workload(key, &object, keepers, autoscaler, uids));
+                    let autoscaler = self.find_autoscaler(&key).await.map_err(|error| error.to_string());
+                    return Ok(parse_workload(key, &object, management, autoscaler, uids));
                 }
             }
         }
@@ -111,21 +113,31 @@ impl Cluster {
         ))
     }
 
-    async fn autoscaler(&self, of: &ObjectKey) -> Result<Option<Autoscaler>, Error> {
-        let to =
-            path(&["apis", "autoscaling", "v2", "namespaces", &of.namespace, "horizontalpodautoscalers"]);
-        let list = self.inner.fetch::<Value>(&ApiRequest::list("list autoscalers", to)).await;
+    async fn find_autoscaler(&self, workload: &ObjectKey) -> Result<Option<Autoscaler>, Error> {
+        let url = path(&[
+            "apis",
+            "autoscaling",
+            "v2",
+            "namespaces",
+            &workload.namespace,
+            "horizontalpodautoscalers",
+        ]);
+        let list = self.inner.fetch::<Value>(&ApiRequest::list("list autoscalers", url)).await;
         // The API group is not served, so there are no autoscalers.
         let Some(list) = ignore_not_found(list)? else { return Ok(None) };
-        Ok(list["items"].as_array().into_iter().flatten().find_map(|object| autoscaler(object, of)))
+        Ok(list["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find_map(|object| parse_autoscaler(object, workload)))
     }
 
     /// Returns the time since the kube-controller-manager, which computes PDB status, last renewed its leader Lease.
-    pub async fn controller_age(&self) -> Result<Duration, Error> {
-        let to = format!("{}/kube-controller-manager", super::lease::leases("kube-system"));
-        let ask = ApiRequest::get("read lease", "kube-system/kube-controller-manager", to);
-        let beat = self.inner.fetch::<BeatWire>(&ask).await?.row();
-        beat.map(|beat| clock::now().since(beat.at)).ok_or_else(|| {
+    pub async fn controller_lease_age(&self) -> Result<Duration, Error> {
+        let url = format!("{}/kube-controller-manager", super::lease::leases_path("kube-system"));
+        let request = ApiRequest::get("read lease", "kube-system/kube-controller-manager", url);
+        let lease = self.inner.fetch::<HeartbeatWire>(&request).await?.into_row();
+        lease.map(|lease| clock::now().since(lease.at)).ok_or_else(|| {
             Error::new(
                 FailureKind::Unexpected,
                 "read lease",
@@ -136,24 +148,25 @@ impl Cluster {
     }
 
     /// Returns whether the namespace is being deleted.
-    pub async fn namespace_ends(&self, namespace: &str) -> Result<bool, Error> {
-        let ask = ApiRequest::get("read namespace", namespace, path(&["api", "v1", "namespaces", namespace]));
-        let object: Value = self.inner.fetch(&ask).await?;
+    pub async fn is_namespace_terminating(&self, namespace: &str) -> Result<bool, Error> {
+        let request =
+            ApiRequest::get("read namespace", namespace, path(&["api", "v1", "namespaces", namespace]));
+        let object: Value = self.inner.fetch(&request).await?;
         Ok(object["status"]["phase"] == "Terminating")
     }
 }
 
-fn text(value: &Value) -> String {
-    tidy(value.as_str().unwrap_or_default().to_owned())
+fn string_or_empty(value: &Value) -> String {
+    sanitize_owned(value.as_str().unwrap_or_default().to_owned())
 }
 
-pub(super) fn int(value: &Value) -> Option<i32> {
+pub(super) fn as_i32(value: &Value) -> Option<i32> {
     i32::try_from(value.as_i64()?).ok()
 }
 
 /// Parses a PDB object. Returns `None` if it is malformed.
-pub(super) fn detail(object: &Value) -> Option<BudgetDetail> {
-    let row = serde_json::from_value::<BudgetWire>(object.clone()).ok()?.row()?;
+pub(super) fn parse_budget_detail(object: &Value) -> Option<BudgetDetail> {
+    let row = serde_json::from_value::<BudgetWire>(object.clone()).ok()?.into_row()?;
     let unhealthy = match object["spec"]["unhealthyPodEvictionPolicy"].as_str() {
         None => None,
         Some("AlwaysAllow") => Some(UnhealthyPolicy::AlwaysAllow),
@@ -161,13 +174,13 @@ pub(super) fn detail(object: &Value) -> Option<BudgetDetail> {
     };
     Some(BudgetDetail {
         spec: BudgetSpec { demand: row.demand, unhealthy },
-        keepers: keepers(object),
-        version: text(&object["metadata"]["resourceVersion"]),
+        keepers: parse_management(object),
+        resource_version: string_or_empty(&object["metadata"]["resourceVersion"]),
         row,
     })
 }
 
-fn key_of(namespace: &str, owner: &Owner) -> ObjectKey {
+fn owner_key(namespace: &str, owner: &Owner) -> ObjectKey {
     ObjectKey {
         api_version: owner.api_version.clone().into(),
         kind: owner.kind.clone().into(),
@@ -178,26 +191,26 @@ fn key_of(namespace: &str, owner: &Owner) -> ObjectKey {
 }
 
 /// Creates a placeholder workload for a custom kind, which is managed by an operator and not fetched.
-fn foreign(key: ObjectKey, owner: &Owner, uids: Vec<Text>) -> Workload {
+fn custom_workload(key: ObjectKey, owner: &Owner, uids: Vec<Text>) -> Workload {
     Workload {
         key,
-        keepers: Keepers { controller: Some(owner.clone()), ..Keepers::default() },
+        ownership: Ownership { controller: Some(owner.clone()), ..Ownership::default() },
         replicas: None,
         is_scalable: false,
         strategy: Strategy::None,
         rollout: Rollout::default(),
         has_probe: false,
-        claims: false,
-        spreads: false,
+        mounts_claims: false,
+        has_anti_affinity: false,
         autoscaler: Ok(None),
         uids,
     }
 }
 
-fn workload(
+fn parse_workload(
     key: ObjectKey,
     object: &Value,
-    keepers: Keepers,
+    management: Ownership,
     autoscaler: Result<Option<Autoscaler>, String>,
     uids: Vec<Text>,
 ) -> Workload {
@@ -209,29 +222,29 @@ fn workload(
     let containers = list(&pod["containers"]);
     let required = &pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     Workload {
-        replicas: int(&spec["replicas"]),
+        replicas: as_i32(&spec["replicas"]),
         is_scalable: matches!(key.kind.as_str(), "Deployment" | "ReplicaSet"),
-        strategy: strategy(&key.kind, spec),
-        rollout: rollout(object),
-        has_probe: !containers.is_empty() && containers.iter().all(|one| one["readinessProbe"].is_object()),
-        claims: has_claims || !list(&spec["volumeClaimTemplates"]).is_empty(),
-        spreads: list(required).iter().any(|term| term["topologyKey"] == "kubernetes.io/hostname"),
+        strategy: parse_strategy(&key.kind, spec),
+        rollout: parse_rollout(object),
+        has_probe: !containers.is_empty() && containers.iter().all(|item| item["readinessProbe"].is_object()),
+        mounts_claims: has_claims || !list(&spec["volumeClaimTemplates"]).is_empty(),
+        has_anti_affinity: list(required).iter().any(|term| term["topologyKey"] == "kubernetes.io/hostname"),
         key,
-        keepers,
+        ownership: management,
         autoscaler,
         uids,
     }
 }
 
-fn strategy(kind: &str, spec: &Value) -> Strategy {
+fn parse_strategy(kind: &str, spec: &Value) -> Strategy {
     match kind {
         "Deployment" if spec["strategy"]["type"] == "Recreate" => Strategy::Recreate,
         "Deployment" => {
             let rolling = &spec["strategy"]["rollingUpdate"];
             let quarter = Amount::Percent(25);
             Strategy::Rolling {
-                surge: amount(&rolling["maxSurge"]).unwrap_or(quarter),
-                unavailable: amount(&rolling["maxUnavailable"]).unwrap_or(quarter),
+                surge: parse_int_or_percent(&rolling["maxSurge"]).unwrap_or(quarter),
+                unavailable: parse_int_or_percent(&rolling["maxUnavailable"]).unwrap_or(quarter),
             }
         }
         "StatefulSet" if spec["updateStrategy"]["type"] == "OnDelete" => Strategy::OnDelete,
@@ -240,19 +253,19 @@ fn strategy(kind: &str, spec: &Value) -> Strategy {
     }
 }
 
-fn amount(value: &Value) -> Option<Amount> {
+fn parse_int_or_percent(value: &Value) -> Option<Amount> {
     match value {
-        Value::Number(_) => int(value).map(Amount::Pods),
+        Value::Number(_) => as_i32(value).map(Amount::Pods),
         Value::String(text) => text.strip_suffix('%')?.parse().ok().map(Amount::Percent),
         _ => None,
     }
 }
 
-fn rollout(object: &Value) -> Rollout {
+fn parse_rollout(object: &Value) -> Rollout {
     let (status, metadata) = (&object["status"], &object["metadata"]);
     let conditions = status["conditions"].as_array();
-    let condition = |kind: &str| conditions.into_iter().flatten().find(|one| one["type"] == kind);
-    let count = |field: &str| int(&status[field]).unwrap_or(0);
+    let condition = |kind: &str| conditions.into_iter().flatten().find(|item| item["type"] == kind);
+    let count = |field: &str| as_i32(&status[field]).unwrap_or(0);
     Rollout {
         generation: metadata["generation"].as_i64().unwrap_or(0),
         observed: status["observedGeneration"].as_i64().unwrap_or(0),
@@ -260,38 +273,39 @@ fn rollout(object: &Value) -> Rollout {
         updated: count("updatedReplicas"),
         available: count("availableReplicas"),
         is_paused: object["spec"]["paused"] == true,
-        progressing: condition("Progressing").map(|one| (one["status"] == "True", text(&one["reason"]))),
+        progressing: condition("Progressing")
+            .map(|item| (item["status"] == "True", string_or_empty(&item["reason"]))),
         failure: condition("ReplicaFailure")
-            .filter(|one| one["status"] == "True")
-            .map(|one| text(&one["message"])),
+            .filter(|item| item["status"] == "True")
+            .map(|item| string_or_empty(&item["message"])),
     }
 }
 
 /// Parses an autoscaler if its scale target is the given workload.
-fn autoscaler(object: &Value, of: &ObjectKey) -> Option<Autoscaler> {
+fn parse_autoscaler(object: &Value, workload: &ObjectKey) -> Option<Autoscaler> {
     let target = &object["spec"]["scaleTargetRef"];
     // Compare API groups only, since the reference may use any version.
     let group = |api_version: &str| api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
-    let is_of = target["kind"] == of.kind.as_str()
-        && target["name"] == of.name.as_str()
-        && group(target["apiVersion"].as_str().unwrap_or_default()) == group(&of.api_version);
-    is_of.then(|| Autoscaler {
+    let is_target = target["kind"] == workload.kind.as_str()
+        && target["name"] == workload.name.as_str()
+        && group(target["apiVersion"].as_str().unwrap_or_default()) == group(&workload.api_version);
+    is_target.then(|| Autoscaler {
         key: ObjectKey {
             api_version: "autoscaling/v2".into(),
             kind: "HorizontalPodAutoscaler".into(),
-            namespace: of.namespace.clone(),
-            name: text(&object["metadata"]["name"]),
-            uid: text(&object["metadata"]["uid"]),
+            namespace: workload.namespace.clone(),
+            name: string_or_empty(&object["metadata"]["name"]),
+            uid: string_or_empty(&object["metadata"]["uid"]),
         },
-        min: int(&object["spec"]["minReplicas"]),
-        max: int(&object["spec"]["maxReplicas"]).unwrap_or(1),
-        keepers: keepers(object),
+        min: as_i32(&object["spec"]["minReplicas"]),
+        max: as_i32(&object["spec"]["maxReplicas"]).unwrap_or(1),
+        ownership: parse_management(object),
     })
 }
 
 /// The fields that remedies may change: display name, key under `f:spec` in `managedFields`, and the path below that
 /// key.
-const FIELDS: &[(&str, &str, &[&str])] = &[
+const MANAGED_FIELDS: &[(&str, &str, &[&str])] = &[
     ("spec.replicas", "f:replicas", &[]),
     ("spec.template", "f:template", &["f:metadata", "f:annotations", "f:kubectl.kubernetes.io/restartedAt"]),
     ("spec.minAvailable", "f:minAvailable", &[]),
@@ -302,41 +316,41 @@ const FIELDS: &[(&str, &str, &[&str])] = &[
 
 /// The labels and annotations by which deployment tools track their objects. The value names the application or
 /// release.
-const TRACKERS: &[(&str, &str, Tool)] = &[
-    ("annotations", "argocd.argoproj.io/tracking-id", Tool::ArgoCd),
-    ("labels", "argocd.argoproj.io/instance", Tool::ArgoCd),
-    ("labels", "kustomize.toolkit.fluxcd.io/name", Tool::Flux),
-    ("labels", "helm.toolkit.fluxcd.io/name", Tool::Flux),
-    ("annotations", "meta.helm.sh/release-name", Tool::Helm),
+const TRACKING_KEYS: &[(&str, &str, DeployTool)] = &[
+    ("annotations", "argocd.argoproj.io/tracking-id", DeployTool::ArgoCd),
+    ("labels", "argocd.argoproj.io/instance", DeployTool::ArgoCd),
+    ("labels", "kustomize.toolkit.fluxcd.io/name", DeployTool::Flux),
+    ("labels", "helm.toolkit.fluxcd.io/name", DeployTool::Flux),
+    ("annotations", "meta.helm.sh/release-name", DeployTool::Helm),
 ];
 
 /// Extracts an object's controller, field managers and deployment tools.
-pub(super) fn keepers(object: &Value) -> Keepers {
+pub(super) fn parse_management(object: &Value) -> Ownership {
     let metadata = &object["metadata"];
     let owners = metadata["ownerReferences"].as_array();
     let controller = owners.into_iter().flatten().find(|owner| owner["controller"] == true);
     let mut managers: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in metadata["managedFields"].as_array().into_iter().flatten() {
-        for (name, field, below) in FIELDS {
+        for (name, field, subpath) in MANAGED_FIELDS {
             let spec = &entry["fieldsV1"]["f:spec"][*field];
             // An owned field is an empty object. Null means that it is not owned.
-            let owned = below.iter().fold(spec, |value, next| &value[*next]);
+            let owned = subpath.iter().fold(spec, |value, next| &value[*next]);
             if !owned.is_null() {
-                managers.entry((*name).to_owned()).or_default().push(text(&entry["manager"]));
+                managers.entry((*name).to_owned()).or_default().push(string_or_empty(&entry["manager"]));
             }
         }
     }
-    let trackers = TRACKERS.iter().filter_map(|(place, key, tool)| {
-        let value = metadata[*place][*key].as_str()?;
+    let trackers = TRACKING_KEYS.iter().filter_map(|(section, key, tool)| {
+        let value = metadata[*section][*key].as_str()?;
         let source = value.split(':').next().unwrap_or(value);
-        Some((*tool, tidy(source.to_owned())))
+        Some((*tool, sanitize_owned(source.to_owned())))
     });
-    Keepers {
+    Ownership {
         controller: controller.map(|owner| Owner {
-            api_version: text(&owner["apiVersion"]).into(),
-            kind: text(&owner["kind"]).into(),
-            name: text(&owner["name"]).into(),
-            uid: text(&owner["uid"]).into(),
+            api_version: string_or_empty(&owner["apiVersion"]).into(),
+            kind: string_or_empty(&owner["kind"]).into(),
+            name: string_or_empty(&owner["name"]).into(),
+            uid: string_or_empty(&owner["uid"]).into(),
         }),
         managers,
         trackers: trackers.collect(),

@@ -6,52 +6,59 @@
 use super::ClusterInner;
 use super::request::ApiRequest;
 use crate::backend::error::Error;
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-const CALM: Duration = Duration::from_secs(5);
-const ALARMED: Duration = Duration::from_secs(2);
-const LIMIT: Duration = Duration::from_secs(8);
+const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);
+const FAILING_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Spawns a task that sends the result of each probe until the receiver is dropped.
-pub(super) fn start(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Error>> {
-    let (to, from) = mpsc::channel(1);
+pub(super) fn spawn(inner: &Arc<ClusterInner>) -> mpsc::Receiver<Result<(), Error>> {
+    let (tx, rx) = mpsc::channel(1);
     let inner = inner.clone();
     tokio::spawn(async move {
-        let asking = async {
+        let probe_loop = async {
             let mut path = "/readyz";
             loop {
-                let answer = ask(&inner, &mut path).await;
-                let pause = if answer.is_ok() { CALM } else { ALARMED };
-                if to.send(answer).await.is_err() {
+                let result = probe_once(&inner, &mut path).await;
+                let interval = if result.is_ok() { HEALTHY_INTERVAL } else { FAILING_INTERVAL };
+                if tx.send(result).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(interval).await;
             }
         };
         tokio::select! {
-            () = to.closed() => {}
-            () = asking => {}
+            () = tx.closed() => {}
+            () = probe_loop => {}
         }
     });
-    from
+    rx
 }
 
 /// Probes `/readyz`. If that is forbidden or missing, switches `path` to `/version`, which every user can read.
-async fn ask(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error> {
-    let mut ask = ApiRequest::get("reach the API", "", (*path).to_owned()).within(LIMIT);
-    ask.is_last = true;
-    let (code, body) = inner.raw(&ask).await?;
+async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error> {
+    let mut request =
+        ApiRequest::get("reach the API", "", (*path).to_owned()).with_fixed_timeout(PROBE_TIMEOUT);
+    request.close_connection = true;
+    let (code, body) = inner.execute_raw(&request).await?;
     match code {
         200..=299 => Ok(()),
         403 | 404 if *path == "/readyz" => {
             *path = "/version";
-            inner.ask(&ApiRequest::get("reach the API", "", (*path).to_owned()).within(LIMIT)).await.map(drop)
+            inner
+                .execute(
+                    &ApiRequest::get("reach the API", "", (*path).to_owned())
+                        .with_fixed_timeout(PROBE_TIMEOUT),
+                )
+                .await
+                .map(drop)
         }
         // Repeat as a regular request to get the usual error for rejected credentials.
-        401 => inner.ask(&ask).await.map(drop),
+        401 => inner.execute(&request).await.map(drop),
         _ => {
             let failed = failed_checks(&String::from_utf8_lossy(&body));
             let message = if failed.is_empty() {
@@ -59,7 +66,7 @@ async fn ask(inner: &ClusterInner, path: &mut &'static str) -> Result<(), Error>
             } else {
                 format!("not ready: {failed}")
             };
-            Err(Error::new(FailureKind::Unreachable, ask.op, &ask.target, message).with_code(code))
+            Err(Error::new(FailureKind::Unreachable, request.op, &request.target, message).with_code(code))
         }
     }
 }
@@ -76,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_what_is_not_ready() {
+    fn lists_failed_readyz_checks() {
         let text = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]etcd-readiness failed: reason withheld\nreadyz check failed";
         assert_eq!(failed_checks(text), "etcd, etcd-readiness");
         assert_eq!(failed_checks("Bad Gateway"), "");

@@ -3,21 +3,21 @@
 //! The 500 for a pod with several PDBs (`eviction.go`) has no reason or cause and must be recognized by its message. So
 //! must denials by webhooks and policies (see `Denial`).
 
+use super::api_error::{ApiStatus, StatusCause};
 use super::denial::Denial;
-use super::fault::{ApiStatus, StatusCause};
 use crate::backend::error::Error;
+use crate::domain::failure::FailureKind;
 use crate::domain::ids::{BudgetKey, PodKey};
-use crate::domain::report::FailureKind;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 
 /// The reason that an eviction was refused. Each calls for different handling.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RefusalClass {
     /// The PDB currently allows no disruptions (429 with a `DisruptionBudget` cause). Waiting may help.
-    BudgetFull {
+    BudgetExhausted {
         budget: Option<BudgetKey>,
-        needs: Option<i32>,
-        has: Option<i32>,
+        desired_healthy: Option<i32>,
+        current_healthy: Option<i32>,
     },
     /// The PDB's status is older than its spec because the disruption controller is lagging (429 with `Retry-After:
     /// 10`).
@@ -27,10 +27,10 @@ pub enum RefusalClass {
     /// The PDB's status cannot be computed (`SyncFailed`), or has values that never allow a disruption.
     BudgetBroken {
         budget: Option<BudgetKey>,
-        why: String,
+        reason: String,
     },
     /// More than one PDB selects the pod (500). It cannot be evicted until only one does.
-    TwoBudgets,
+    MultipleBudgets,
     /// The server is shedding load (429 without a `DisruptionBudget` cause).
     Throttled,
     /// The namespace is being deleted (403 with a `NamespaceTerminating` cause), which will also delete the pod.
@@ -38,15 +38,15 @@ pub enum RefusalClass {
     /// An admission webhook denied the request. An operator's webhook may have started moving the pod in response.
     Webhook {
         name: String,
-        says: String,
+        message: String,
     },
     /// The named admission webhook could not be called.
-    WebhookSilent(String),
+    WebhookUnavailable(String),
     /// An admission policy or built-in admission plugin denied the eviction. More RBAC permissions will not help.
     Policy {
         /// The source of the denial: `policy NAME` or `the API server`.
         name: String,
-        says: String,
+        message: String,
     },
     /// Another pod now has this name (409 on the UID precondition).
     Replaced,
@@ -59,28 +59,28 @@ pub enum RefusalClass {
 }
 
 /// The hint for a request denied during admission.
-pub(super) const ASK: &str = "ask whoever keeps that rule: a wider role does not help";
+pub(super) const ADMISSION_DENIED_HINT: &str = "ask whoever keeps that rule: a wider role does not help";
 /// The hint for a webhook that cannot be called.
-pub(super) const SILENT: &str =
+pub(super) const WEBHOOK_UNAVAILABLE_HINT: &str =
     "look at the pods behind that webhook: while they are away the API server refuses this";
 
 /// Attaches the refusal class to an eviction or deletion error, and adjusts its kind and hint. `permission` describes
 /// the RBAC permission that the request needs.
-pub(super) fn refused(pod: &PodKey, right: &str, status: &ApiStatus, mut error: Error) -> Error {
-    let refusal = classify(pod, right, status, &error);
+pub(super) fn annotate_error(pod: &PodKey, permission: &str, status: &ApiStatus, mut error: Error) -> Error {
+    let refusal = classify(pod, permission, status, &error);
     let (kind, hint) = match &refusal {
-        RefusalClass::BudgetFull { .. } => (FailureKind::Refused, None),
+        RefusalClass::BudgetExhausted { .. } => (FailureKind::Refused, None),
         RefusalClass::BudgetBroken { .. } => (FailureKind::Refused, Some("the budget needs its owner")),
-        RefusalClass::TwoBudgets => {
+        RefusalClass::MultipleBudgets => {
             (FailureKind::Refused, Some("its owner must remove or narrow one of the budgets"))
         }
         RefusalClass::BudgetStale { .. } | RefusalClass::Throttled => (FailureKind::Throttled, None),
         RefusalClass::NamespaceTerminating => (FailureKind::Refused, Some("the pod goes with its namespace")),
-        RefusalClass::WebhookSilent(_) => (FailureKind::Unreachable, Some(SILENT)),
+        RefusalClass::WebhookUnavailable(_) => (FailureKind::Unreachable, Some(WEBHOOK_UNAVAILABLE_HINT)),
         RefusalClass::Webhook { .. } => {
             (FailureKind::Refused, Some("its operator may move the pod; wait, or ask its owner"))
         }
-        RefusalClass::Policy { .. } => (FailureKind::Refused, Some(ASK)),
+        RefusalClass::Policy { .. } => (FailureKind::Refused, Some(ADMISSION_DENIED_HINT)),
         RefusalClass::Replaced | RefusalClass::Conflict => (FailureKind::Conflict, None),
         RefusalClass::Forbidden(_) | RefusalClass::Other => (error.kind, None),
     };
@@ -94,165 +94,177 @@ pub(super) fn refused(pod: &PodKey, right: &str, status: &ApiStatus, mut error: 
     error
 }
 
-fn classify(pod: &PodKey, right: &str, status: &ApiStatus, error: &Error) -> RefusalClass {
+fn classify(pod: &PodKey, permission: &str, status: &ApiStatus, error: &Error) -> RefusalClass {
     let cause = |reason: &str| status.causes().iter().find(|cause| cause.reason == reason);
-    let about_budget =
+    let is_about_budget =
         status.details.as_ref().is_some_and(|details| details.kind.starts_with("poddisruptionbudget"));
-    let denial = Denial::read(&status.message);
+    let denial = Denial::parse(&status.message);
     match denial {
-        Some(Denial::Webhook { name, says }) => return RefusalClass::Webhook { name, says },
-        Some(Denial::Silent { name }) => return RefusalClass::WebhookSilent(name),
+        Some(Denial::Webhook { name, message }) => return RefusalClass::Webhook { name, message },
+        Some(Denial::WebhookUnavailable { name }) => return RefusalClass::WebhookUnavailable(name),
         _ => {}
     }
     match status.code {
         429 => match cause("DisruptionBudget") {
-            Some(cause) => of_budget(pod, cause, error.retry_after.is_some()),
+            Some(cause) => classify_budget_cause(pod, cause, error.retry_after.is_some()),
             None => RefusalClass::Throttled,
         },
         403 if cause("NamespaceTerminating").is_some() => RefusalClass::NamespaceTerminating,
-        403 if about_budget => RefusalClass::BudgetBroken {
-            budget: status.details.as_ref().map(|details| key(pod, &details.name)),
-            why: clean(&status.message),
+        403 if is_about_budget => RefusalClass::BudgetBroken {
+            budget: status.details.as_ref().map(|details| budget_key(pod, &details.name)),
+            reason: sanitize(&status.message),
         },
         409 => RefusalClass::Conflict,
         500 if status.reason.is_empty() && status.message.contains("more than one PodDisruptionBudget") => {
-            RefusalClass::TwoBudgets
+            RefusalClass::MultipleBudgets
         }
         code => match denial {
-            Some(Denial::Policy { name, says }) => RefusalClass::Policy { name, says },
-            _ if code == 403 => RefusalClass::Forbidden(format!("{right} in namespace {}", pod.namespace)),
+            Some(Denial::Policy { name, message }) => RefusalClass::Policy { name, message },
+            _ if code == 403 => {
+                RefusalClass::Forbidden(format!("{permission} in namespace {}", pod.namespace))
+            }
             _ => RefusalClass::Other,
         },
     }
 }
 
 /// Classifies a refusal with a `DisruptionBudget` cause. The server only sends `Retry-After` for a stale status.
-fn of_budget(pod: &PodKey, cause: &StatusCause, has_retry_after: bool) -> RefusalClass {
-    let words: Vec<&str> = cause.message.split_ascii_whitespace().collect();
-    let budget = words.strip_prefix(&["The", "disruption", "budget"]).and_then(|rest| rest.first());
-    let budget = budget.map(|name| key(pod, name));
+fn classify_budget_cause(pod: &PodKey, cause: &StatusCause, has_retry_after: bool) -> RefusalClass {
+    let tokens: Vec<&str> = cause.message.split_ascii_whitespace().collect();
+    let budget = tokens.strip_prefix(&["The", "disruption", "budget"]).and_then(|rest| rest.first());
+    let budget = budget.map(|name| budget_key(pod, name));
     if has_retry_after {
         return RefusalClass::BudgetStale { budget };
     }
-    let after = |word: &str| {
-        let at = words.iter().position(|known| *known == word)?;
-        words.get(at + 1)?.parse::<i32>().ok()
+    let number_after = |keyword: &str| {
+        let index = tokens.iter().position(|token| *token == keyword)?;
+        tokens.get(index + 1)?.parse::<i32>().ok()
     };
-    let (needs, has) = (after("needs"), after("has"));
-    if needs.is_none() && has.is_none() && words.contains(&"sync:") {
-        return RefusalClass::BudgetBroken { budget, why: clean(&cause.message) };
+    let (desired_healthy, current_healthy) = (number_after("needs"), number_after("has"));
+    if desired_healthy.is_none() && current_healthy.is_none() && tokens.contains(&"sync:") {
+        return RefusalClass::BudgetBroken { budget, reason: sanitize(&cause.message) };
     }
-    RefusalClass::BudgetFull { budget, needs, has }
+    RefusalClass::BudgetExhausted { budget, desired_healthy, current_healthy }
 }
 
-fn key(pod: &PodKey, name: &str) -> BudgetKey {
-    BudgetKey { namespace: pod.namespace.clone(), name: clean(name).into() }
+fn budget_key(pod: &PodKey, name: &str) -> BudgetKey {
+    BudgetKey { namespace: pod.namespace.clone(), name: sanitize(name).into() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::kube::fault::{self, UserName};
+    use crate::backend::kube::api_error::{self, ClientIdentity};
     use crate::backend::kube::request::ApiRequest;
     use serde_json::{Value, json};
     use std::time::Duration;
 
-    fn answer(code: u16, retry_after: Option<u64>, body: &Value) -> Error {
+    fn eviction_error(code: u16, retry_after: Option<u64>, body: &Value) -> Error {
         let pod = PodKey { namespace: "shop".into(), name: "web-1".into(), uid: "u".into() };
-        let mut ask = ApiRequest::post("evict", "shop/web-1", "/".into(), &json!({}));
-        ask.eviction = Some(pod);
+        let mut request = ApiRequest::post("evict", "shop/web-1", "/".into(), &json!({}));
+        request.eviction = Some(pod);
         let wait = retry_after.map(Duration::from_secs);
-        fault::status(&ask, code, wait, &serde_json::to_vec(body).unwrap(), &UserName::default())
+        api_error::from_response(
+            &request,
+            code,
+            wait,
+            &serde_json::to_vec(body).unwrap(),
+            &ClientIdentity::default(),
+        )
     }
 
-    fn budget(text: &str, wait: Option<u64>) -> Value {
+    fn budget_status(text: &str, wait: Option<u64>) -> Value {
         json!({"kind": "Status", "status": "Failure", "reason": "TooManyRequests", "code": 429,
             "message": "Cannot evict pod as it would violate the pod's disruption budget.",
             "details": {"causes": [{"reason": "DisruptionBudget", "message": text}], "retryAfterSeconds": wait.unwrap_or(0)}})
     }
 
     #[test]
-    fn a_full_budget_tells_its_figures() {
-        let error = answer(
+    fn parses_counts_of_exhausted_budget() {
+        let error = eviction_error(
             429,
             None,
-            &budget("The disruption budget web needs 2 healthy pods and has 2 currently", None),
+            &budget_status("The disruption budget web needs 2 healthy pods and has 2 currently", None),
         );
         let key = BudgetKey { namespace: "shop".into(), name: "web".into() };
         assert_eq!(
             error.refusal,
-            Some(RefusalClass::BudgetFull { budget: Some(key), needs: Some(2), has: Some(2) })
+            Some(RefusalClass::BudgetExhausted {
+                budget: Some(key),
+                desired_healthy: Some(2),
+                current_healthy: Some(2)
+            })
         );
         assert_eq!((error.kind, error.retry_after), (FailureKind::Refused, None));
         assert!(error.to_string().contains("needs 2 healthy pods"), "{error}");
     }
 
     #[test]
-    fn a_lagging_status_tells_when_to_come_back() {
+    fn classifies_stale_and_broken_budgets() {
         let text = "The disruption budget web is still being processed by the server.";
-        let error = answer(429, Some(10), &budget(text, Some(10)));
+        let error = eviction_error(429, Some(10), &budget_status(text, Some(10)));
         assert!(matches!(error.refusal, Some(RefusalClass::BudgetStale { budget: Some(_) })));
         assert_eq!(error.retry_after, Some(Duration::from_secs(10)));
-        assert!(error.kind.is_passing());
+        assert!(error.kind.is_transient());
         let sync = "The disruption budget web does not allow evicting pods currently because it failed sync: no scale";
         assert!(matches!(
-            answer(429, None, &budget(sync, None)).refusal,
+            eviction_error(429, None, &budget_status(sync, None)).refusal,
             Some(RefusalClass::BudgetBroken { .. })
         ));
     }
 
     #[test]
-    fn load_shedding_is_not_a_budget() {
-        let error = answer(429, Some(1), &json!("Too many requests, please try again later."));
+    fn classifies_load_shedding_as_throttled() {
+        let error = eviction_error(429, Some(1), &json!("Too many requests, please try again later."));
         assert_eq!((error.refusal, error.kind), (Some(RefusalClass::Throttled), FailureKind::Throttled));
         assert_eq!(error.retry_after, Some(Duration::from_secs(1)));
     }
 
     #[test]
-    fn the_other_refusals() {
+    fn classifies_remaining_refusals() {
         let status = |code: u16, reason: &str, message: &str, details: Value| json!({"kind": "Status", "status": "Failure", "reason": reason, "code": code, "message": message, "details": details});
-        let told = |code, reason: &str, message: &str, details| {
-            answer(code, None, &status(code, reason, message, details)).refusal
+        let class_of = |code, reason: &str, message: &str, details| {
+            eviction_error(code, None, &status(code, reason, message, details)).refusal
         };
         let two = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
-        assert_eq!(told(500, "", two, Value::Null), Some(RefusalClass::TwoBudgets));
+        assert_eq!(class_of(500, "", two, Value::Null), Some(RefusalClass::MultipleBudgets));
         assert_eq!(
-            told(500, "InternalError", "etcdserver: request timed out", Value::Null),
+            class_of(500, "InternalError", "etcdserver: request timed out", Value::Null),
             Some(RefusalClass::Other)
         );
-        let ending = json!({"causes": [{"reason": "NamespaceTerminating", "message": "m", "field": "metadata.namespace"}]});
+        let terminating = json!({"causes": [{"reason": "NamespaceTerminating", "message": "m", "field": "metadata.namespace"}]});
         assert_eq!(
-            told(403, "Forbidden", "unable to create new content", ending),
+            class_of(403, "Forbidden", "unable to create new content", terminating),
             Some(RefusalClass::NamespaceTerminating)
         );
         let negative = json!({"name": "web", "group": "policy", "kind": "poddisruptionbudgets"});
         assert!(matches!(
-            told(403, "Forbidden", "pdb disruptions allowed is negative", negative),
+            class_of(403, "Forbidden", "pdb disruptions allowed is negative", negative),
             Some(RefusalClass::BudgetBroken { budget: Some(key), .. }) if key.name == "web"
         ));
         assert!(
-            matches!(told(403, "Forbidden", "no", Value::Null), Some(RefusalClass::Forbidden(rule)) if rule.contains("pods/eviction"))
+            matches!(class_of(403, "Forbidden", "no", Value::Null), Some(RefusalClass::Forbidden(rule)) if rule.contains("pods/eviction"))
         );
         let denied = "admission webhook \"drain.strimzi.io\" denied the request: later";
         assert_eq!(
-            told(403, "Forbidden", denied, Value::Null),
-            Some(RefusalClass::Webhook { name: "drain.strimzi.io".into(), says: "later".into() })
+            class_of(403, "Forbidden", denied, Value::Null),
+            Some(RefusalClass::Webhook { name: "drain.strimzi.io".into(), message: "later".into() })
         );
-        let error = answer(500, None, &status(500, "", denied, Value::Null));
+        let error = eviction_error(500, None, &status(500, "", denied, Value::Null));
         assert_eq!(error.kind, FailureKind::Refused, "a denial is one whatever its code");
         let policy = "pods \"web-1\" is forbidden: ValidatingAdmissionPolicy 'keep' with binding 'b' denied request: ask us";
         for code in [403, 422] {
-            let error = answer(code, None, &status(code, "Forbidden", policy, Value::Null));
-            let policy = RefusalClass::Policy { name: "policy keep".into(), says: "ask us".into() };
+            let error = eviction_error(code, None, &status(code, "Forbidden", policy, Value::Null));
+            let policy = RefusalClass::Policy { name: "policy keep".into(), message: "ask us".into() };
             assert_eq!((error.refusal, error.kind), (Some(policy), FailureKind::Refused));
             assert!(error.hint.is_some_and(|hint| !hint.contains("a role bound")));
         }
         let failed = "Internal error occurred: failed calling webhook \"w.x\": connection refused";
-        let error = answer(500, None, &status(500, "InternalError", failed, Value::Null));
+        let error = eviction_error(500, None, &status(500, "InternalError", failed, Value::Null));
         assert_eq!(
             (error.refusal, error.kind),
-            (Some(RefusalClass::WebhookSilent("w.x".into())), FailureKind::Unreachable)
+            (Some(RefusalClass::WebhookUnavailable("w.x".into())), FailureKind::Unreachable)
         );
-        assert_eq!(told(409, "Conflict", "m", Value::Null), Some(RefusalClass::Conflict));
+        assert_eq!(class_of(409, "Conflict", "m", Value::Null), Some(RefusalClass::Conflict));
     }
 }

@@ -14,12 +14,12 @@ impl Cluster {
     pub async fn delete_node(&self, node: &NodeName, uid: &str, permit: &Permit) -> Result<(), Error> {
         permit.check(&Change::DeleteNode(node.clone()))?;
         let body = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
-        let ask = ApiRequest::delete(
+        let request = ApiRequest::delete(
             "delete node",
             node.as_str(),
             path(&["api", "v1", "nodes", node.as_str()]),
             &body,
         );
-        self.inner.ask(&ask).await.map(drop)
+        self.inner.execute(&request).await.map(drop)
     }
 }

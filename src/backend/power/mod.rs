@@ -11,23 +11,23 @@ mod tls;
 use super::error::Error;
 use super::local;
 use crate::domain::change::Change;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
 use crate::domain::ids::NodeName;
 use crate::domain::power::{NextBoot, PowerState};
-use crate::domain::report::FailureKind;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
-const SECRET: Duration = Duration::from_secs(20);
-const GOES: Duration = Duration::from_mins(1);
-const AGAIN: Duration = Duration::from_secs(1);
+const PASSWORD_COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+const POWER_CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The source of a BMC password.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PasswordFrom {
+pub enum PasswordSource {
     /// The first line of a file.
     File(PathBuf),
     /// The first line of a command's output.
@@ -64,7 +64,7 @@ pub struct Bmc {
     /// The port. Defaults to 623 for IPMI and 443 for Redfish.
     pub port: Option<u16>,
     pub user: String,
-    pub password: PasswordFrom,
+    pub password: PasswordSource,
     pub protocol: Protocol,
 }
 
@@ -75,110 +75,112 @@ impl Bmc {
     }
 
     /// Fetches the machine's power state.
-    pub async fn status(&self, node: &NodeName) -> Result<PowerState, Error> {
+    pub async fn fetch_power_state(&self, node: &NodeName) -> Result<PowerState, Error> {
         match &self.protocol {
-            Protocol::Ipmi { .. } => ipmi::status(self, node).await,
-            Protocol::Redfish { .. } => redfish::status(self, node).await,
+            Protocol::Ipmi { .. } => ipmi::fetch_power_state(self, node).await,
+            Protocol::Redfish { .. } => redfish::fetch_power_state(self, node).await,
         }
     }
 
     /// Power-cycles the machine, or powers it on if it is off, and returns the previous power state.
     ///
     /// `before_send` is awaited immediately before the first change is requested.
-    pub async fn cycle(
+    pub async fn power_cycle(
         &self,
         node: &NodeName,
         permit: &Permit,
-        next: Option<NextBoot>,
-        go: impl Future<Output = Result<(), Error>> + Send,
+        boot_device: Option<NextBoot>,
+        before_send: impl Future<Output = Result<(), Error>> + Send,
     ) -> Result<PowerState, Error> {
         permit.check(&Change::PowerCycle(node.clone()))?;
-        let before = self.status(node).await?;
-        go.await?;
-        self.boot_from(node, next).await?;
-        if before == PowerState::Off {
-            self.switch(node, Switch::On).await?;
-        } else if !self.change(node, Switch::Cycle).await? {
-            self.off_and_on(node).await?;
+        let previous = self.fetch_power_state(node).await?;
+        before_send.await?;
+        self.set_boot_device(node, boot_device).await?;
+        if previous == PowerState::Off {
+            self.apply_action(node, PowerAction::On).await?;
+        } else if !self.request_action(node, PowerAction::Cycle).await? {
+            self.emulate_power_cycle(node).await?;
         }
-        Ok(before)
+        Ok(previous)
     }
 
     /// Powers the machine off, waits until it is off, and returns the previous power state.
     ///
     /// `before_send` is awaited immediately before the first change is requested.
-    pub async fn off(
+    pub async fn power_off(
         &self,
         node: &NodeName,
         permit: &Permit,
-        next: Option<NextBoot>,
-        go: impl Future<Output = Result<(), Error>> + Send,
+        boot_device: Option<NextBoot>,
+        before_send: impl Future<Output = Result<(), Error>> + Send,
     ) -> Result<PowerState, Error> {
         permit.check(&Change::PowerOff(node.clone()))?;
-        let before = self.status(node).await?;
-        go.await?;
-        self.boot_from(node, next).await?;
-        if before != PowerState::Off {
-            self.switch_off(node).await?;
+        let previous = self.fetch_power_state(node).await?;
+        before_send.await?;
+        self.set_boot_device(node, boot_device).await?;
+        if previous != PowerState::Off {
+            self.power_off_and_wait(node).await?;
         }
-        Ok(before)
+        Ok(previous)
     }
 
     /// Sets the device for the next boot, if one is given. Call this right before changing power, because many BMCs
     /// discard the setting if no power change follows.
-    async fn boot_from(&self, node: &NodeName, next: Option<NextBoot>) -> Result<(), Error> {
-        let Some(next) = next else { return Ok(()) };
+    async fn set_boot_device(&self, node: &NodeName, boot_device: Option<NextBoot>) -> Result<(), Error> {
+        let Some(boot_device) = boot_device else { return Ok(()) };
         match &self.protocol {
-            Protocol::Ipmi { .. } => ipmi::boot_from(self, node, next).await,
-            Protocol::Redfish { .. } => redfish::boot_from(self, node, next).await,
+            Protocol::Ipmi { .. } => ipmi::set_boot_device(self, node, boot_device).await,
+            Protocol::Redfish { .. } => redfish::set_boot_device(self, node, boot_device).await,
         }
     }
 
     /// Requests a power action. Returns `false`, with no effect, if the BMC does not support it.
-    async fn change(&self, node: &NodeName, to: Switch) -> Result<bool, Error> {
+    async fn request_action(&self, node: &NodeName, action: PowerAction) -> Result<bool, Error> {
         match &self.protocol {
-            Protocol::Ipmi { .. } => ipmi::change(self, node, to).await,
-            Protocol::Redfish { .. } => redfish::change(self, node, to).await,
+            Protocol::Ipmi { .. } => ipmi::request_action(self, node, action).await,
+            Protocol::Redfish { .. } => redfish::request_action(self, node, action).await,
         }
     }
 
     /// Requests a power action and fails if the BMC does not support it.
-    async fn switch(&self, node: &NodeName, to: Switch) -> Result<(), Error> {
-        if self.change(node, to).await? {
+    async fn apply_action(&self, node: &NodeName, action: PowerAction) -> Result<(), Error> {
+        if self.request_action(node, action).await? {
             return Ok(());
         }
-        let words = format!("it cannot switch the machine {to}");
-        Err(Error::new(FailureKind::Refused, "change the power of", self.label(node), words))
+        let message = format!("it cannot switch the machine {action}");
+        Err(Error::new(FailureKind::Refused, "change the power of", self.label(node), message))
     }
 
-    async fn switch_off(&self, node: &NodeName) -> Result<(), Error> {
-        self.switch(node, Switch::Off).await?;
-        let gone = async {
-            while self.status(node).await.ok() != Some(PowerState::Off) {
-                sleep(AGAIN).await;
+    async fn power_off_and_wait(&self, node: &NodeName) -> Result<(), Error> {
+        self.apply_action(node, PowerAction::Off).await?;
+        let powered_off = async {
+            while self.fetch_power_state(node).await.ok() != Some(PowerState::Off) {
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(GOES, gone).await.is_err() {
-            let words =
-                format!("it took the order to switch off, and was not off after {} s", GOES.as_secs());
-            let error = Error::new(FailureKind::Timeout, "change the power of", self.label(node), words);
+        if timeout(POWER_CHANGE_TIMEOUT, powered_off).await.is_err() {
+            let message = format!(
+                "it took the order to switch off, and was not off after {} s",
+                POWER_CHANGE_TIMEOUT.as_secs()
+            );
+            let error = Error::new(FailureKind::Timeout, "change the power of", self.label(node), message);
             return Err(error.hint("ask for its power, then retry"));
         }
         Ok(())
     }
 
     /// Emulates a power cycle by powering off and then on. Powering on is retried for up to `POWER_CHANGE_TIMEOUT`.
-    async fn off_and_on(&self, node: &NodeName) -> Result<(), Error> {
-        self.switch_off(node).await?;
-        let until = Instant::now() + GOES;
+    async fn emulate_power_cycle(&self, node: &NodeName) -> Result<(), Error> {
+        self.power_off_and_wait(node).await?;
+        let deadline = Instant::now() + POWER_CHANGE_TIMEOUT;
         loop {
-            match self.switch(node, Switch::On).await {
+            match self.apply_action(node, PowerAction::On).await {
                 Ok(()) => return Ok(()),
                 // Some BMCs reject requests for a few seconds after powering off.
-                Err(_) if Instant::now() < until => sleep(AGAIN).await,
+                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Err(error) => {
-                    let words = "the machine is off, and could not be switched on again".to_owned();
-                    return Err(Error::new(error.kind, "change the power of", self.label(node), words)
+                    let message = "the machine is off, and could not be switched on again".to_owned();
+                    return Err(Error::new(error.kind, "change the power of", self.label(node), message)
                         .because(error.to_string())
                         .hint("cycle its power again: a machine that is off is switched on"));
                 }
@@ -186,12 +188,12 @@ impl Bmc {
         }
     }
 
-    async fn password(&self, node: &NodeName) -> Result<Zeroizing<String>, Error> {
+    async fn read_password(&self, node: &NodeName) -> Result<Zeroizing<String>, Error> {
         match &self.password {
-            PasswordFrom::Command(argv) => local::secret(argv, SECRET).await,
-            PasswordFrom::File(path) => {
-                let fail = |why: &str| {
-                    Error::new(FailureKind::Local, "read the password for", self.label(node), why)
+            PasswordSource::Command(argv) => local::read_secret(argv, PASSWORD_COMMAND_TIMEOUT).await,
+            PasswordSource::File(path) => {
+                let fail = |reason: &str| {
+                    Error::new(FailureKind::Local, "read the password for", self.label(node), reason)
                         .because(path.display().to_string())
                 };
                 let text = tokio::fs::read_to_string(path).await.map_err(|error| fail(&error.to_string()))?;
@@ -206,13 +208,13 @@ impl Bmc {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Switch {
+enum PowerAction {
     On,
     Off,
     Cycle,
 }
 
-impl fmt::Display for Switch {
+impl fmt::Display for PowerAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::On => "on",
@@ -222,7 +224,7 @@ impl fmt::Display for Switch {
     }
 }
 
-fn wrong_password(bmc: &Bmc, node: &NodeName) -> Error {
-    let words = format!("it does not accept the user name {} with this password", bmc.user);
-    Error::new(FailureKind::Unauthorized, "log in to", bmc.label(node), words)
+fn authentication_error(bmc: &Bmc, node: &NodeName) -> Error {
+    let message = format!("it does not accept the user name {} with this password", bmc.user);
+    Error::new(FailureKind::Unauthorized, "log in to", bmc.label(node), message)
 }

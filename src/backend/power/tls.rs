@@ -5,7 +5,7 @@
 
 use crate::backend::error::Error;
 use crate::backend::http::tls::{config_builder, load_roots};
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -16,20 +16,20 @@ use std::sync::Arc;
 
 /// Builds a client configuration that trusts the pinned `fingerprint` or, if there is none, `ca`. Fails if neither is
 /// set.
-pub(super) fn config(
+pub(super) fn client_config(
     ca: Option<&Path>,
     fingerprint: Option<&str>,
     label: &str,
 ) -> Result<ClientConfig, Error> {
-    let fail = |why: String| Error::new(FailureKind::Local, "prepare TLS for", label, why);
+    let fail = |reason: String| Error::new(FailureKind::Local, "prepare TLS for", label, reason);
     let builder = config_builder().map_err(|error| fail(error.to_string()))?;
-    if let Some(wanted) = fingerprint {
-        let wanted = normal(wanted);
-        if wanted.len() != 64 || !wanted.chars().all(|c| c.is_ascii_hexdigit()) {
+    if let Some(expected) = fingerprint {
+        let expected = normalize_fingerprint(expected);
+        if expected.len() != 64 || !expected.chars().all(|c| c.is_ascii_hexdigit()) {
             return Err(fail("the fingerprint is not a SHA-256 in hex".to_owned()));
         }
         let algorithms = builder.crypto_provider().signature_verification_algorithms;
-        let verifier = Arc::new(Pinned { wanted, algorithms });
+        let verifier = Arc::new(PinnedCertVerifier { expected, algorithms });
         return Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth());
     }
     let Some(path) = ca else {
@@ -40,7 +40,7 @@ pub(super) fn config(
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
-fn normal(fingerprint: &str) -> String {
+fn normalize_fingerprint(fingerprint: &str) -> String {
     fingerprint.trim().trim_start_matches("sha256:").replace(':', "").to_ascii_lowercase()
 }
 
@@ -51,12 +51,12 @@ pub(super) fn fingerprint(certificate: &[u8]) -> String {
 
 /// A verifier that trusts exactly one certificate. The handshake still proves that the server holds its private key.
 #[derive(Debug)]
-struct Pinned {
-    wanted: String,
+struct PinnedCertVerifier {
+    expected: String,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -65,7 +65,7 @@ impl ServerCertVerifier for Pinned {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if fingerprint(end_entity) == self.wanted {
+        if fingerprint(end_entity) == self.expected {
             Ok(ServerCertVerified::assertion())
         } else {
             Err(rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure))

@@ -1,6 +1,6 @@
 //! HTTP/1.1 probes that open a new connection for each request.
 
-use super::{Failure, MOST_BODY, words};
+use super::{FailureReason, MAX_BODY_BYTES, describe_io_error};
 use crate::backend::dial::{Dialer, Stream};
 use crate::backend::http::tls::{NO_SYSTEM_ROOTS, client_config};
 use crate::backend::http::{USER_AGENT, send};
@@ -25,7 +25,7 @@ pub(super) struct HttpTarget {
     host: String,
     path: String,
     /// The value of the `Authorization` header, if the URL contains credentials.
-    login: Option<Zeroizing<String>>,
+    authorization: Option<Zeroizing<String>>,
     tls: Option<(TlsConnector, ServerName<'static>)>,
 }
 
@@ -35,8 +35,9 @@ impl HttpTarget {
         let (scheme, rest) = url.split_once("://").ok_or("it is no address")?;
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
-        let (login, host) =
-            authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host));
+        let (credentials, host) = authority
+            .rsplit_once('@')
+            .map_or((None, authority), |(credentials, host)| (Some(credentials), host));
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         let uri: Uri =
             format!("{scheme}://{host}{path}").parse().map_err(|_| "its address cannot be read")?;
@@ -54,42 +55,44 @@ impl HttpTarget {
         } else {
             None
         };
-        let login = login.map(|login| Zeroizing::new(percent_decode_str(login).collect::<Vec<u8>>()));
+        let credentials = credentials
+            .map(|credentials| Zeroizing::new(percent_decode_str(credentials).collect::<Vec<u8>>()));
         Ok(Self {
             dialer: dialer.clone(),
             address: format!("{name}:{port}"),
             host: host.to_owned(),
             path,
-            login: login.map(|login| Zeroizing::new(format!("Basic {}", STANDARD.encode(login)))),
+            authorization: credentials
+                .map(|credentials| Zeroizing::new(format!("Basic {}", STANDARD.encode(credentials)))),
             tls,
         })
     }
 
     /// Sends a GET request and reads the response. Status codes from 200 to 399 count as success.
-    pub(super) async fn get(&self) -> Result<(), Failure> {
-        let stream = self.dialer.dial(&self.address).await.map_err(|error| words(&error))?;
+    pub(super) async fn get(&self) -> Result<(), FailureReason> {
+        let stream = self.dialer.dial(&self.address).await.map_err(|error| describe_io_error(&error))?;
         let stream: Stream = match &self.tls {
             None => stream,
             Some((tls, name)) => {
-                Box::new(tls.connect(name.clone(), stream).await.map_err(|error| words(&error))?)
+                Box::new(tls.connect(name.clone(), stream).await.map_err(|error| describe_io_error(&error))?)
             }
         };
         let closed = || "the connection was closed".to_owned();
-        let response = send(stream, self.request()?).await.map_err(|_| closed())?;
-        match (response.status().as_u16(), response.into_body().read(MOST_BODY).await) {
+        let response = send(stream, self.build_request()?).await.map_err(|_| closed())?;
+        match (response.status().as_u16(), response.into_body().read(MAX_BODY_BYTES).await) {
             (_, Err(error)) if !error.is::<LengthLimitError>() => Err(closed()),
             (200..=399, _) => Ok(()),
             (code, _) => Err(format!("answered {code}")),
         }
     }
 
-    fn request(&self) -> Result<Request<Bytes>, Failure> {
+    fn build_request(&self) -> Result<Request<Bytes>, FailureReason> {
         let mut request = Request::get(&self.path)
             .header(header::HOST, &self.host)
             .header(header::CONNECTION, "close")
             .header(header::USER_AGENT, USER_AGENT);
-        if let Some(login) = &self.login {
-            request = request.header(header::AUTHORIZATION, login.as_str());
+        if let Some(credentials) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, credentials.as_str());
         }
         request.body(Bytes::new()).map_err(|_| "the request cannot be built".to_owned())
     }

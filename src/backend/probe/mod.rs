@@ -11,9 +11,9 @@ mod http;
 use super::clock::now;
 use super::dial::Dialer;
 use super::kube::Cluster;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::probe::{ProbeSpec, ProbeTarget, Sample};
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::time::brief;
+use crate::domain::time::format_duration;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::io;
@@ -21,42 +21,43 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const MOST_BODY: usize = 64 << 10;
+const MAX_BODY_BYTES: usize = 64 << 10;
 
 /// A short description of a failed probe. The same cause always produces the same text.
-type Failure = String;
+type FailureReason = String;
 
 /// The result of one probe request. `Err(None)` means that the request never reached the application.
-type ProbeAnswer = Result<(), Option<Failure>>;
+type ProbeResult = Result<(), Option<FailureReason>>;
 
-type ProbeQuestion = dyn Fn() -> BoxFuture<'static, ProbeAnswer> + Send + Sync;
+type ProbeFn = dyn Fn() -> BoxFuture<'static, ProbeResult> + Send + Sync;
 
 /// Sends the requests for one probe.
 #[derive(Clone)]
-pub struct Asker {
-    limit: Duration,
-    ask: Arc<ProbeQuestion>,
+pub struct Prober {
+    timeout: Duration,
+    send: Arc<ProbeFn>,
 }
 
-impl fmt::Debug for Asker {
+impl fmt::Debug for Prober {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Asker")
     }
 }
 
-impl Asker {
+impl Prober {
     /// Creates a prober for `spec` without opening a connection.
-    pub fn new(spec: &ProbeSpec, cluster: &Cluster, dialer: &Dialer) -> Result<Self, Report> {
-        let limit = spec.pace.timeout;
-        let wrong = |why: String| {
-            Report::new(FailureKind::Local, format!("probe {} cannot be used: {why}", spec.name))
+    pub fn new(spec: &ProbeSpec, cluster: &Cluster, dialer: &Dialer) -> Result<Self, Failure> {
+        let timeout = spec.pace.timeout;
+        let invalid = |reason: String| {
+            Failure::new(FailureKind::Local, format!("probe {} cannot be used: {reason}", spec.name))
         };
-        let ask: Arc<ProbeQuestion> = match spec.target.clone() {
+        let send: Arc<ProbeFn> = match spec.target.clone() {
             ProbeTarget::Http { url } => {
-                let page = Arc::new(http::HttpTarget::new(&url, spec.ca.as_deref(), dialer).map_err(wrong)?);
+                let target =
+                    Arc::new(http::HttpTarget::new(&url, spec.ca.as_deref(), dialer).map_err(invalid)?);
                 Arc::new(move || {
-                    let page = page.clone();
-                    Box::pin(async move { page.get().await.map_err(Some) })
+                    let target = target.clone();
+                    Box::pin(async move { target.get().await.map_err(Some) })
                 })
             }
             ProbeTarget::Tcp { address } => {
@@ -64,78 +65,80 @@ impl Asker {
                 Arc::new(move || {
                     let (dialer, address) = (dialer.clone(), address.clone());
                     Box::pin(async move {
-                        dialer.dial(&address).await.map(drop).map_err(|error| Some(words(&error)))
+                        dialer.dial(&address).await.map(drop).map_err(|error| Some(describe_io_error(&error)))
                     })
                 })
             }
             ProbeTarget::Dns { server, name } => Arc::new(move || {
                 let (server, name) = (server.clone(), name.clone());
-                Box::pin(async move { dns::look_up(server.as_deref(), &name).await.map_err(Some) })
+                Box::pin(async move { dns::resolve(server.as_deref(), &name).await.map_err(Some) })
             }),
             ProbeTarget::Service { namespace, name, port, path } => {
                 let cluster = cluster.clone();
                 Arc::new(move || {
                     let (cluster, object) = (cluster.clone(), format!("{name}:{port}"));
                     let (namespace, path) = (namespace.clone(), path.clone());
-                    Box::pin(async move { through(&cluster, &namespace, &object, &path, limit).await })
+                    Box::pin(
+                        async move { probe_service(&cluster, &namespace, &object, &path, timeout).await },
+                    )
                 })
             }
         };
-        Ok(Self { limit, ask })
+        Ok(Self { timeout, send })
     }
 
     /// Creates a prober that calls `send` for each sample.
-    pub fn given(
-        limit: Duration,
-        ask: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
+    pub fn from_fn(
+        timeout: Duration,
+        send: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
     ) -> Self {
-        let ask = move || -> BoxFuture<'static, ProbeAnswer> {
-            let answer = ask();
-            Box::pin(async move { answer.await.map_err(Some) })
+        let send = move || -> BoxFuture<'static, ProbeResult> {
+            let result = send();
+            Box::pin(async move { result.await.map_err(Some) })
         };
-        Self { limit, ask: Arc::new(ask) }
+        Self { timeout, send: Arc::new(send) }
     }
 
     /// Sends one request and returns its outcome and latency.
-    pub async fn ask(&self) -> Sample {
-        let begun = Instant::now();
-        let answer = tokio::time::timeout(self.limit, (self.ask)()).await;
-        let (failure, is_unknown) = match answer {
+    pub async fn probe(&self) -> Sample {
+        let started = Instant::now();
+        let result = tokio::time::timeout(self.timeout, (self.send)()).await;
+        let (failure, is_unknown) = match result {
             Ok(Ok(())) => (None, false),
             Ok(Err(Some(failure))) => (Some(failure), false),
             Ok(Err(None)) => (Some("the API server cannot be reached".to_owned()), true),
-            Err(_) => (Some(late(self.limit)), false),
+            Err(_) => (Some(timeout_reason(self.timeout)), false),
         };
-        Sample { at: now(), took: begun.elapsed(), failure, is_unknown }
+        Sample { at: now(), took: started.elapsed(), failure, is_unknown }
     }
 }
 
-fn late(limit: Duration) -> Failure {
-    format!("no answer within {}", brief(limit))
+fn timeout_reason(timeout: Duration) -> FailureReason {
+    format!("no answer within {}", format_duration(timeout))
 }
 
 /// Probes a Service through the API server's proxy.
-async fn through(
+async fn probe_service(
     cluster: &Cluster,
     namespace: &str,
     object: &str,
     path: &str,
-    limit: Duration,
-) -> ProbeAnswer {
-    match cluster.ask_service(namespace, object, path, limit, MOST_BODY).await {
+    timeout: Duration,
+) -> ProbeResult {
+    match cluster.proxy_get(namespace, object, path, timeout, MAX_BODY_BYTES).await {
         Ok((200..=399, _)) => Ok(()),
         Ok((503, body)) if body.contains("no endpoints available") => {
             Err(Some("no endpoint is ready".to_owned()))
         }
         Ok((code, _)) => Err(Some(format!("answered {code}"))),
-        Err(error) if error.kind == FailureKind::Timeout => Err(Some(late(limit))),
+        Err(error) if error.kind == FailureKind::Timeout => Err(Some(timeout_reason(timeout))),
         Err(error) if error.kind == FailureKind::Unreachable => Err(None),
         Err(error) => Err(Some(error.to_string())),
     }
 }
 
 /// Describes a connection error using text that is stable across attempts.
-fn words(error: &io::Error) -> Failure {
+fn describe_io_error(error: &io::Error) -> FailureReason {
     use io::ErrorKind as E;
     let inner = error.get_ref().map(ToString::to_string);
     match error.kind() {
@@ -145,11 +148,11 @@ fn words(error: &io::Error) -> Failure {
         }
         E::HostUnreachable | E::NetworkUnreachable => "no route to the host".to_owned(),
         E::TimedOut => "the connection timed out".to_owned(),
-        E::InvalidData => format!("TLS: {}", crate::domain::text::clean(&inner.unwrap_or_default())),
+        E::InvalidData => format!("TLS: {}", crate::domain::text::sanitize(&inner.unwrap_or_default())),
         _ if inner.as_ref().is_some_and(|text| text.contains("lookup")) => {
             "the name cannot be resolved".to_owned()
         }
-        kind => inner.map_or_else(|| kind.to_string(), |text| crate::domain::text::clean(&text)),
+        kind => inner.map_or_else(|| kind.to_string(), |text| crate::domain::text::sanitize(&text)),
     }
 }
 

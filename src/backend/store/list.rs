@@ -3,32 +3,32 @@
 use super::part::read_sidecar;
 use super::{SnapshotFile, SnapshotMeta, verify};
 use crate::backend::error::Error;
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// A snapshot file in the directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Listed {
+pub enum SnapshotEntry {
     /// A snapshot whose size matches its sidecar. Its contents have not been verified.
     Snapshot(Box<SnapshotFile>),
     /// A file that cannot be trusted, with the reason.
-    Odd(PathBuf, String),
+    Invalid(PathBuf, String),
 }
 
-impl Listed {
-    fn of(path: PathBuf, size: u64) -> Self {
+impl SnapshotEntry {
+    fn from_file(path: PathBuf, size: u64) -> Self {
         match read_sidecar::<SnapshotMeta>(&path) {
             Ok(meta) if meta.size == size => Self::Snapshot(Box::new(SnapshotFile { path, meta })),
-            Ok(meta) => Self::Odd(path, format!("has {size} bytes, its sidecar says {}", meta.size)),
-            Err(why) => Self::Odd(path, why),
+            Ok(meta) => Self::Invalid(path, format!("has {size} bytes, its sidecar says {}", meta.size)),
+            Err(reason) => Self::Invalid(path, reason),
         }
     }
 }
 
 /// Lists the snapshots in `dir`, newest first, followed by invalid files. Partial (`.part`) files are skipped, and a
 /// missing directory is treated as empty.
-pub fn list(dir: &Path) -> Result<Vec<Listed>, Error> {
+pub fn list(dir: &Path) -> Result<Vec<SnapshotEntry>, Error> {
     let fail = |error: io::Error| {
         Error::new(FailureKind::Local, "list", dir.display().to_string(), error.to_string())
     };
@@ -40,18 +40,20 @@ pub fn list(dir: &Path) -> Result<Vec<Listed>, Error> {
     let mut listed = Vec::new();
     for entry in entries {
         let path = entry.map_err(fail)?.path();
-        if !super::seal::is_kind(&path, "db") {
+        if !super::encryption::has_extension(&path, "db") {
             continue;
         }
         match path.metadata() {
-            Ok(meta) if meta.is_file() => listed.push(Listed::of(path, meta.len())),
+            Ok(meta) if meta.is_file() => listed.push(SnapshotEntry::from_file(path, meta.len())),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(fail(error)),
             _ => {}
         }
     }
     listed.sort_by_key(|item| match item {
-        Listed::Snapshot(file) => (0, std::cmp::Reverse(file.meta.taken), file.path.clone()),
-        Listed::Odd(path, _) => (1, std::cmp::Reverse(crate::domain::time::Stamp::default()), path.clone()),
+        SnapshotEntry::Snapshot(file) => (0, std::cmp::Reverse(file.meta.taken), file.path.clone()),
+        SnapshotEntry::Invalid(path, _) => {
+            (1, std::cmp::Reverse(crate::domain::time::Stamp::default()), path.clone())
+        }
     });
     Ok(listed)
 }
@@ -61,7 +63,9 @@ pub fn list(dir: &Path) -> Result<Vec<Listed>, Error> {
 /// This blocks while it reads entire files, so do not call it on a thread that must stay responsive.
 pub fn newest_verified(dir: &Path, cluster_id: Option<&str>) -> Result<Option<SnapshotFile>, Error> {
     let files = list(dir)?.into_iter().filter_map(|item| match item {
-        Listed::Snapshot(file) if cluster_id.is_none_or(|id| id == file.meta.cluster_id) => Some(file.path),
+        SnapshotEntry::Snapshot(file) if cluster_id.is_none_or(|id| id == file.meta.cluster_id) => {
+            Some(file.path)
+        }
         _ => None,
     });
     Ok(files.into_iter().find_map(|path| verify(&path).ok()))
@@ -72,14 +76,14 @@ pub(super) mod tests {
     use super::super::part::PartFile;
     use super::super::verify::tests::snapshot;
     use super::*;
-    use crate::backend::store::verify::{self, Judge as _};
+    use crate::backend::store::verify::{self, Verifier as _};
     use crate::domain::time::Stamp;
 
-    pub(in super::super) async fn store(dir: &Path, name: &str, taken: i64) -> PathBuf {
+    pub(in super::super) async fn write_snapshot(dir: &Path, name: &str, taken: i64) -> PathBuf {
         let mut part = PartFile::create(dir, name).await.expect("create");
         let bytes = snapshot(3);
         part.write(&bytes).await.expect("write");
-        let mut check = Box::new(verify::SnapshotCheck::default());
+        let mut check = Box::new(verify::SnapshotVerifier::default());
         check.update(&bytes);
         let sha256 = check.finish().expect("whole");
         let describe = |size, sha256| SnapshotMeta {
@@ -99,19 +103,19 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn the_newest_whole_one_is_found() {
+    async fn finds_newest_valid_snapshot() {
         let dir = tempfile::tempdir().expect("dir");
         let dir = dir.path();
-        let old = store(dir, "old.db", 1).await;
-        let new = store(dir, "new.db", 2).await;
+        let old = write_snapshot(dir, "old.db", 1).await;
+        let new = write_snapshot(dir, "new.db", 2).await;
         std::fs::write(dir.join("late.db.part"), "x").expect("write");
         std::fs::write(dir.join("bare.db"), "x").expect("write");
         let listed = list(dir).expect("list");
         let names: Vec<_> = listed
             .iter()
             .map(|item| match item {
-                Listed::Snapshot(file) => file.path.clone(),
-                Listed::Odd(path, _) => path.clone(),
+                SnapshotEntry::Snapshot(file) => file.path.clone(),
+                SnapshotEntry::Invalid(path, _) => path.clone(),
             })
             .collect();
         assert_eq!(names, [new.clone(), old.clone(), dir.join("bare.db")]);
@@ -126,7 +130,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_missing_directory_is_empty() {
+    fn treats_missing_directory_as_empty() {
         assert_eq!(list(Path::new("/nonexistent/snapshots")).expect("list"), []);
     }
 }

@@ -3,23 +3,23 @@
 //! A file is written as `NAME.part` and renamed to `NAME` only after it has been flushed and read back. It is removed
 //! if anything fails. Its metadata is stored in a sidecar file, `NAME.json`.
 
-pub mod here;
-pub mod keep;
+pub mod encryption;
 pub mod list;
+pub mod locality;
 pub mod object;
 pub(crate) mod pages;
 pub(crate) mod part;
 pub mod remote;
-pub mod seal;
+pub mod retention;
 pub mod verify;
 mod writer;
 
-pub use list::{Listed, list, newest_verified};
+pub use encryption::{EncryptionMeta, Recipient};
+pub use list::{SnapshotEntry, list, newest_verified};
 pub use remote::{Location, S3Options, Upload};
-pub use seal::{Recipient, Sealed};
 pub use verify::verify;
 
-use crate::domain::etcd::place::EtcdLocation;
+use crate::domain::etcd::discovery::EtcdLocation;
 use crate::domain::ids::NodeName;
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub struct SnapshotMeta {
     pub place: Option<EtcdLocation>,
     /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sealed: Option<Sealed>,
+    pub sealed: Option<EncryptionMeta>,
 }
 
 /// An etcd member as recorded in a sidecar.
@@ -93,7 +93,7 @@ pub struct ArchiveMeta {
     pub taken: Stamp,
     /// Details of the plaintext, if the file is encrypted. `sha256` and `size` then describe the encrypted file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sealed: Option<Sealed>,
+    pub sealed: Option<EncryptionMeta>,
 }
 
 /// An archive on disk and its metadata.
@@ -104,14 +104,14 @@ pub struct ArchiveFile {
 }
 
 /// Formats a timestamp for use in a file name, such as `20260921T141320Z`.
-pub(crate) fn stamp_for_name(stamp: Stamp) -> String {
+pub(crate) fn format_file_timestamp(stamp: Stamp) -> String {
     jiff::Timestamp::from_millisecond(stamp.0)
         .map_or_else(|_| stamp.0.to_string(), |time| time.strftime("%Y%m%dT%H%M%SZ").to_string())
 }
 
 /// Makes untrusted text safe for use in a file name by replacing everything except ASCII letters, digits, `-` and `.`
 /// with `_`.
-pub(crate) fn safe_for_name(text: &str) -> String {
+pub(crate) fn sanitize_file_name(text: &str) -> String {
     let safe = |c: char| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' };
     let name: String = text.chars().take(100).map(safe).collect();
     if name.starts_with('.') || name.is_empty() { format!("_{name}") } else { name }
@@ -122,10 +122,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_in_their_directory() {
-        assert_eq!(safe_for_name("../../etc/passwd"), "_.._.._etc_passwd");
-        assert_eq!(safe_for_name("cp-1.example.org"), "cp-1.example.org");
-        assert_eq!(safe_for_name(""), "_");
-        assert_eq!(stamp_for_name(Stamp(1_790_000_000_123)), "20260921T141320Z");
+    fn file_names_cannot_escape_directory() {
+        assert_eq!(sanitize_file_name("../../etc/passwd"), "_.._.._etc_passwd");
+        assert_eq!(sanitize_file_name("cp-1.example.org"), "cp-1.example.org");
+        assert_eq!(sanitize_file_name(""), "_");
+        assert_eq!(format_file_timestamp(Stamp(1_790_000_000_123)), "20260921T141320Z");
     }
 }

@@ -1,7 +1,7 @@
 //! Stores a ConfigMap such as `kube-system/kubeadm-config` in a host archive or as a standalone file.
 
 use super::part::{PartFile, hex};
-use super::{ArchiveFile, ArchiveMeta, safe_for_name, stamp_for_name};
+use super::{ArchiveFile, ArchiveMeta, format_file_timestamp, sanitize_file_name};
 use crate::backend::clock;
 use crate::backend::error::Error;
 use crate::domain::change::Change;
@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Returns the path of a ConfigMap within an archive.
-pub fn name(namespace: &str, name: &str) -> String {
-    format!("configmaps/{}/{}.json", safe_for_name(namespace), safe_for_name(name))
+pub fn archive_path(namespace: &str, name: &str) -> String {
+    format!("configmaps/{}/{}.json", sanitize_file_name(namespace), sanitize_file_name(name))
 }
 
 /// Serializes a ConfigMap as JSON that `kubectl apply` accepts.
-pub fn text(namespace: &str, name: &str, data: &BTreeMap<String, String>) -> String {
+pub fn to_manifest(namespace: &str, name: &str, data: &BTreeMap<String, String>) -> String {
     let object = serde_json::json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -38,14 +38,18 @@ pub async fn store(
 ) -> Result<ArchiveFile, Error> {
     permit.check(&Change::File("store an object of the API".to_owned()))?;
     let taken = clock::now();
-    let file =
-        format!("{}-{}-{}.config", safe_for_name(node.as_str()), safe_for_name(name), stamp_for_name(taken));
+    let file = format!(
+        "{}-{}-{}.config",
+        sanitize_file_name(node.as_str()),
+        sanitize_file_name(name),
+        format_file_timestamp(taken)
+    );
     let mut part = PartFile::create(dir, &file).await?;
     part.write(text.as_bytes()).await?;
     let describe = |size, sha256| ArchiveMeta {
         node: node.0.clone().into(),
         boot_id: String::new(),
-        paths: vec![self::name(namespace, name)],
+        paths: vec![self::archive_path(namespace, name)],
         entries: 1,
         files: BTreeMap::new(),
         sha256,
@@ -66,14 +70,14 @@ mod tests {
     use crate::domain::plan::Kind;
 
     #[tokio::test]
-    async fn it_is_stored_as_kubectl_takes_it() {
+    async fn stores_config_map_as_kubectl_manifest() {
         let dir = tempfile::tempdir().expect("dir");
-        let world = GuardInput::default();
-        let wanted = Request::new(Kind::Snapshot, Vec::new());
-        let permit = grant(&Policy::default(), &wanted, world, Confirmation::Key).expect("permit");
+        let input = GuardInput::default();
+        let request = Request::new(Kind::Snapshot, Vec::new());
+        let permit = grant(&Policy::default(), &request, input, Confirmation::Key).expect("permit");
         let data = [("ClusterConfiguration".to_owned(), "kind: ClusterConfiguration\n".to_owned())].into();
         let key = ("kube-system", "kubeadm-config");
-        let text = text(key.0, key.1, &data);
+        let text = to_manifest(key.0, key.1, &data);
         let file = store(dir.path(), &"cp-1".into(), key, &text, &permit).await.expect("stored");
         let text = std::fs::read_to_string(&file.path).expect("read");
         let object: serde_json::Value = serde_json::from_str(&text).expect("json");

@@ -5,16 +5,16 @@
 use super::{Fact, FactTone, Prompt};
 use crate::console::model::Model;
 use crate::domain::guard::ConfirmLevel;
-use crate::domain::host::{HostQuestion, UnknownHost};
+use crate::domain::host::{SshPrompt, UnknownHost};
 use crate::domain::ids::NodeName;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of mask characters shown, so that the length of the passphrase stays hidden.
-pub const MOST_DOTS: u8 = 8;
+pub const MAX_MASK_LEN: u8 = 8;
 
 /// A dialog that prompts for the passphrase of an SSH key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Passphrase {
+pub struct PassphraseDialog {
     pub path: String,
     /// The number of mask characters to show, at most `MAX_MASK_LEN`.
     pub dots: u8,
@@ -25,7 +25,7 @@ pub struct Passphrase {
 
 /// A dialog that confirms an unknown host key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trust {
+pub struct HostKeyDialog {
     pub host: UnknownHost,
     /// The required confirmation: `y` for a worker, otherwise the name of the node, jump host or protected context.
     #[serde(rename = "rung")]
@@ -36,19 +36,19 @@ pub struct Trust {
 }
 
 /// Builds the dialog for an SSH prompt.
-pub fn build(model: &Model, question: &HostQuestion) -> super::Dialog {
+pub fn build(model: &Model, question: &SshPrompt) -> super::Dialog {
     match question {
-        HostQuestion::Passphrase(path) => super::Dialog::Passphrase(Passphrase {
+        SshPrompt::Passphrase(path) => super::Dialog::Passphrase(PassphraseDialog {
             path: path.clone(),
             dots: 0,
             is_opening: false,
             notice: None,
         }),
-        HostQuestion::HostKey(host) => super::Dialog::Trust(Box::new(trust(model, host))),
+        SshPrompt::HostKey(host) => super::Dialog::Trust(Box::new(host_key_dialog(model, host))),
     }
 }
 
-fn trust(model: &Model, host: &UnknownHost) -> Trust {
+fn host_key_dialog(model: &Model, host: &UnknownHost) -> HostKeyDialog {
     let is_worker =
         host.node.as_ref().is_some_and(|node| !model.known.cluster.hosts_control_plane_or_etcd(node));
     let policy = &model.setup.policy;
@@ -63,35 +63,35 @@ fn trust(model: &Model, host: &UnknownHost) -> Trust {
         "ssh-rsa" => "rsa",
         _ => "ecdsa",
     };
-    let who =
+    let role =
         host.node.as_ref().map_or_else(|| "a jump host".to_owned(), |node| format!("the host of {node}"));
     let facts = vec![
-        Fact::plain("host", format!("{}, {who}", host.name)),
-        Fact::toned(FactTone::Attention, "key", format!("{} {}", host.algorithm, host.fingerprint)),
+        Fact::plain("host", format!("{}, {role}", host.name)),
+        Fact::with_tone(FactTone::Attention, "key", format!("{} {}", host.algorithm, host.fingerprint)),
         Fact::plain(
             "compare",
             format!("ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub  # on its own console, not over SSH"),
         ),
-        Fact::toned(FactTone::Attention, "if wrong", "another machine could read every command"),
+        Fact::with_tone(FactTone::Attention, "if wrong", "another machine could read every command"),
         Fact::plain("records", format!("one line in {}", host.file)),
-        Fact::toned(FactTone::Dim, "undo", format!("ssh-keygen -R '{}' -f {}", host.name, host.file)),
+        Fact::with_tone(FactTone::Dim, "undo", format!("ssh-keygen -R '{}' -f {}", host.name, host.file)),
     ];
-    Trust { host: host.clone(), level, facts, prompt: Prompt::new(model.now), notice: None }
+    HostKeyDialog { host: host.clone(), level, facts, prompt: Prompt::new(model.now), notice: None }
 }
 
 /// Returns a warning if the node cannot be rebooted because SSH fails.
 ///
 /// If the node is Ready, SSH is probably not configured, so no power action is suggested. Otherwise the warning lists
 /// the alternatives.
-pub fn away_facts(model: &Model, node: &NodeName) -> Option<Fact> {
-    let away = model.known.away.get(node)?;
-    let since = super::loss::silent_since(model, node).unwrap_or(away.since);
-    let since = crate::domain::time::spoken(model.now.since(since));
+pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
+    let unreachable = model.known.unreachable.get(node)?;
+    let since = super::replace::unreachable_since(model, node).unwrap_or(unreachable.since);
+    let since = crate::domain::time::format_rounded(model.now.since(since));
     let is_ready = model.known.cluster.nodes.get(node).is_some_and(crate::domain::node::NodeRow::is_ready);
-    let words = if is_ready {
+    let text = if is_ready {
         format!(
             "A reboot needs SSH, and SSH to {node} does not work ({}). Set [cluster.NAME.ssh] in the configuration",
-            away.report.message
+            unreachable.report.message
         )
     } else {
         format!(
@@ -99,7 +99,7 @@ pub fn away_facts(model: &Model, node: &NodeName) -> Option<Fact> {
              {node} makes a new one"
         )
     };
-    Some(Fact::toned(FactTone::Attention, if is_ready { "no ssh" } else { "away" }, words))
+    Some(Fact::with_tone(FactTone::Attention, if is_ready { "no ssh" } else { "away" }, text))
 }
 
 /// Describes the power state of each target node and the impact of the power action.
@@ -108,24 +108,24 @@ pub(super) fn power_facts(model: &Model, request: &crate::domain::guard::Request
     for node in &request.nodes {
         facts.push(match model.known.power.get(node) {
             Some(reading) => {
-                let age = crate::domain::time::brief(model.now.since(reading.at));
-                let words = match &reading.state {
+                let age = crate::domain::time::format_duration(model.now.since(reading.at));
+                let text = match &reading.state {
                     Ok(state) => format!("{state}, {age} ago"),
-                    Err(report) => format!("unknown, {age} ago: {}", report.line()),
+                    Err(failure) => format!("unknown, {age} ago: {}", failure.to_line()),
                 };
-                Fact::plain("power", words)
+                Fact::plain("power", text)
             }
-            None => Fact::toned(FactTone::Dim, "power", "unknown; p ask the management controller (BMC)"),
+            None => Fact::with_tone(FactTone::Dim, "power", "unknown; p ask the management controller (BMC)"),
         });
         let row = model.known.cluster.nodes.get(node);
         if row.is_some_and(crate::domain::node::NodeRow::is_ready) {
-            facts.push(Fact::toned(
+            facts.push(Fact::with_tone(
                 FactTone::Bad,
                 "careful",
                 format!("{node} is Ready: R reboots it cleanly"),
             ));
         }
     }
-    facts.push(Fact::toned(FactTone::Attention, "consequence", request.kind.rules().consequence));
+    facts.push(Fact::with_tone(FactTone::Attention, "consequence", request.kind.rules().consequence));
     facts
 }

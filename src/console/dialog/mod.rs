@@ -4,20 +4,20 @@
 //! after it appears or its text changes. It starts with Cancel focused, and neither Enter alone nor a repeating key
 //! confirms it.
 
-pub mod ask;
 pub mod blocks;
 pub mod confirm;
-pub mod earlier;
 pub mod entry;
 pub mod host;
-mod loss;
 pub mod rehearsal;
+mod replace;
 pub mod resolve;
+pub mod resume;
 pub mod roll;
+pub mod step;
 
-use super::browse::Browse;
+use super::browse::PodBrowser;
 use super::keymap::Command;
-use super::tail::Tail;
+use super::tail::LogViewer;
 use crate::domain::feed::Source;
 use crate::domain::guard::{ConfirmLevel, Confirmation, Request};
 use crate::domain::ids::{BudgetKey, NodeName, OpId, PodKey, RunId};
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How long a dialog must be visible before it can be confirmed.
-pub const ARMS_AFTER: Duration = Duration::from_millis(250);
+pub const ARMING_DELAY: Duration = Duration::from_millis(250);
 
 /// The severity of a fact, which determines its style.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,11 +55,11 @@ pub struct Fact {
 impl Fact {
     /// Creates a fact with the plain tone.
     pub fn plain(label: &str, text: impl Into<String>) -> Self {
-        Self::toned(FactTone::Plain, label, text)
+        Self::with_tone(FactTone::Plain, label, text)
     }
 
     /// Creates a fact with the given tone.
-    pub fn toned(tone: FactTone, label: &str, text: impl Into<String>) -> Self {
+    pub fn with_tone(tone: FactTone, label: &str, text: impl Into<String>) -> Self {
         Self { label: label.to_owned(), text: text.into(), tone }
     }
 }
@@ -78,7 +78,7 @@ impl Prompt {
 
     /// Returns whether `ARMING_DELAY` has passed, so that the dialog can be confirmed.
     pub fn is_armed(&self, now: Stamp) -> bool {
-        now.since(self.shown) >= ARMS_AFTER
+        now.since(self.shown) >= ARMING_DELAY
     }
 }
 
@@ -103,7 +103,8 @@ pub enum Toggle {
 pub struct Choice {
     pub toggle: Toggle,
     pub flag: String,
-    pub words: String,
+    #[serde(rename = "words")]
+    pub description: String,
     pub on: bool,
     /// Whether the option is off but required for some pod. The run would fail before making any change.
     #[serde(default)]
@@ -112,7 +113,7 @@ pub struct Choice {
 
 /// The state of a node when a dialog opened. If it differs on submit, the user must confirm again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeSeen {
+pub struct NodeSnapshot {
     pub node: NodeName,
     /// The node's UID, or empty if it was unknown.
     pub uid: String,
@@ -122,13 +123,13 @@ pub struct NodeSeen {
 
 /// The dialog that confirms the start of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Confirm {
+pub struct ConfirmDialog {
     pub request: Request,
     /// Additional requests started by the same confirmation, which are remedies for other blocking PDBs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<Request>,
     /// The unfinished run to resume or undo, or `None` for a new run.
-    pub earlier: Option<Earlier>,
+    pub earlier: Option<ResumeAction>,
     #[serde(rename = "rung")]
     pub level: ConfirmLevel,
     /// The title, such as `Drain worker-1?`.
@@ -139,17 +140,17 @@ pub struct Confirm {
     pub choices: Vec<Choice>,
     /// The index of the focused option, or `None` if Cancel is focused.
     pub at: Option<usize>,
-    pub targets: Vec<NodeSeen>,
+    pub targets: Vec<NodeSnapshot>,
     pub notice: Option<String>,
     pub prompt: Prompt,
     /// The index of the first visible line.
     pub scroll: usize,
 }
 
-impl Confirm {
+impl ConfirmDialog {
     /// Returns the name that can be typed to confirm: the required name or, if a key press is enough, the name of the
     /// only node.
-    pub fn name(&self) -> Option<&str> {
+    pub fn confirmation_name(&self) -> Option<&str> {
         match (&self.level, self.request.nodes.as_slice()) {
             (ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name), _) => Some(name),
             (ConfirmLevel::Key, [node]) => Some(node.as_str()),
@@ -158,17 +159,17 @@ impl Confirm {
     }
 
     /// Returns whether the dialog applies remedies to all PDBs that block a node.
-    pub fn is_for_all(&self) -> bool {
+    pub fn is_bulk_resolve(&self) -> bool {
         !self.also.is_empty() || self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods)
     }
 
     /// Returns whether the option to leave blocked pods on the node is enabled.
-    pub fn skips(&self) -> bool {
+    pub fn skips_pods(&self) -> bool {
         self.choices.iter().any(|choice| choice.toggle == Toggle::SkipPods && choice.on)
     }
 
     /// Returns a hint listing the options that must be enabled first, if any.
-    pub fn needs(&self) -> Option<String> {
+    pub fn missing_options_hint(&self) -> Option<String> {
         let needed = self.choices.iter().filter(|choice| choice.is_needed);
         let flags: Vec<&str> = needed.map(|choice| choice.flag.as_str()).collect();
         (!flags.is_empty()).then(|| format!("turn on {} first: Space", flags.join(" and ")))
@@ -187,7 +188,7 @@ impl Confirm {
 
 /// The action to take on a run that a previous process left unfinished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Earlier {
+pub struct ResumeAction {
     pub run: RunId,
     /// Whether to undo the run's leftover changes instead of resuming it.
     pub aborts: bool,
@@ -198,7 +199,7 @@ pub struct Earlier {
 
 /// The dialog that confirms a command for an active run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StepQuestion {
+pub struct StepDialog {
     pub op: OpId,
     /// The step that the dialog was opened for. The confirmation applies only to this step.
     pub step: Option<usize>,
@@ -223,15 +224,18 @@ pub enum Subject {
     Pod(PodKey),
     Member(u64),
     Budget(BudgetKey),
-    Way(BudgetKey, Remedy),
+    #[serde(rename = "way")]
+    Remedy(BudgetKey, Remedy),
     #[serde(rename = "orphans")]
     Unfinished,
     Lock,
     Runs,
     Line(u64),
     Step(OpId, usize),
-    Turn(NodeName),
-    Story,
+    #[serde(rename = "turn")]
+    NodeRun(NodeName),
+    #[serde(rename = "story")]
+    Timeline,
     Source(Source),
 }
 
@@ -246,7 +250,7 @@ pub struct Page {
 
 /// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BudgetWays {
+pub struct RemedyMenu {
     /// The blocking PDB. Its diagnosis is in `Model::analyses`.
     pub budget: BudgetKey,
     /// The index of the selected remedy.
@@ -275,7 +279,7 @@ pub struct Message {
 
 /// The dialog that confirms quitting while runs are active.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QuitAsk {
+pub struct QuitDialog {
     pub prompt: Prompt,
     pub notice: Option<String>,
 }
@@ -284,19 +288,21 @@ pub struct QuitAsk {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Dialog {
-    Confirm(Box<Confirm>),
-    Ask(Box<StepQuestion>),
-    Entry(Box<entry::TextQuestion>),
+    Confirm(Box<ConfirmDialog>),
+    #[serde(rename = "ask")]
+    Step(Box<StepDialog>),
+    Entry(Box<entry::InputDialog>),
     Help(usize),
     Palette(PaletteDialog),
     Page(Page),
-    Ways(BudgetWays),
-    Pods(Box<Browse>),
-    Tail(Box<Tail>),
+    #[serde(rename = "ways")]
+    Remedies(RemedyMenu),
+    Pods(Box<PodBrowser>),
+    Tail(Box<LogViewer>),
     Message(Message),
-    Quit(QuitAsk),
-    Passphrase(host::Passphrase),
-    Trust(Box<host::Trust>),
+    Quit(QuitDialog),
+    Passphrase(host::PassphraseDialog),
+    Trust(Box<host::HostKeyDialog>),
 }
 
 impl Dialog {
@@ -304,7 +310,7 @@ impl Dialog {
     pub fn prompt(&self) -> Option<&Prompt> {
         match self {
             Self::Confirm(confirm) => Some(&confirm.prompt),
-            Self::Ask(ask) => Some(&ask.prompt),
+            Self::Step(step) => Some(&step.prompt),
             Self::Entry(entry) => Some(&entry.prompt),
             Self::Quit(quit) => Some(&quit.prompt),
             Self::Trust(trust) => Some(&trust.prompt),
@@ -312,7 +318,7 @@ impl Dialog {
             | Self::Help(_)
             | Self::Palette(_)
             | Self::Page(_)
-            | Self::Ways(_)
+            | Self::Remedies(_)
             | Self::Pods(_)
             | Self::Tail(_)
             | Self::Message(_) => None,
@@ -323,7 +329,7 @@ impl Dialog {
     pub fn prompt_mut(&mut self) -> Option<&mut Prompt> {
         match self {
             Self::Confirm(confirm) => Some(&mut confirm.prompt),
-            Self::Ask(ask) => Some(&mut ask.prompt),
+            Self::Step(step) => Some(&mut step.prompt),
             Self::Entry(entry) => Some(&mut entry.prompt),
             Self::Quit(quit) => Some(&mut quit.prompt),
             Self::Trust(trust) => Some(&mut trust.prompt),
@@ -331,7 +337,7 @@ impl Dialog {
             | Self::Help(_)
             | Self::Palette(_)
             | Self::Page(_)
-            | Self::Ways(_)
+            | Self::Remedies(_)
             | Self::Pods(_)
             | Self::Tail(_)
             | Self::Message(_) => None,
@@ -339,12 +345,12 @@ impl Dialog {
     }
 
     /// Returns whether typed characters go to a text field.
-    pub fn takes_text(&self) -> bool {
+    pub fn accepts_text(&self) -> bool {
         match self {
-            Self::Confirm(confirm) => confirm.name().is_some(),
+            Self::Confirm(confirm) => confirm.confirmation_name().is_some(),
             Self::Trust(trust) => trust.level != ConfirmLevel::Key,
             Self::Entry(_) | Self::Palette(_) | Self::Passphrase(_) => true,
-            Self::Pods(browse) => browse.is_typing,
+            Self::Pods(browser) => browser.is_typing,
             Self::Tail(tail) => tail.is_typing,
             _ => false,
         }

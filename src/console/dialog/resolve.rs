@@ -7,7 +7,7 @@ use crate::domain::remedy::{Met, Offer, Remedy};
 
 /// Returns the shortcut key for a remedy, which is the same for every PDB. Remedies that pitstop only explains have
 /// none.
-pub fn key(remedy: Remedy) -> Option<char> {
+pub fn shortcut_key(remedy: Remedy) -> Option<char> {
     Some(match remedy {
         Remedy::Wait => '1',
         Remedy::Surge => '2',
@@ -29,45 +29,50 @@ pub fn key(remedy: Remedy) -> Option<char> {
 /// Returns the dialog title, which names the PDB and the remedy.
 pub(super) fn title(request: &Request) -> String {
     match &request.resolve {
-        Some(chosen) => format!("{}: {}?", chosen.budget, chosen.remedy),
+        Some(resolution) => format!("{}: {}?", resolution.budget, resolution.remedy),
         None => "Resolve?".to_owned(),
     }
 }
 
 /// Returns the equivalent `pitstop run resolve` command.
-pub(super) fn command(request: &Request) -> String {
-    let Some(chosen) = &request.resolve else { return String::new() };
-    match chosen.targets.first() {
+pub(super) fn equivalent_command(request: &Request) -> String {
+    let Some(resolution) = &request.resolve else { return String::new() };
+    match resolution.targets.first() {
         Some(target) => crate::cmd!(
             "pitstop run resolve {} --remedy {} --pod {}",
-            chosen.budget,
-            chosen.remedy,
+            resolution.budget,
+            resolution.remedy,
             target.pod
         ),
-        None => crate::cmd!("pitstop run resolve {} --remedy {}", chosen.budget, chosen.remedy),
+        None => crate::cmd!("pitstop run resolve {} --remedy {}", resolution.budget, resolution.remedy),
     }
 }
 
 /// Describes the remedy, its target pods and its impact.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
-    let Some(chosen) = &request.resolve else { return Vec::new() };
-    let turns =
-        if chosen.rounds() > 1 { "; one pod after the other, each once the last is replaced" } else { "" };
-    let mut facts = vec![Fact::plain("remedy", format!("{}{turns}", chosen.remedy.title()))];
-    for (at, target) in chosen.targets.iter().enumerate() {
+    let Some(resolution) = &request.resolve else { return Vec::new() };
+    let sequencing = if resolution.rounds() > 1 {
+        "; one pod after the other, each once the last is replaced"
+    } else {
+        ""
+    };
+    let mut facts = vec![Fact::plain("remedy", format!("{}{sequencing}", resolution.remedy.title()))];
+    for (index, target) in resolution.targets.iter().enumerate() {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
-        let words = format!("{} on {}, {ready}", target.pod, target.node);
-        facts.push(Fact::plain(if at == 0 { "pod" } else { "" }, words));
+        let text = format!("{} on {}, {ready}", target.pod, target.node);
+        facts.push(Fact::plain(if index == 0 { "pod" } else { "" }, text));
     }
-    if chosen.remedy == Remedy::DisableEviction {
-        let loses = if request.drain.delete_emptydir_data { "is deleted" } else { "stops the run" };
-        let bare = if request.drain.force { "are deleted" } else { "stop the run" };
-        facts
-            .push(Fact::plain("options", format!("emptyDir data {loses}; pods without a controller {bare}")));
+    if resolution.remedy == Remedy::DisableEviction {
+        let on_empty_dir = if request.drain.delete_emptydir_data { "is deleted" } else { "stops the run" };
+        let on_unmanaged = if request.drain.force { "are deleted" } else { "stop the run" };
+        facts.push(Fact::plain(
+            "options",
+            format!("emptyDir data {on_empty_dir}; pods without a controller {on_unmanaged}"),
+        ));
     }
-    match model.analysis(&chosen.budget).and_then(|analysis| analysis.offer(chosen.remedy)) {
+    match model.analysis(&resolution.budget).and_then(|analysis| analysis.offer(resolution.remedy)) {
         Some(offer) => facts.extend(offer_facts(offer)),
-        None => facts.push(Fact::toned(FactTone::Attention, "needs", "unknown: open the block again")),
+        None => facts.push(Fact::with_tone(FactTone::Attention, "needs", "unknown: open the block again")),
     }
     facts
 }
@@ -76,26 +81,28 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
 /// counted.
 pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
     let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
-    let mut facts = vec![Fact::toned(tone, "impact", &*offer.effect)];
+    let mut facts = vec![Fact::with_tone(tone, "impact", &*offer.effect)];
     if offer.restores != "nothing" {
         facts.push(Fact::plain("undo", &*offer.restores));
     }
-    let (met, open): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
-    for condition in open {
-        let why = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
+    let (met, unmet): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
+    for condition in unmet {
+        let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         facts.push(match condition.met {
-            Met::No => Fact::toned(FactTone::Bad, "not now", format!("{}{why}", condition.what)),
-            _ => Fact::toned(FactTone::Attention, "unsure", format!("whether {}{why}", condition.what)),
+            Met::No => Fact::with_tone(FactTone::Bad, "not now", format!("{}{reason}", condition.what)),
+            _ => {
+                Fact::with_tone(FactTone::Attention, "unsure", format!("whether {}{reason}", condition.what))
+            }
         });
     }
     if !met.is_empty() {
-        facts.push(Fact::toned(FactTone::Dim, "checks", format!("{} passed", met.len())));
+        facts.push(Fact::with_tone(FactTone::Dim, "checks", format!("{} passed", met.len())));
     }
-    for (at, trap) in offer.traps.iter().enumerate() {
-        facts.push(Fact::toned(FactTone::Attention, if at == 0 { "careful" } else { "" }, &**trap));
+    for (index, warning) in offer.traps.iter().enumerate() {
+        facts.push(Fact::with_tone(FactTone::Attention, if index == 0 { "careful" } else { "" }, &**warning));
     }
-    for (at, command) in offer.commands.iter().enumerate() {
-        facts.push(Fact::toned(FactTone::Dim, if at == 0 { "by hand" } else { "" }, &**command));
+    for (index, command) in offer.commands.iter().enumerate() {
+        facts.push(Fact::with_tone(FactTone::Dim, if index == 0 { "by hand" } else { "" }, &**command));
     }
     facts
 }

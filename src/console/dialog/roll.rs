@@ -4,28 +4,32 @@ use super::{Fact, FactTone};
 use crate::console::model::Model;
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
-use crate::domain::roll::{RollAction, RollGroup, RollOptions, Turn, order, up_to_date};
-use crate::domain::text::count;
-use crate::domain::time::brief;
-use crate::domain::upgrade::done_before;
+use crate::domain::roll::{RollAction, RollGroup, RollNode, RollOptions, order, up_to_date};
+use crate::domain::text::pluralize;
+use crate::domain::time::format_duration;
+use crate::domain::upgrade::describe_previous_upgrade;
 
-const NAMES: usize = 4;
+const MAX_LISTED_NODES: usize = 4;
 
-fn turns(model: &Model, request: &Request, options: &RollOptions) -> Vec<Turn> {
+fn node_sequence(model: &Model, request: &Request, options: &RollOptions) -> Vec<RollNode> {
     let cluster = &model.known.cluster;
     let skipped = up_to_date(&options.action, &request.nodes, cluster);
-    order(options, &request.nodes, cluster).into_iter().filter(|turn| !skipped.contains(&turn.node)).collect()
+    order(options, &request.nodes, cluster)
+        .into_iter()
+        .filter(|roll_node| !skipped.contains(&roll_node.node))
+        .collect()
 }
 
-fn named(turns: &[&Turn]) -> String {
-    let names: Vec<&str> = turns.iter().take(NAMES).map(|turn| turn.node.as_str()).collect();
-    let more = turns.len().saturating_sub(NAMES);
+fn format_names(roll_nodes: &[&RollNode]) -> String {
+    let names: Vec<&str> =
+        roll_nodes.iter().take(MAX_LISTED_NODES).map(|roll_node| roll_node.node.as_str()).collect();
+    let more = roll_nodes.len().saturating_sub(MAX_LISTED_NODES);
     if more > 0 { format!("{} and {more} more", names.join(", ")) } else { names.join(", ") }
 }
 
 /// Returns the dialog title, such as `Reboot 3 nodes, one after the other?`.
 pub(super) fn title(request: &Request) -> String {
-    let nodes = count(request.nodes.len(), "node");
+    let nodes = pluralize(request.nodes.len(), "node");
     match request.roll.as_ref().map(|roll| &roll.action) {
         None | Some(RollAction::Reboot) => format!("Reboot {nodes}, one after the other?"),
         Some(RollAction::DrainOnly) => format!("Drain {nodes}, one after the other?"),
@@ -39,30 +43,35 @@ pub(super) fn title(request: &Request) -> String {
 /// Describes the roll's impact, its node groups and what an abort undoes.
 pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
-    let turns = turns(model, request, &options);
-    let of = |group: RollGroup| turns.iter().filter(move |turn| turn.group == group).collect::<Vec<_>>();
-    let (masters, canary, workers) =
-        (of(RollGroup::ControlPlane), of(RollGroup::Canary), of(RollGroup::Workers));
+    let roll_nodes = node_sequence(model, request, &options);
+    let in_group = |group: RollGroup| {
+        roll_nodes.iter().filter(move |roll_node| roll_node.group == group).collect::<Vec<_>>()
+    };
+    let (control_planes, canary, workers) =
+        (in_group(RollGroup::ControlPlane), in_group(RollGroup::Canary), in_group(RollGroup::Workers));
     let mut facts = Vec::new();
-    if !masters.is_empty() {
-        let words =
-            format!("{}: one at a time, then {}", named(&masters), brief(options.control_plane_interval));
-        facts.push(Fact::plain("first", words));
+    if !control_planes.is_empty() {
+        let text = format!(
+            "{}: one at a time, then {}",
+            format_names(&control_planes),
+            format_duration(options.control_plane_interval)
+        );
+        facts.push(Fact::plain("first", text));
     }
     if let Some(first) = canary.first() {
-        let words = format!("{} alone; then you decide", first.node);
-        facts.push(Fact::plain("canary", words));
+        let text = format!("{} alone; then you decide", first.node);
+        facts.push(Fact::plain("canary", text));
     }
     if !workers.is_empty() {
-        let words = format!(
+        let text = format!(
             "{}: at most {} away at a time, then {}",
-            named(&workers),
+            format_names(&workers),
             options.max_unavailable,
-            brief(options.node_interval)
+            format_duration(options.node_interval)
         );
-        facts.push(Fact::plain("workers", words));
+        facts.push(Fact::plain("workers", text));
     }
-    facts.extend(super::confirm::outage(request));
+    facts.extend(super::confirm::outage_fact(request));
     let impact = match options.action {
         RollAction::Reboot => "Drains, reboots and checks one node after the other",
         RollAction::DrainOnly => "Drains one node after the other; they stay cordoned",
@@ -76,17 +85,17 @@ pub(super) fn facts(model: &Model, request: &Request) -> Vec<Fact> {
         RollAction::Command(_) => "What a command did stays",
         RollAction::Upgrade(_) => "No rollback: fix the cause, then run it again",
     };
-    facts.push(Fact::toned(FactTone::Attention, "undo", undo));
+    facts.push(Fact::with_tone(FactTone::Attention, "undo", undo));
     if let RollAction::Upgrade(upgrade) = &options.action {
         let context = &model.setup.policy.context;
-        let words = done_before(&model.known.past.upgrades, context, upgrade.to, model.now);
-        facts.push(Fact::plain("before", words));
+        let text = describe_previous_upgrade(&model.known.past.upgrades, context, upgrade.to, model.now);
+        facts.push(Fact::plain("before", text));
     }
     facts
 }
 
 /// Returns the equivalent `pitstop run roll` or `pitstop upgrade` command.
-pub(super) fn command(request: &Request) -> String {
+pub(super) fn equivalent_command(request: &Request) -> String {
     let nodes: Vec<&str> = request.nodes.iter().map(NodeName::as_str).collect();
     if let Some(RollAction::Upgrade(upgrade)) = request.roll.as_ref().map(|roll| &roll.action) {
         let reboots = if upgrade.reboots { " --reboot" } else { "" };

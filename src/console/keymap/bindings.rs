@@ -15,7 +15,7 @@ pub enum KeyScope {
 impl KeyScope {
     /// Returns whether the binding applies in the focused pane. Run keys apply even without an open run, so that they
     /// can be rejected with a reason.
-    pub fn holds(self, focus: Pane) -> bool {
+    pub fn applies_to(self, focus: Pane) -> bool {
         match self {
             Self::Everywhere | Self::OpenRun => true,
             Self::In(panes) => panes.contains(&focus),
@@ -31,7 +31,7 @@ pub struct Binding {
     pub command: Command,
     pub scope: KeyScope,
     /// The footer label. If empty, the binding appears only in the help.
-    pub word: &'static str,
+    pub label: &'static str,
     pub help: &'static str,
 }
 
@@ -39,10 +39,10 @@ const fn bind(
     keys: &'static [Key],
     command: Command,
     scope: KeyScope,
-    word: &'static str,
+    label: &'static str,
     help: &'static str,
 ) -> Binding {
-    Binding { keys, command, scope, word, help }
+    Binding { keys, command, scope, label, help }
 }
 
 const ROWS: KeyScope = KeyScope::In(&[Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::RollingUpdate]);
@@ -136,13 +136,13 @@ const COMMON: &[Binding] = &[
     ),
     bind(
         &[Key::char('t')],
-        C::Story,
+        C::Timeline,
         ROLLING_UPDATE,
         "timeline",
         "what happened in the rolling update so far",
     ),
     bind(
-        &[Key::of(Code::Enter)],
+        &[Key::new(Code::Enter)],
         C::Details,
         Everywhere,
         "details",
@@ -160,16 +160,16 @@ const COMMON: &[Binding] = &[
     bind(&[Key::char(' ')], C::Mark, NODES, "mark", "mark the selected row"),
     bind(&[Key::char('y')], C::Copy, Everywhere, "copy", "copy the selected name or line"),
     bind(&[Key::char('e')], C::Report, RUN, "report", "copy the open run's report as Markdown"),
-    bind(&[Key::char('j'), Key::of(Code::Down)], C::Down, Everywhere, "", "next row"),
-    bind(&[Key::char('k'), Key::of(Code::Up)], C::Up, Everywhere, "", "row before"),
-    bind(&[Key::char('g'), Key::of(Code::Home)], C::Top, Everywhere, "", "first row"),
-    bind(&[Key::char('G'), Key::of(Code::End)], C::Bottom, Everywhere, "", "last row; in the log: follow"),
+    bind(&[Key::char('j'), Key::new(Code::Down)], C::Down, Everywhere, "", "next row"),
+    bind(&[Key::char('k'), Key::new(Code::Up)], C::Up, Everywhere, "", "row before"),
+    bind(&[Key::char('g'), Key::new(Code::Home)], C::Top, Everywhere, "", "first row"),
+    bind(&[Key::char('G'), Key::new(Code::End)], C::Bottom, Everywhere, "", "last row; in the log: follow"),
     bind(&[Key::ctrl('d')], C::HalfDown, Everywhere, "", "half a page down"),
     bind(&[Key::ctrl('u')], C::HalfUp, Everywhere, "", "half a page up"),
-    bind(&[Key::of(Code::PageDown), Key::ctrl('f')], C::PageDown, Everywhere, "", "a page down"),
-    bind(&[Key::of(Code::PageUp), Key::ctrl('b')], C::PageUp, Everywhere, "", "a page up"),
-    bind(&[Key::of(Code::Tab)], C::NextPane, Everywhere, "pane", "next pane"),
-    bind(&[Key::of(Code::BackTab)], C::PriorPane, Everywhere, "", "pane before"),
+    bind(&[Key::new(Code::PageDown), Key::ctrl('f')], C::PageDown, Everywhere, "", "a page down"),
+    bind(&[Key::new(Code::PageUp), Key::ctrl('b')], C::PageUp, Everywhere, "", "a page up"),
+    bind(&[Key::new(Code::Tab)], C::NextPane, Everywhere, "pane", "next pane"),
+    bind(&[Key::new(Code::BackTab)], C::PriorPane, Everywhere, "", "pane before"),
     bind(&[Key::char('1')], C::Focus(Pane::Nodes), Everywhere, "", "nodes"),
     bind(&[Key::char('2')], C::Focus(Pane::Etcd), Everywhere, "", "etcd members"),
     bind(&[Key::char('3')], C::Focus(Pane::Budgets), Everywhere, "", "disruption budgets"),
@@ -191,7 +191,7 @@ const COMMON: &[Binding] = &[
     ),
     bind(&[Key::char('z')], C::Zoom, Everywhere, "", "enlarge this pane, or show all panes"),
     bind(&[Key::char('n')], C::NextRun, Everywhere, "", "show the next run"),
-    bind(&[Key::of(Code::Esc)], C::Back, Everywhere, "", "close, clear the filter and the marks, go back"),
+    bind(&[Key::new(Code::Esc)], C::Back, Everywhere, "", "close, clear the filter and the marks, go back"),
     bind(
         &[Key::char(':')],
         C::Palette,
@@ -229,9 +229,9 @@ const COMMON: &[Binding] = &[
 
 /// Returns all bindings of a preset, with the preset's own bindings first.
 pub fn bindings(preset: Preset) -> impl Iterator<Item = &'static Binding> {
-    let own: &[Binding] = match preset {
+    let overrides: &[Binding] = match preset {
         Preset::Default => &[],
         Preset::K9s => K9S,
     };
-    own.iter().chain(COMMON)
+    overrides.iter().chain(COMMON)
 }

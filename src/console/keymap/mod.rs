@@ -8,7 +8,7 @@ mod bindings;
 mod hints;
 
 pub use bindings::{Binding, KeyScope, bindings};
-pub use hints::{Hint, footer, help, obstacle};
+pub use hints::{Hint, footer_hints, help_sections, rejection_reason};
 
 use super::model::Pane;
 use crate::domain::kinds::Kind;
@@ -49,13 +49,13 @@ pub struct Key {
 
 impl Key {
     /// Creates a key press without modifiers.
-    pub const fn of(code: Code) -> Self {
+    pub const fn new(code: Code) -> Self {
         Self { code, ctrl: false, repeat: false }
     }
 
     /// Creates a press of the character `ch`.
     pub const fn char(ch: char) -> Self {
-        Self::of(Code::Char(ch))
+        Self::new(Code::Char(ch))
     }
 
     /// Creates a press of Control and `ch`.
@@ -71,7 +71,7 @@ impl Key {
     }
 
     /// Returns whether both presses are of the same key, ignoring auto-repeat.
-    pub fn is(self, other: Self) -> bool {
+    pub fn is_same_key(self, other: Self) -> bool {
         self.code == other.code && self.ctrl == other.ctrl
     }
 
@@ -163,7 +163,8 @@ pub enum Command {
     Run(Kind),
     /// Shows why pods are blocked, and the remedies.
     Block,
-    Story,
+    #[serde(rename = "story")]
+    Timeline,
     #[serde(rename = "orphans")]
     Unfinished,
     /// Opens a pending SSH prompt.
@@ -192,7 +193,7 @@ pub enum Command {
 
 impl Command {
     /// Returns whether the command controls the open run.
-    pub fn is_for_run(self) -> bool {
+    pub fn is_run_command(self) -> bool {
         matches!(
             self,
             Self::Confirm
@@ -209,8 +210,8 @@ impl Command {
     }
 
     /// Returns whether the command starts or controls a run.
-    pub fn changes(self) -> bool {
-        self.is_for_run() || matches!(self, Self::Run(_))
+    pub fn is_mutating(self) -> bool {
+        self.is_run_command() || matches!(self, Self::Run(_))
     }
 }
 
@@ -225,8 +226,10 @@ pub enum Preset {
 }
 
 /// Returns the command that `key` is bound to in the focused pane.
-pub fn command(preset: Preset, focus: Pane, key: Key) -> Option<Command> {
+pub fn command_for_key(preset: Preset, focus: Pane, key: Key) -> Option<Command> {
     bindings(preset)
-        .find(|binding| binding.scope.holds(focus) && binding.keys.iter().any(|known| known.is(key)))
+        .find(|binding| {
+            binding.scope.applies_to(focus) && binding.keys.iter().any(|bound| bound.is_same_key(key))
+        })
         .map(|binding| binding.command)
 }

@@ -1,17 +1,17 @@
 //! The details page for a PDB and what it blocks.
 
-use super::list;
+use super::labeled_list;
 use crate::console::dialog::{Fact, FactTone};
 use crate::console::model::Model;
-use crate::console::panes::{block_note, budget_nodes};
+use crate::console::panes::{block_reason, budget_nodes};
 use crate::domain::budget::{BudgetRow, UnhealthyPolicy};
 use crate::domain::pod::PodRow;
-use crate::domain::text::count;
+use crate::domain::text::pluralize;
 
 /// Returns the lines of a PDB's page.
 pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
-    let mut facts = vec![verdict(row)];
-    facts.extend(block_note(model, row).map(|words| Fact::toned(FactTone::Attention, "block", words)));
+    let mut facts = vec![verdict_fact(row)];
+    facts.extend(block_reason(model, row).map(|text| Fact::with_tone(FactTone::Attention, "block", text)));
     facts.extend([
         Fact::plain("asks for", row.demand.to_string()),
         Fact::plain("allowed", format!("{} now", row.allowed)),
@@ -19,37 +19,44 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
             "pods",
             format!("{} healthy, {} needed, {} expected", row.healthy, row.desired, row.expected),
         ),
-        unhealthy(row),
+        unhealthy_policy_fact(row),
     ]);
     if !row.is_current() {
-        let words = format!("its status is out of date (generation {} of {})", row.observed, row.generation);
-        facts.push(Fact::toned(FactTone::Attention, "stale", words));
+        let text = format!("its status is out of date (generation {} of {})", row.observed, row.generation);
+        facts.push(Fact::with_tone(FactTone::Attention, "stale", text));
     }
-    facts.extend(list(
+    facts.extend(labeled_list(
         FactTone::Attention,
         "evicted",
         row.disrupted.iter().map(|pod| format!("{pod}: leaving")),
     ));
-    let nodes =
-        budget_nodes(model, row).into_iter().map(|(node, pods)| format!("{node}: {}", count(pods, "pod")));
-    facts.extend(list(FactTone::Plain, "nodes", nodes));
-    facts.extend(list(FactTone::Plain, "covers", model.known.cluster.covered(row).map(pod_words)));
+    let nodes = budget_nodes(model, row)
+        .into_iter()
+        .map(|(node, pods)| format!("{node}: {}", pluralize(pods, "pod")));
+    facts.extend(labeled_list(FactTone::Plain, "nodes", nodes));
+    facts.extend(labeled_list(
+        FactTone::Plain,
+        "covers",
+        model.known.cluster.pods_covered_by(row).map(describe_pod),
+    ));
     facts
 }
 
-fn verdict(row: &BudgetRow) -> Fact {
-    match (row.never_allows(), row.allowed) {
-        (Some(why), _) => Fact::toned(FactTone::Bad, "verdict", format!("Never lets a pod go: {why}")),
-        (None, ..=0) => Fact::toned(FactTone::Attention, "verdict", "No pod may go now; one may later"),
-        (None, room) => Fact::toned(
+fn verdict_fact(row: &BudgetRow) -> Fact {
+    match (row.permanent_block_reason(), row.allowed) {
+        (Some(reason), _) => {
+            Fact::with_tone(FactTone::Bad, "verdict", format!("Never lets a pod go: {reason}"))
+        }
+        (None, ..=0) => Fact::with_tone(FactTone::Attention, "verdict", "No pod may go now; one may later"),
+        (None, allowed) => Fact::with_tone(
             FactTone::Good,
             "verdict",
-            format!("{} may go now", count(to_usize(room), "eviction")),
+            format!("{} may go now", pluralize(to_usize(allowed), "eviction")),
         ),
     }
 }
 
-fn unhealthy(row: &BudgetRow) -> Fact {
+fn unhealthy_policy_fact(row: &BudgetRow) -> Fact {
     Fact::plain(
         "unhealthy",
         match row.unhealthy {
@@ -59,7 +66,7 @@ fn unhealthy(row: &BudgetRow) -> Fact {
     )
 }
 
-fn pod_words(pod: &PodRow) -> String {
+fn describe_pod(pod: &PodRow) -> String {
     let node = pod.node.as_ref().map_or("not bound", |node| node.as_str());
     let ready = if pod.ready { "Ready" } else { "not Ready" };
     let waiting = pod.waiting.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();

@@ -1,86 +1,100 @@
 //! The details page for the maintenance lock: its holder, the run's progress and the available actions.
 
-use super::{ago, list};
+use super::{format_ago, labeled_list};
 use crate::console::dialog::{Fact, FactTone};
 use crate::console::model::Model;
-use crate::domain::feed::KeptTable;
+use crate::domain::feed::TableKind;
 use crate::domain::lock::{LeaseRow, LockChoice};
-use crate::domain::run::text::outcome;
+use crate::domain::run::text::describe_outcome;
 use crate::domain::run::{StepState, StepView};
-use crate::domain::text::count;
-use crate::domain::time::brief;
+use crate::domain::text::pluralize;
+use crate::domain::time::format_duration;
 
 /// Returns the lines of the lock's page.
 pub(super) fn facts(model: &Model) -> Vec<Fact> {
     let mut facts: Vec<Fact> = match &model.known.cluster.lock {
-        Some(lock) => held(model, lock),
-        None => vec![free(model)],
+        Some(lock) => held_lock_facts(model, lock),
+        None => vec![free_lock_fact(model)],
     };
-    facts.extend(notes(model));
+    facts.extend(cordoned_node_facts(model));
     facts
 }
 
 /// Describes a lock that is free or whose state is unknown.
-fn free(model: &Model) -> Fact {
-    match model.known.cluster.trouble(KeptTable::Lock) {
-        Some(report) => Fact::toned(FactTone::Bad, "lock", format!("unknown: {}", report.line())),
-        None if !model.known.cluster.has(KeptTable::Nodes) => {
-            Fact::toned(FactTone::Attention, "lock", "not loaded yet")
+fn free_lock_fact(model: &Model) -> Fact {
+    match model.known.cluster.failure(TableKind::Lock) {
+        Some(failure) => Fact::with_tone(FactTone::Bad, "lock", format!("unknown: {}", failure.to_line())),
+        None if !model.known.cluster.was_listed(TableKind::Nodes) => {
+            Fact::with_tone(FactTone::Attention, "lock", "not loaded yet")
         }
-        None => Fact::toned(FactTone::Good, "lock", "free"),
+        None => Fact::with_tone(FactTone::Good, "lock", "free"),
     }
 }
 
-fn held(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
+fn held_lock_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
     let is_ours = lock.run.as_ref().is_some_and(|id| model.runs.iter().any(|run| run.id == *id));
     let mut facts = vec![Fact::plain("holder", &*lock.holder)];
     facts.extend(lock.run.iter().map(|run| Fact::plain("run", run.as_str())));
     facts.extend(lock.node.iter().map(|node| Fact::plain("node", node.as_str())));
     facts.extend(lock.step.iter().map(|step| Fact::plain("step", &**step)));
-    facts.extend(lock.since.map(|since| Fact::plain("since", ago(model, since))));
-    let renewed = lock.renewed.map_or("never".to_owned(), |at| ago(model, at));
-    let lasts = format!("{renewed}; valid for {}", brief(lock.lasts));
+    facts.extend(lock.since.map(|since| Fact::plain("since", format_ago(model, since))));
+    let renewed = lock.renewed.map_or("never".to_owned(), |at| format_ago(model, at));
+    let renewal = format!("{renewed}; valid for {}", format_duration(lock.lasts));
     let is_alive = !lock.is_stale(model.now) && lock.failure_note.is_none();
-    facts.push(Fact::toned(if is_alive { FactTone::Good } else { FactTone::Attention }, "renewed", lasts));
-    facts.extend(lock.failure_note.iter().map(|why| Fact::toned(FactTone::Bad, "left behind", &**why)));
-    let ways: &[&str] = if is_ours {
+    facts.push(Fact::with_tone(
+        if is_alive { FactTone::Good } else { FactTone::Attention },
+        "renewed",
+        renewal,
+    ));
+    facts.extend(
+        lock.failure_note.iter().map(|reason| Fact::with_tone(FactTone::Bad, "left behind", &**reason)),
+    );
+    let options: &[&str] = if is_ours {
         &["This console holds it: 5 open"]
     } else if is_alive {
         &["In use: wait for that run, or ask its holder", "You cannot clear it here"]
     } else {
         &["A adopt: your next drain or reboot takes it over", "C clear; what that run changed stays"]
     };
-    facts.extend(list(FactTone::Attention, "options", ways.iter().map(|way| (*way).to_owned())));
+    facts.extend(labeled_list(
+        FactTone::Attention,
+        "options",
+        options.iter().map(|option| (*option).to_owned()),
+    ));
     if model.lock_choice == LockChoice::Adopt {
-        facts.push(Fact::toned(FactTone::Good, "chosen", "Your next drain or reboot adopts it; A cancel"));
+        facts.push(Fact::with_tone(
+            FactTone::Good,
+            "chosen",
+            "Your next drain or reboot adopts it; A cancel",
+        ));
     }
-    facts.extend(steps(model, lock));
+    facts.extend(foreign_run_facts(model, lock));
     facts
 }
 
 /// Describes the progress of another console's run and how to take it over.
-fn steps(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
-    let theirs = model.known.theirs.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id));
-    let Some(run) = theirs else { return Vec::new() };
+fn foreign_run_facts(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
+    let foreign_run = model.known.theirs.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id));
+    let Some(run) = foreign_run else { return Vec::new() };
     let line = |view: &StepView| {
-        let how = match &view.state {
+        let status = match &view.state {
             StepState::Pending => return None,
-            StepState::Running(since) => format!("under way since {}", ago(model, *since)),
-            StepState::Ended(ended, _) => outcome(ended),
+            StepState::Running(since) => format!("under way since {}", format_ago(model, *since)),
+            StepState::Ended(ended, _) => describe_outcome(ended),
         };
         let node = view.step.node.as_ref().filter(|_| run.nodes.len() > 1);
         let node = node.map(|node| format!(" {node}")).unwrap_or_default();
-        Some(format!("{}{node}: {how}", view.step.kind.label()))
+        Some(format!("{}{node}: {status}", view.step.kind.label()))
     };
-    let to_come = run.steps.iter().filter(|view| view.state == StepState::Pending).count();
-    let mut facts = list(FactTone::Plain, "steps", run.steps.iter().filter_map(line));
-    facts.push(Fact::toned(FactTone::Dim, "", format!("{} to come", count(to_come, "step"))));
-    facts.push(Fact::toned(
+    let pending = run.steps.iter().filter(|view| view.state == StepState::Pending).count();
+    let mut facts = labeled_list(FactTone::Plain, "steps", run.steps.iter().filter_map(line));
+    facts.push(Fact::with_tone(FactTone::Dim, "", format!("{} to come", pluralize(pending, "step"))));
+    facts.push(Fact::with_tone(
         FactTone::Dim,
         "typed",
         format!("{} asks for it", crate::cmd!("pitstop runs handover {}", run.id)),
     ));
-    facts.push(Fact::toned(
+    facts.push(Fact::with_tone(
         FactTone::Dim,
         "",
         format!("{} once it is silent", crate::cmd!("pitstop runs resume {}", run.id)),
@@ -89,13 +103,13 @@ fn steps(model: &Model, lock: &LeaseRow) -> Vec<Fact> {
 }
 
 /// Lists the nodes that runs have cordoned, according to their annotations.
-fn notes(model: &Model) -> Vec<Fact> {
-    let noted = model.known.cluster.nodes.values().filter_map(|row| {
+fn cordoned_node_facts(model: &Model) -> Vec<Fact> {
+    let lines = model.known.cluster.nodes.values().filter_map(|row| {
         let note = row.cordon.as_ref().filter(|note| note.run.is_some())?;
         let run = note.run.as_ref().map(|run| format!(", run {run}")).unwrap_or_default();
-        let since = note.since.map(|since| format!(", {}", ago(model, since))).unwrap_or_default();
-        let why = note.reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-        Some(format!("{} cordoned by {}{run}{since}{why}", row.name, note.holder))
+        let since = note.since.map(|since| format!(", {}", format_ago(model, since))).unwrap_or_default();
+        let reason = note.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        Some(format!("{} cordoned by {}{run}{since}{reason}", row.name, note.holder))
     });
-    list(FactTone::Plain, "nodes", noted)
+    labeled_list(FactTone::Plain, "nodes", lines)
 }

@@ -12,17 +12,17 @@ use std::collections::BTreeSet;
 ///
 /// Node Events that the console already reports are hidden. Events with the same reason are deduplicated across pods
 /// whose names differ only in their last segment.
-fn is_news<'l>(line: &'l LogLine, seen: &mut BTreeSet<(&'l str, &'l str)>) -> bool {
+fn is_shown_by_default<'l>(line: &'l LogLine, seen: &mut BTreeSet<(&'l str, &'l str)>) -> bool {
     if line.origin != Origin::Event {
         return true;
     }
-    let mut words = line.text.split([' ', ':']);
-    let (reason, object) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let mut tokens = line.text.split([' ', ':']);
+    let (reason, object) = (tokens.next().unwrap_or_default(), tokens.next().unwrap_or_default());
     let object = object.rsplit_once('-').map_or(object, |(group, _)| group);
-    line.level != Level::Info && !TOLD.contains(&reason) && seen.insert((reason, object))
+    line.level != Level::Info && !REDUNDANT_REASONS.contains(&reason) && seen.insert((reason, object))
 }
 
-const TOLD: [&str; 2] = ["NodeNotReady", "Rebooted"];
+const REDUNDANT_REASONS: [&str; 2] = ["NodeNotReady", "Rebooted"];
 
 /// Returns the lines that pass the filter, with their sequence numbers.
 pub fn visible_log(model: &Model) -> Vec<(u64, &LogLine)> {
@@ -31,24 +31,24 @@ pub fn visible_log(model: &Model) -> Vec<(u64, &LogLine)> {
         return model
             .log
             .iter()
-            .filter(|(_, line)| filter.passes(|| words(line), |key| named(line, key)))
+            .filter(|(_, line)| filter.matches(|| searchable_text(line), |key| field_values(line, key)))
             .collect();
     }
     let mut seen = BTreeSet::new();
     let mut lines: Vec<(u64, &LogLine)> =
-        model.log.iter().rev().filter(|(_, line)| is_news(line, &mut seen)).collect();
+        model.log.iter().rev().filter(|(_, line)| is_shown_by_default(line, &mut seen)).collect();
     lines.reverse();
     lines
 }
 
 /// Returns the text of a line that plain filter terms match.
-pub(super) fn words(line: &LogLine) -> String {
+pub(super) fn searchable_text(line: &LogLine) -> String {
     let node = line.node.as_ref().map_or("", |node| node.as_str());
     let op = line.op.map(|op| op.to_string()).unwrap_or_default();
     [node, &op, &line.text].join(" ")
 }
 
-fn named(line: &LogLine, key: &str) -> Vec<String> {
+fn field_values(line: &LogLine, key: &str) -> Vec<String> {
     match key {
         "node" => line.node.iter().map(|node| node.0.clone().into()).collect(),
         "op" => line.op.iter().flat_map(|op| [op.0.to_string(), op.to_string()]).collect(),

@@ -13,58 +13,58 @@ mod rolling_update;
 #[cfg(test)]
 mod tests;
 
-pub use budgets::{COLUMNS as BUDGETS, block_note, budget_nodes, waiting};
-pub use column::{Column, Fit, Rank, orders, visible};
+pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, waiting_effect};
+pub use column::{Column, ColumnWidth, SortKey, filter_and_sort, sortable_names};
 pub use etcd::COLUMNS as MEMBERS;
 pub use log::visible_log;
-pub use nodes::{COLUMNS as NODES, pods_on};
+pub use nodes::{COLUMNS as NODES, pod_count};
 pub use rolling_update::COLUMNS as TRACKS;
 
 use super::cell::Tone;
 use super::model::{Model, Pane};
 use crate::domain::budget::BudgetRow;
 use crate::domain::etcd::MemberRow;
-use crate::domain::feed::{KeptTable, Source};
+use crate::domain::feed::{Source, TableKind};
 use crate::domain::ids::{BudgetKey, NodeName};
 use crate::domain::node::NodeRow;
-use crate::domain::rolling_update::Track;
-use crate::domain::text::natural;
+use crate::domain::rolling_update::NodeTracker;
+use crate::domain::text::natural_cmp;
 
 /// A summary of all rows in a pane.
-pub struct About<'m> {
+pub struct PaneSummary<'m> {
     pub source: Source,
     /// The table that must be loaded first, and its number of rows.
-    pub table: Option<(KeptTable, usize)>,
+    pub table: Option<(TableKind, usize)>,
     /// Counts of the rows that need attention.
     pub counts: Vec<(Tone, String)>,
-    pub empty: &'m str,
-    pub below: Option<String>,
+    pub empty_message: &'m str,
+    pub footnote: Option<String>,
 }
 
 /// Returns the summary of `pane`, or `None` if that pane has none.
-pub fn about(model: &Model, pane: Pane) -> Option<About<'_>> {
+pub fn summarize(model: &Model, pane: Pane) -> Option<PaneSummary<'_>> {
     match pane {
-        Pane::Nodes => Some(nodes::about(model)),
-        Pane::Etcd => Some(etcd::about(model)),
-        Pane::Budgets => Some(budgets::about(model)),
+        Pane::Nodes => Some(nodes::summarize(model)),
+        Pane::Etcd => Some(etcd::summarize(model)),
+        Pane::Budgets => Some(budgets::summarize(model)),
         Pane::Log | Pane::Run | Pane::RollingUpdate => None,
     }
 }
 
 /// Returns the columns that `pane` can be sorted by, in the order that `s` cycles through them.
-pub fn orders_of(pane: Pane) -> Vec<&'static str> {
+pub fn sort_columns(pane: Pane) -> Vec<&'static str> {
     match pane {
-        Pane::Nodes => orders(NODES),
-        Pane::Etcd => orders(MEMBERS),
-        Pane::Budgets => orders(BUDGETS),
-        Pane::RollingUpdate => orders(TRACKS),
+        Pane::Nodes => sortable_names(NODES),
+        Pane::Etcd => sortable_names(MEMBERS),
+        Pane::Budgets => sortable_names(BUDGETS),
+        Pane::RollingUpdate => sortable_names(TRACKS),
         Pane::Log | Pane::Run => Vec::new(),
     }
 }
 
 /// Returns the filtered and sorted nodes.
 pub fn visible_nodes(model: &Model) -> Vec<&NodeRow> {
-    visible(model, NODES, &model.lists.nodes, model.known.cluster.nodes_in_order())
+    filter_and_sort(model, NODES, &model.lists.nodes, model.known.cluster.sorted_nodes())
 }
 
 /// Returns the filtered and sorted etcd members.
@@ -72,29 +72,29 @@ pub fn visible_members(model: &Model) -> Vec<&MemberRow> {
     let etcd = model.known.cluster.etcd.iter();
     let mut rows: Vec<&MemberRow> = etcd.flat_map(|etcd| etcd.all_members()).collect();
     rows.sort_by_key(|row| (&row.name, row.id));
-    visible(model, MEMBERS, &model.lists.etcd, rows)
+    filter_and_sort(model, MEMBERS, &model.lists.etcd, rows)
 }
 
 /// Returns the filtered and sorted PDBs.
 pub fn visible_budgets(model: &Model) -> Vec<&BudgetRow> {
-    visible(model, BUDGETS, &model.lists.budgets, model.known.cluster.budgets().values().collect())
+    filter_and_sort(model, BUDGETS, &model.lists.budgets, model.known.cluster.budgets().values().collect())
 }
 
 /// Returns the nodes of a roll and any extra nodes. Outside a roll, returns only the nodes that are or were under
 /// maintenance.
-pub fn visible_tracks(model: &Model) -> Vec<&Track> {
+pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
     let roll = &model.watch.rolling_update;
-    let mut rows: Vec<&Track> = if roll.is_roll() {
-        roll.members().into_iter().chain(roll.extras()).collect()
+    let mut rows: Vec<&NodeTracker> = if roll.is_roll() {
+        roll.members().into_iter().chain(roll.surge_nodes()).collect()
     } else {
-        roll.turned().collect()
+        roll.touched_nodes().collect()
     };
-    rows.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural(a.name.as_str(), b.name.as_str())));
-    visible(model, TRACKS, &model.lists.rolling_update, rows)
+    rows.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
+    filter_and_sort(model, TRACKS, &model.lists.rolling_update, rows)
 }
 
 /// Returns the index of the selected row among the visible rows of `pane`, if there is one.
-pub fn selected(model: &Model, pane: Pane) -> Option<usize> {
+pub fn selected_index(model: &Model, pane: Pane) -> Option<usize> {
     let lists = &model.lists;
     match pane {
         Pane::Nodes => lists.nodes.position(&node_keys(model)),
@@ -103,7 +103,7 @@ pub fn selected(model: &Model, pane: Pane) -> Option<usize> {
         Pane::Log => {
             let number = lists.log.selected?;
             let keys = line_keys(model);
-            keys.len().checked_sub(1).map(|last| keys.partition_point(|known| *known < number).min(last))
+            keys.len().checked_sub(1).map(|last| keys.partition_point(|key| *key < number).min(last))
         }
         Pane::RollingUpdate => lists.rolling_update.position(&track_keys(model)),
         Pane::Run => {
@@ -139,22 +139,28 @@ pub fn line_keys(model: &Model) -> Vec<u64> {
 }
 
 /// Returns whether the lowercase `term` occurs in the searchable text of any row of `pane`.
-pub fn mentions(model: &Model, pane: Pane, word: &str) -> bool {
-    fn any<'m, R: 'static>(
+pub fn contains_term(model: &Model, pane: Pane, term: &str) -> bool {
+    fn any_row_contains<'m, R: 'static>(
         model: &Model,
         columns: &[Column<R>],
         mut rows: impl Iterator<Item = &'m R>,
-        word: &str,
+        term: &str,
     ) -> bool {
-        rows.any(|row| column::text(model, columns, row).to_lowercase().contains(word))
+        rows.any(|row| column::searchable_text(model, columns, row).to_lowercase().contains(term))
     }
-    let known = &model.known.cluster;
+    let cluster = &model.known.cluster;
     match pane {
-        Pane::Nodes => any(model, NODES, known.nodes.values(), word),
-        Pane::Etcd => any(model, MEMBERS, known.etcd.iter().flat_map(|etcd| etcd.all_members()), word),
-        Pane::Budgets => any(model, BUDGETS, known.budgets().values(), word),
-        Pane::Log => model.log.iter().any(|(_, line)| log::words(line).to_lowercase().contains(word)),
+        Pane::Nodes => any_row_contains(model, NODES, cluster.nodes.values(), term),
+        Pane::Etcd => {
+            any_row_contains(model, MEMBERS, cluster.etcd.iter().flat_map(|etcd| etcd.all_members()), term)
+        }
+        Pane::Budgets => any_row_contains(model, BUDGETS, cluster.budgets().values(), term),
+        Pane::Log => {
+            model.log.iter().any(|(_, line)| log::searchable_text(line).to_lowercase().contains(term))
+        }
         Pane::Run => false,
-        Pane::RollingUpdate => any(model, TRACKS, model.watch.rolling_update.members().into_iter(), word),
+        Pane::RollingUpdate => {
+            any_row_contains(model, TRACKS, model.watch.rolling_update.members().into_iter(), term)
+        }
     }
 }

@@ -1,78 +1,87 @@
 //! The rolling update pane, with one row per node.
 
-use super::{Column, Fit};
-use crate::console::cell::{Cell, Shown, Tone, say};
+use super::{Column, ColumnWidth};
+use crate::console::cell::{Cell, StatusBadge, Tone, text_cell};
 use crate::console::model::Model;
-use crate::domain::rolling_update::{Track, TurnPhase};
-use crate::domain::time::age;
+use crate::domain::rolling_update::{NodePhase, NodeTracker};
+use crate::domain::time::format_age;
 
-type Of = Column<Track>;
+type TrackColumn = Column<NodeTracker>;
 
 /// The columns of the rolling update table.
-pub const COLUMNS: &[Of] = &[
-    Of::new("NODE", Fit::name(10, 48), |_, track| say(Tone::Strong, track.name.to_string()))
-        .found(&["name", "node"], |_, track| vec![track.name.to_string()])
-        .sorted(|_, _| (0, String::new())),
-    Of::new("PHASE", Fit::whole(0), |model, track| phase(model, track).cell())
-        .found(&["state", "phase"], |_, track| vec![track.phase.to_string()])
-        .sorted(|_, track| (urgency(track), String::new())),
-    Of::new("FOR", Fit::right(2), |model, track| {
-        let is_open = track.phase.is_in_turn();
-        if is_open { say(Tone::Text, age(track.in_phase(model.now))) } else { Cell::new() }
+pub const COLUMNS: &[TrackColumn] = &[
+    TrackColumn::new("NODE", ColumnWidth::name(10, 48), |_, track| {
+        text_cell(Tone::Strong, track.name.to_string())
+    })
+    .filter_by(&["name", "node"], |_, track| vec![track.name.to_string()])
+    .sort_by(|_, _| (0, String::new())),
+    TrackColumn::new("PHASE", ColumnWidth::fit_content(0), |model, track| phase_badge(model, track).cell())
+        .filter_by(&["state", "phase"], |_, track| vec![track.phase.to_string()])
+        .sort_by(|_, track| (urgency(track), String::new())),
+    TrackColumn::new("FOR", ColumnWidth::right_aligned(2), |model, track| {
+        let is_open = track.phase.is_unfinished();
+        if is_open { text_cell(Tone::Text, format_age(track.time_in_phase(model.now))) } else { Cell::new() }
     }),
-    Of::new("TURN", Fit::right(4), |model, track| {
-        track.turn_span(model.now).map(|span| say(Tone::Text, age(span))).unwrap_or_default()
+    TrackColumn::new("TURN", ColumnWidth::right_aligned(4), |model, track| {
+        track
+            .update_duration(model.now)
+            .map(|span| text_cell(Tone::Text, format_age(span)))
+            .unwrap_or_default()
     }),
-    Of::new("WAITS FOR", Fit::cut(1, 34, 120), |model, track| {
+    TrackColumn::new("WAITS FOR", ColumnWidth::flexible(1, 34, 120), |model, track| {
         let tone = match track.phase {
-            TurnPhase::Failed => Tone::Bad,
-            phase if phase.is_in_turn() && track.load.block.is_some() => Tone::Bad,
-            TurnPhase::Waiting | TurnPhase::Done => Tone::Muted,
+            NodePhase::Failed => Tone::Bad,
+            phase if phase.is_unfinished() && track.load.block.is_some() => Tone::Bad,
+            NodePhase::Waiting | NodePhase::Done => Tone::Muted,
             _ => Tone::Text,
         };
-        say(tone, model.watch.rolling_update.waits_for(track, model.now))
+        text_cell(tone, model.watch.rolling_update.status_detail(track, model.now))
     })
-    .found(&["roles", "role"], |_, track| vec![track.role.word().to_owned()])
-    .sorted(|_, track| (track.role as i64, String::new())),
-    Of::new("VERSION", Fit::whole(3), |_, track| say(Tone::Muted, track.now.version.clone()))
-        .found(&["version"], |_, track| vec![track.now.version.clone(), track.now.kernel.clone()]),
+    .filter_by(&["roles", "role"], |_, track| vec![track.role.label().to_owned()])
+    .sort_by(|_, track| (track.role as i64, String::new())),
+    TrackColumn::new("VERSION", ColumnWidth::fit_content(3), |_, track| {
+        text_cell(Tone::Muted, track.now.version.clone())
+    })
+    .filter_by(&["version"], |_, track| vec![track.now.version.clone(), track.now.kernel.clone()]),
 ];
 
 /// Returns a key that sorts failed nodes first, then nodes in progress (earliest first), waiting nodes, finished nodes
 /// (latest first) and extra nodes.
-fn urgency(track: &Track) -> i64 {
+fn urgency(track: &NodeTracker) -> i64 {
     const GROUP: i64 = 1 << 50;
     let group = match track.phase {
         _ if track.is_extra => 4,
-        TurnPhase::Failed => 0,
-        phase if phase.is_at_work() => 1,
-        TurnPhase::Waiting => 2,
+        NodePhase::Failed => 0,
+        phase if phase.is_active() => 1,
+        NodePhase::Waiting => 2,
         _ => 3,
     };
-    let within = match track.phase {
-        phase if phase.is_at_work() => track.entered.map_or(0, |at| at.0),
-        TurnPhase::Done => track.done_at.filter(|_| track.turns > 0).map_or(GROUP - 1, |at| GROUP / 2 - at.0),
+    let offset = match track.phase {
+        phase if phase.is_active() => track.entered.map_or(0, |at| at.0),
+        NodePhase::Done => {
+            track.done_at.filter(|_| track.updates > 0).map_or(GROUP - 1, |at| GROUP / 2 - at.0)
+        }
         _ => 0,
     };
-    group * GROUP + within
+    group * GROUP + offset
 }
 
-fn phase(model: &Model, track: &Track) -> Shown {
+fn phase_badge(model: &Model, track: &NodeTracker) -> StatusBadge {
     let glyphs = model.glyphs();
     let (glyph, tone) = match track.phase {
-        TurnPhase::Waiting => (glyphs.pending, Tone::Muted),
-        TurnPhase::Cordoned => (glyphs.cordoned, Tone::Warn),
-        TurnPhase::Draining => (glyphs.draining, Tone::Busy),
-        TurnPhase::Away => (glyphs.rebooting, Tone::Busy),
-        TurnPhase::Back => (glyphs.running, Tone::Busy),
-        TurnPhase::Ready => (glyphs.skipped, Tone::Busy),
-        TurnPhase::Done => (glyphs.good, Tone::Good),
-        TurnPhase::Failed => (glyphs.bad, Tone::Bad),
+        NodePhase::Waiting => (glyphs.pending, Tone::Muted),
+        NodePhase::Cordoned => (glyphs.cordoned, Tone::Warn),
+        NodePhase::Draining => (glyphs.draining, Tone::Busy),
+        NodePhase::Down => (glyphs.rebooting, Tone::Busy),
+        NodePhase::Back => (glyphs.running, Tone::Busy),
+        NodePhase::Ready => (glyphs.skipped, Tone::Busy),
+        NodePhase::Done => (glyphs.good, Tone::Good),
+        NodePhase::Failed => (glyphs.bad, Tone::Bad),
     };
-    let word = match track.phase {
-        TurnPhase::Draining => format!("draining {}/{}", track.load.gone(), track.load.total),
+    let label = match track.phase {
+        NodePhase::Draining => format!("draining {}/{}", track.load.evicted(), track.load.total),
         _ if track.is_extra => format!("{}, extra", track.phase),
         phase => phase.to_string(),
     };
-    Shown::new(glyph, word, tone)
+    StatusBadge::new(glyph, label, tone)
 }

@@ -5,7 +5,7 @@ use crate::console::samples;
 use crate::domain::ids::BudgetKey;
 
 #[test]
-fn nodes_sort_by_state_with_the_worst_first_and_names_within() {
+fn sorts_nodes_by_severity_then_name() {
     let mut model = samples::model();
     let names: Vec<_> = visible_nodes(&model).into_iter().map(|row| row.name.0.as_str()).collect();
     assert_eq!(names, ["worker-2", "worker-1", "cp-1", "cp-2", "cp-3"], "NotReady, Cordoned, Ready by name");
@@ -14,7 +14,7 @@ fn nodes_sort_by_state_with_the_worst_first_and_names_within() {
 }
 
 #[test]
-fn nodes_filter_by_state_and_role() {
+fn filters_nodes_by_state_and_role() {
     let mut model = samples::model();
     let count = |model: &mut Model, filter: &str| {
         model.lists.nodes.query.filter = filter.to_owned();
@@ -27,7 +27,7 @@ fn nodes_filter_by_state_and_role() {
 }
 
 #[test]
-fn budgets_that_never_allow_come_first() {
+fn sorts_permanently_blocking_budgets_first() {
     let model = samples::model();
     let rows = visible_budgets(&model);
     assert_eq!(rows[0].key, BudgetKey { namespace: "team-a".into(), name: "api".into() });
@@ -38,10 +38,10 @@ fn budgets_that_never_allow_come_first() {
 }
 
 #[test]
-fn the_log_filters_by_node_and_level() {
+fn filters_log_by_node_and_level() {
     let mut model = samples::model();
     for (level, node) in [("info", "cp-1"), ("warn", "cp-1"), ("error", "cp-2")] {
-        model.log.push(samples::line(level, node, "text"));
+        model.log.push(samples::log_line(level, node, "text"));
     }
     model.lists.log.query.filter = "node:cp-1".to_owned();
     assert_eq!(visible_log(&model).len(), 2);
@@ -52,12 +52,12 @@ fn the_log_filters_by_node_and_level() {
 }
 
 #[test]
-fn an_event_is_one_line_until_somebody_asks_for_all() {
+fn collapses_repeated_events_unless_filtered_by_origin() {
     let mut model = samples::model();
     let before = visible_log(&model).len();
     let event = |level, text: &str| crate::domain::log::LogLine {
         origin: crate::domain::log::Origin::Event,
-        ..samples::line(level, "worker-1", text)
+        ..samples::log_line(level, "worker-1", text)
     };
     for (level, text) in [
         ("info", "NodeHasSufficientMemory worker-1: Node worker-1 status is now: NodeHasSufficientMemory"),

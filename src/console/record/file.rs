@@ -5,8 +5,8 @@
 
 use super::{Recorded, Recording};
 use crate::console::model::Model;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::secret::{REMOVED, is_secret_name, scrub};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::secret::{REDACTED, is_secret_name, redact};
 use crate::domain::time::Stamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub const VERSION: u32 = 1;
 
 /// Typed text with fewer characters than this is not redacted from other strings.
-const SHORT: usize = 4;
+const MIN_SECRET_LEN: usize = 4;
 
 /// The first line of a recording.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,23 +35,23 @@ pub struct Header {
 
 /// The second line of a recording, which holds the initial model.
 #[derive(Serialize, Deserialize)]
-struct Start<M> {
+struct StartLine<M> {
     start: M,
 }
 
 impl Recording {
     /// Serializes the recording with secrets redacted, using `at` as the time in the header.
-    pub fn write(&self, at: Stamp) -> Result<String, Report> {
+    pub fn to_json_lines(&self, at: Stamp) -> Result<String, Failure> {
         let header = Header {
             pitstop_recording: VERSION,
             program: env!("CARGO_PKG_VERSION").to_owned(),
             at,
-            messages: self.heard.len(),
+            messages: self.events.len(),
         };
-        let mut text = line(&header, &self.typed)?;
-        text.push_str(&line(&Start { start: &self.start }, &self.typed)?);
-        for heard in &self.heard {
-            text.push_str(&line(&**heard, &self.typed)?);
+        let mut text = to_redacted_line(&header, &self.secrets)?;
+        text.push_str(&to_redacted_line(&StartLine { start: &self.start }, &self.secrets)?);
+        for event in &self.events {
+            text.push_str(&to_redacted_line(&**event, &self.secrets)?);
         }
         Ok(text)
     }
@@ -59,45 +59,47 @@ impl Recording {
     /// Parses a recording.
     ///
     /// Fails if `text` is not a recording, has another format version, is malformed or is truncated.
-    pub fn read(text: &str) -> Result<(Header, Self), Report> {
-        let refused = |words: String| Report::new(FailureKind::Local, words);
+    pub fn parse(text: &str) -> Result<(Header, Self), Failure> {
+        let invalid = |message: String| Failure::new(FailureKind::Local, message);
         let mut lines = text.lines().enumerate();
         let header: Header = lines
             .next()
             .and_then(|(_, line)| serde_json::from_str(line).ok())
-            .ok_or_else(|| refused("it is no recording of a console".to_owned()))?;
+            .ok_or_else(|| invalid("it is no recording of a console".to_owned()))?;
         let program = env!("CARGO_PKG_VERSION");
         if header.pitstop_recording != VERSION {
-            let words = format!(
+            let message = format!(
                 "it was recorded by pitstop {} (format {}), and this is pitstop {program} (format {VERSION})",
-                scrub(&header.program),
+                redact(&header.program),
                 header.pitstop_recording
             );
-            return Err(refused(words).hint("play it with the version that recorded it"));
+            return Err(invalid(message).with_hint("play it with the version that recorded it"));
         }
-        let damaged = |at: usize, error: &serde_json::Error| refused(format!("line {}: {error}", at + 1));
-        let cut = || refused(format!("it is cut off: {} messages were recorded", header.messages));
-        let (at, start) = lines.next().ok_or_else(cut)?;
-        let start = with_actors_moved(start).map_err(|error| damaged(at, &error))?;
-        let start: Start<Model> = serde_json::from_slice(&start).map_err(|error| damaged(at, &error))?;
-        let mut heard = Vec::new();
-        for (at, line) in lines {
-            let one: Recorded =
-                serde_json::from_slice(line.as_bytes()).map_err(|error| damaged(at, &error))?;
-            heard.push(Arc::new(one));
+        let malformed =
+            |index: usize, error: &serde_json::Error| invalid(format!("line {}: {error}", index + 1));
+        let truncated = || invalid(format!("it is cut off: {} messages were recorded", header.messages));
+        let (index, start) = lines.next().ok_or_else(truncated)?;
+        let start = migrate_actors_field(start).map_err(|error| malformed(index, &error))?;
+        let start: StartLine<Model> =
+            serde_json::from_slice(&start).map_err(|error| malformed(index, &error))?;
+        let mut events = Vec::new();
+        for (index, line) in lines {
+            let event: Recorded =
+                serde_json::from_slice(line.as_bytes()).map_err(|error| malformed(index, &error))?;
+            events.push(Arc::new(event));
         }
-        if heard.len() != header.messages {
-            return Err(cut());
+        if events.len() != header.messages {
+            return Err(truncated());
         }
-        Ok((header, Self { start: start.start, heard, typed: BTreeSet::new() }))
+        Ok((header, Self { start: start.start, events, secrets: BTreeSet::new() }))
     }
 }
 
 /// Moves `actors` from `watch`, where older recordings stored it, to the cluster state.
-fn with_actors_moved(start: &str) -> serde_json::Result<Vec<u8>> {
+fn migrate_actors_field(start: &str) -> serde_json::Result<Vec<u8>> {
     let mut start: Value = serde_json::from_str(start)?;
-    let was = start.pointer_mut("/start/watch/actors").map(Value::take);
-    if let (Some(actors @ Value::Array(_)), Some(known)) = (was, start.pointer_mut("/start/known"))
+    let old_actors = start.pointer_mut("/start/watch/actors").map(Value::take);
+    if let (Some(actors @ Value::Array(_)), Some(known)) = (old_actors, start.pointer_mut("/start/known"))
         && known.get("actors").is_none()
     {
         known["actors"] = actors;
@@ -105,43 +107,43 @@ fn with_actors_moved(start: &str) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&start)
 }
 
-fn line(what: &impl Serialize, typed: &BTreeSet<String>) -> Result<String, Report> {
-    let unwritable = |error: serde_json::Error| {
-        Report::new(FailureKind::Unexpected, format!("the recording cannot be written as JSON: {error}"))
+fn to_redacted_line(item: &impl Serialize, secrets: &BTreeSet<String>) -> Result<String, Failure> {
+    let to_failure = |error: serde_json::Error| {
+        Failure::new(FailureKind::Unexpected, format!("the recording cannot be written as JSON: {error}"))
     };
     // Avoid `to_value`, which would instantiate a second serializer for every type in the model.
-    let text = serde_json::to_vec(what).map_err(unwritable)?;
-    let mut value: Value = serde_json::from_slice(&text).map_err(unwritable)?;
-    clear(&mut value, typed);
-    let mut text = serde_json::to_string(&value).map_err(unwritable)?;
+    let text = serde_json::to_vec(item).map_err(to_failure)?;
+    let mut value: Value = serde_json::from_slice(&text).map_err(to_failure)?;
+    redact_value(&mut value, secrets);
+    let mut text = serde_json::to_string(&value).map_err(to_failure)?;
     text.push('\n');
     Ok(text)
 }
 
-fn clear(value: &mut Value, typed: &BTreeSet<String>) {
+fn redact_value(value: &mut Value, secrets: &BTreeSet<String>) {
     match value {
-        Value::String(text) => *text = cleared(text, typed),
-        Value::Array(values) => values.iter_mut().for_each(|value| clear(value, typed)),
+        Value::String(text) => *text = redact_text(text, secrets),
+        Value::Array(values) => values.iter_mut().for_each(|value| redact_value(value, secrets)),
         Value::Object(fields) => {
             for (name, value) in std::mem::take(fields) {
                 let mut value = value;
                 if is_secret_name(&name) && value.is_string() {
-                    value = Value::String(REMOVED.to_owned());
+                    value = Value::String(REDACTED.to_owned());
                 } else {
-                    clear(&mut value, typed);
+                    redact_value(&mut value, secrets);
                 }
-                fields.insert(cleared(&name, typed), value);
+                fields.insert(redact_text(&name, secrets), value);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-fn cleared(text: &str, typed: &BTreeSet<String>) -> String {
-    let mut text = scrub(text);
-    for secret in typed.iter().filter(|secret| secret.chars().count() >= SHORT) {
+fn redact_text(text: &str, secrets: &BTreeSet<String>) -> String {
+    let mut text = redact(text);
+    for secret in secrets.iter().filter(|secret| secret.chars().count() >= MIN_SECRET_LEN) {
         if text.contains(secret.as_str()) {
-            text = text.replace(secret.as_str(), REMOVED);
+            text = text.replace(secret.as_str(), REDACTED);
         }
     }
     text

@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-const MESSAGES: usize = 4_096;
+const MAX_SEGMENT_MESSAGES: usize = 4_096;
 /// A segment is full once its messages carry this many table rows. A pod row takes about 0.7 KiB.
-const ROWS: usize = 12_000;
+const MAX_SEGMENT_ROWS: usize = 12_000;
 
 /// An event and the time at which it was recorded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -45,28 +45,30 @@ pub enum RecordedEvent {
 
 impl Recorded {
     /// Rebuilds the message to replay, given the model as it was just before this event.
-    pub fn message(&self, model: &Model) -> Msg {
+    pub fn to_message(&self, model: &Model) -> Msg {
         match &self.what {
             RecordedEvent::Msg(msg) => msg.clone(),
-            RecordedEvent::Typed { is_right, at } => mask::typed(model, *is_right, *at),
+            RecordedEvent::Typed { is_right: is_correct, at } => {
+                mask::restore_confirm_key(model, *is_correct, *at)
+            }
         }
     }
 }
 
 /// A copy of the model and the events that followed it.
 #[derive(Debug, Clone)]
-struct RecordedPart {
+struct Segment {
     start: Model,
-    heard: Vec<Arc<Recorded>>,
+    events: Vec<Arc<Recorded>>,
     /// The number of table rows carried by the events.
     rows: usize,
 }
 
-impl RecordedPart {
+impl Segment {
     fn new(model: &Model) -> Self {
         let mut start = model.clone();
-        mask::hide_typed(&mut start);
-        Self { start, heard: Vec::new(), rows: 0 }
+        mask::mask_model(&mut start);
+        Self { start, events: Vec::new(), rows: 0 }
     }
 }
 
@@ -74,60 +76,62 @@ impl RecordedPart {
 #[derive(Debug, Clone)]
 pub struct Recording {
     pub start: Model,
-    pub heard: Vec<Arc<Recorded>>,
+    pub events: Vec<Arc<Recorded>>,
     /// Free text typed by the user, which is redacted when the recording is written.
-    typed: BTreeSet<String>,
+    secrets: BTreeSet<String>,
 }
 
 /// A bounded buffer of the most recent console messages.
 #[derive(Debug)]
 pub struct Recorder {
-    parts: VecDeque<RecordedPart>,
-    typed: BTreeSet<String>,
+    segments: VecDeque<Segment>,
+    secrets: BTreeSet<String>,
 }
 
 impl Recorder {
     /// Creates a recorder whose initial state is `model`.
     pub fn new(model: &Model) -> Self {
-        Self { parts: VecDeque::from([RecordedPart::new(model)]), typed: BTreeSet::new() }
+        Self { segments: VecDeque::from([Segment::new(model)]), secrets: BTreeSet::new() }
     }
 
     /// Records `msg`. `model` must be the state before the message is applied.
-    pub fn hear(&mut self, model: &Model, msg: &Msg, at: Stamp) {
-        if self.parts.back().is_none_or(|part| part.heard.len() >= MESSAGES || part.rows >= ROWS) {
-            self.parts.push_back(RecordedPart::new(model));
-            while self.parts.len() > 2 {
-                self.parts.pop_front();
+    pub fn record(&mut self, model: &Model, msg: &Msg, at: Stamp) {
+        if self.segments.back().is_none_or(|segment| {
+            segment.events.len() >= MAX_SEGMENT_MESSAGES || segment.rows >= MAX_SEGMENT_ROWS
+        }) {
+            self.segments.push_back(Segment::new(model));
+            while self.segments.len() > 2 {
+                self.segments.pop_front();
             }
         }
-        self.typed.extend(mask::free_text(model, msg));
-        if let Some(part) = self.parts.back_mut() {
-            part.rows += rows_of(msg);
-            part.heard.push(Arc::new(Recorded { at, what: mask::mask(model, msg) }));
+        self.secrets.extend(mask::submitted_free_text(model, msg));
+        if let Some(segment) = self.segments.back_mut() {
+            segment.rows += message_row_count(msg);
+            segment.events.push(Arc::new(Recorded { at, what: mask::mask_message(model, msg) }));
         }
     }
 
     /// Returns everything that is currently buffered as one recording.
     pub fn recording(&self) -> Option<Recording> {
-        let start = self.parts.front()?.start.clone();
-        let heard = self.parts.iter().flat_map(|part| part.heard.iter().cloned()).collect();
-        Some(Recording { start, heard, typed: self.typed.clone() })
+        let start = self.segments.front()?.start.clone();
+        let events = self.segments.iter().flat_map(|segment| segment.events.iter().cloned()).collect();
+        Some(Recording { start, events, secrets: self.secrets.clone() })
     }
 }
 
 /// Estimates the size of `msg` in table rows.
-fn rows_of(msg: &Msg) -> usize {
-    let Msg::Seen(_, seen) = msg else { return 0 };
-    match seen {
-        Observation::Nodes(delta) => weight(delta),
-        Observation::Pods(deltas) => deltas.iter().map(weight).sum(),
-        Observation::Budgets(delta) => weight(delta),
+fn message_row_count(msg: &Msg) -> usize {
+    let Msg::Seen(_, observation) = msg else { return 0 };
+    match observation {
+        Observation::Nodes(delta) => delta_row_count(delta),
+        Observation::Pods(deltas) => deltas.iter().map(delta_row_count).sum(),
+        Observation::Budgets(delta) => delta_row_count(delta),
         Observation::Heartbeats(beats) => beats.len() / 8,
         _ => 0,
     }
 }
 
-fn weight<R>(delta: &Delta<R>) -> usize {
+fn delta_row_count<R>(delta: &Delta<R>) -> usize {
     match delta {
         Delta::Reset(rows) => rows.len(),
         Delta::Upsert(_) | Delta::Remove(_) => 1,

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 /// Serializes `map` as a sequence of pairs in key order.
 pub fn serialize<K: Serialize, V: Serialize, S: Serializer>(
     map: &BTreeMap<K, V>,
-    to: S,
+    serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    to.collect_seq(map)
+    serializer.collect_seq(map)
 }
 
 /// Deserializes a map from a sequence of pairs.
-pub fn deserialize<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
+pub fn deserialize<'de, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
 where
     K: Ord + Deserialize<'de>,
     V: Deserialize<'de>,
     D: Deserializer<'de>,
 {
-    let entries: Vec<(K, V)> = Vec::deserialize(from)?;
+    let entries: Vec<(K, V)> = Vec::deserialize(deserializer)?;
     Ok(entries.into_iter().collect())
 }

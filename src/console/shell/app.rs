@@ -3,34 +3,34 @@
 //! It handles terminal input first, then task results, then timers. It redraws only after a change, and at most 60
 //! times per second.
 
-mod lending;
+mod subprocess;
 
 use super::ConsoleOptions;
-use super::background::{Background, BackgroundReply};
+use super::background::{BackgroundDetector, BackgroundReply};
+use super::child::NodeShell;
+use super::control::{FrameBoundary, TerminalControl};
 use super::executor::{Executor, TaskResult};
-use super::guest::NodeShell;
 use super::input;
-use super::outside::{Outside, OutsideMark};
 use super::plugins;
 use super::recordings;
 use super::secret::MaskedField;
 use crate::backend::clock::now;
-use crate::backend::kube::hear_plugins;
+use crate::backend::kube::capture_plugin_output;
 use crate::backend::notifier::Notifier;
-use crate::console::dialog::{ARMS_AFTER, Dialog};
+use crate::console::dialog::{ARMING_DELAY, Dialog};
 use crate::console::keymap::Key;
 use crate::console::model::Model;
 use crate::console::mouse::Gesture;
 use crate::console::msg::{Effect, Msg};
 use crate::console::record::Recorder;
-use crate::console::title::title;
+use crate::console::title::window_title;
 use crate::console::update::update;
-use crate::console::view::{Spots, view};
+use crate::console::view::{ClickTargets, view};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::feed::Observation;
 use crate::domain::ids::RunId;
 use crate::domain::log::{Level, LogLine, Origin};
 use crate::domain::notice::Notice;
-use crate::domain::report::{FailureKind, Report};
 use crossterm::event::{Event, KeyEvent, MouseButton, MouseEvent, MouseEventKind};
 use futures::{Stream, StreamExt};
 use ratatui::Terminal;
@@ -42,187 +42,187 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-const FRAME: Duration = Duration::from_millis(16);
+const FRAME_INTERVAL: Duration = Duration::from_millis(16);
 /// The frame interval when only cluster observations arrived, which in a large cluster is all the time.
-const CALM_FRAME: Duration = Duration::from_millis(250);
-const TICK: Duration = Duration::from_secs(1);
+const OBSERVATION_FRAME_INTERVAL: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait on exit for notifications that are still being sent.
-const PARTING: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most queued messages to handle before polling for input again.
-const BATCH: usize = 256;
+const MAX_BATCH_SIZE: usize = 256;
 
 struct App<'t, B: Backend, O> {
     screen: &'t mut Terminal<B>,
     model: Model,
     executor: Executor,
     secret: MaskedField,
-    background: Background,
+    background: BackgroundDetector,
     recorder: Recorder,
     state_dir: PathBuf,
     notifier: Notifier,
     title: String,
-    posts: JoinSet<()>,
-    outside: O,
+    notifications: JoinSet<()>,
+    control: O,
     /// When the next frame is due, or `None` if nothing has changed since the last one.
-    due: Option<Instant>,
+    next_frame: Option<Instant>,
     last_frame: Instant,
     next_tick: Instant,
     /// The position in the model's log up to which lines have been passed to `tracing`.
-    logged: u64,
-    lost: Option<io::Error>,
+    traced_lines: u64,
+    terminal_error: Option<io::Error>,
     /// The node shell that currently owns the terminal, if any.
-    guest: Option<NodeShell>,
+    node_shell: Option<NodeShell>,
     kubeconfig: Option<PathBuf>,
     config: Option<PathBuf>,
 }
 
 /// Runs the console until it quits and returns the final model.
-pub async fn drive<B, S, O>(
+pub async fn run_event_loop<B, S, O>(
     screen: &mut Terminal<B>,
     model: Model,
     input: S,
     options: ConsoleOptions,
-    outside: O,
+    control: O,
 ) -> io::Result<Model>
 where
     B: Backend,
     B::Error: std::fmt::Display,
     S: Stream<Item = io::Result<Event>>,
-    O: Outside,
+    O: TerminalControl,
 {
-    let said = hear_plugins();
+    let plugin_output = capture_plugin_output();
     let executor = Executor::new(&options);
-    plugins::pass_on(said, executor.inlet());
-    let next_tick = Instant::now() + TICK;
+    plugins::forward_output(plugin_output, executor.sender());
+    let next_tick = Instant::now() + TICK_INTERVAL;
     let mut app = App {
         recorder: Recorder::new(&model),
-        background: Background::new(model.setup.asks_background),
+        background: BackgroundDetector::new(model.setup.auto_theme),
         state_dir: options.state_dir,
         notifier: options.notifier,
         title: String::new(),
-        posts: JoinSet::new(),
+        notifications: JoinSet::new(),
         screen,
         model,
         executor,
         secret: MaskedField::default(),
-        outside,
-        due: Some(Instant::now()),
+        control,
+        next_frame: Some(Instant::now()),
         last_frame: Instant::now(),
         next_tick,
-        logged: 0,
-        lost: None,
-        guest: None,
+        traced_lines: 0,
+        terminal_error: None,
+        node_shell: None,
         kubeconfig: options.kubeconfig,
         config: options.config,
     };
     if !options.unfinished.is_empty() {
-        app.take(Msg::Unfinished(options.unfinished));
+        app.dispatch(Msg::Unfinished(options.unfinished));
     }
-    let outcome = app.run(input).await;
-    outcome.map(|()| app.model)
+    let result = app.run(input).await;
+    result.map(|()| app.model)
 }
 
 impl<B, O> App<'_, B, O>
 where
     B: Backend,
     B::Error: std::fmt::Display,
-    O: Outside,
+    O: TerminalControl,
 {
     async fn run<S: Stream<Item = io::Result<Event>>>(&mut self, input: S) -> io::Result<()> {
         let mut input = pin!(input.fuse());
-        let mut signals = ConsoleSignals::new()?;
+        let mut signals = ShutdownSignals::new()?;
         let mut has_input = true;
-        while !self.executor.is_over() {
+        while !self.executor.is_finished() {
             self.draw_if_due();
-            let wake = self.wake();
+            let deadline = self.next_wakeup();
             tokio::select! {
                 biased;
                 event = input.next(), if has_input => {
                     if let Some(Ok(event)) = event {
-                        self.input(event);
+                        self.handle_input(event);
                     } else {
                         // The terminal was closed.
                         has_input = false;
-                        self.take(Msg::EndAsked(true));
+                        self.dispatch(Msg::ShutdownRequested(true));
                     }
                 }
-                ended = end_of(&mut self.guest), if self.guest.is_some() => self.come_back(ended),
-                ends_at_once = signals.next() => {
+                result = wait_for_shell(&mut self.node_shell), if self.node_shell.is_some() => self.handle_shell_exit(result),
+                force = signals.next() => {
                     // While a node shell is open, Ctrl-C is meant for the shell.
-                    if ends_at_once || self.guest.is_none() {
-                        input::heed(input::SignalState::Heard);
-                        self.take(Msg::EndAsked(ends_at_once));
+                    if force || self.node_shell.is_none() {
+                        input::set_signal_state(input::SignalState::Received);
+                        self.dispatch(Msg::ShutdownRequested(force));
                     }
                 }
-                word = self.executor.next() => self.word(word),
-                () = sleep_until(wake) => self.tick(),
+                word = self.executor.next() => self.handle_task_result(word),
+                () = sleep_until(deadline) => self.tick(),
             }
         }
         while let Some(msg) = self.executor.try_next() {
-            self.take(msg);
+            self.dispatch(msg);
         }
-        self.part().await;
-        self.lost.take().map_or(Ok(()), Err)
+        self.shutdown().await;
+        self.terminal_error.take().map_or(Ok(()), Err)
     }
 
-    fn input(&mut self, event: Event) {
+    fn handle_input(&mut self, event: Event) {
         match event {
-            Event::Key(key) => match self.background.hear(&key) {
-                BackgroundReply::Key => self.key(key),
-                BackgroundReply::Part => {}
-                BackgroundReply::Light(is_light) => self.take(Msg::Background(is_light)),
+            Event::Key(key) => match self.background.feed(&key) {
+                BackgroundReply::Key => self.handle_key(key),
+                BackgroundReply::Consumed => {}
+                BackgroundReply::Light(is_light) => self.dispatch(Msg::Background(is_light)),
             },
-            Event::Paste(text) => match self.secret.paste(&self.model, &text) {
-                Some(told) => self.take(told),
-                None => self.take(Msg::Paste(text)),
+            Event::Paste(text) => match self.secret.handle_paste(&self.model, &text) {
+                Some(msg) => self.dispatch(msg),
+                None => self.dispatch(Msg::Paste(text)),
             },
             Event::Resize(columns, lines) => {
                 // Advance the clock so that redrawn content counts as shown from now on.
-                self.take(Msg::Tick(now()));
-                self.take(Msg::Resize(columns, lines));
+                self.dispatch(Msg::Tick(now()));
+                self.dispatch(Msg::Resize(columns, lines));
             }
-            Event::Mouse(mouse) => self.mouse(mouse),
+            Event::Mouse(mouse) => self.handle_mouse(mouse),
             Event::FocusGained | Event::FocusLost => {}
         }
     }
 
-    fn key(&mut self, key: KeyEvent) {
+    fn handle_key(&mut self, key: KeyEvent) {
         let Some(key) = Key::from_event(key) else { return };
-        match self.secret.press(&self.model, key) {
-            Some(told) => self.take(told),
-            None => self.take(Msg::Key(key, now())),
+        match self.secret.handle_key(&self.model, key) {
+            Some(msg) => self.dispatch(msg),
+            None => self.dispatch(Msg::Key(key, now())),
         }
     }
 
-    fn mouse(&mut self, mouse: MouseEvent) {
+    fn handle_mouse(&mut self, mouse: MouseEvent) {
         let gesture = match mouse.kind {
             MouseEventKind::Down(MouseButton::Left) => Gesture::Click,
             MouseEventKind::ScrollUp => Gesture::WheelUp,
             MouseEventKind::ScrollDown => Gesture::WheelDown,
             _ => return,
         };
-        if let Some(spot) = Spots::of(&self.model).at(mouse.column, mouse.row) {
-            self.take(Msg::Mouse(gesture, spot, now()));
+        if let Some(target) = ClickTargets::collect(&self.model).hit_test(mouse.column, mouse.row) {
+            self.dispatch(Msg::Mouse(gesture, target, now()));
         }
     }
 
-    fn word(&mut self, word: TaskResult) {
-        match word {
+    fn handle_task_result(&mut self, result: TaskResult) {
+        match result {
             TaskResult::Connected(connected) => {
-                let msg = self.executor.connected(connected, &self.model);
-                self.take(msg);
+                let msg = self.executor.handle_connected(connected, &self.model);
+                self.dispatch(msg);
             }
-            TaskResult::Taken(op, taken) => {
-                if let Some(msg) = self.executor.taken(op, taken) {
-                    self.take(msg);
+            TaskResult::TakenOver(op, taken) => {
+                if let Some(msg) = self.executor.handle_takeover(op, taken) {
+                    self.dispatch(msg);
                 }
             }
-            TaskResult::Reported(run, report) => self.copy_report(&run, report),
+            TaskResult::ReportRendered(run, failure) => self.copy_report(&run, failure),
             TaskResult::Msg(msg) => {
-                self.take(msg);
-                for _ in 0..BATCH {
+                self.dispatch(msg);
+                for _ in 0..MAX_BATCH_SIZE {
                     let Some(msg) = self.executor.try_next() else { break };
-                    self.take(msg);
+                    self.dispatch(msg);
                 }
             }
         }
@@ -230,102 +230,104 @@ where
 
     /// Applies `msg` to the model and executes the resulting effects. An immediate reply to an effect is dispatched in
     /// turn.
-    fn take(&mut self, msg: Msg) {
+    fn dispatch(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
-        let are_nodes = matches!(msg, Msg::Seen(_, Observation::Nodes(_)));
-        let pause = if matches!(msg, Msg::Seen(..)) { CALM_FRAME } else { FRAME };
+        let is_node_update = matches!(msg, Msg::Seen(_, Observation::Nodes(_)));
+        let frame_interval =
+            if matches!(msg, Msg::Seen(..)) { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
         // Timestamp node changes when they are observed rather than at the last tick.
-        let tick = (are_nodes && self.model.watch.rolling_update.seen().is_some()).then(|| Msg::Tick(now()));
+        let tick = (is_node_update && self.model.watch.rolling_update.last_observed().is_some())
+            .then(|| Msg::Tick(now()));
         let mut next = tick;
-        let mut guest = None;
+        let mut shell_node = None;
         let mut msg = Some(msg);
         while let Some(msg) = next.take().or_else(|| msg.take()) {
-            self.recorder.hear(&self.model, &msg, now());
+            self.recorder.record(&self.model, &msg, now());
             let effects = update(&mut self.model, msg);
-            if are_nodes {
+            if is_node_update {
                 self.executor.nodes_changed(&self.model);
             }
             for effect in effects {
                 if let Effect::Copy(text) = &effect
-                    && let Err(error) = self.outside.copy(text)
+                    && let Err(error) = self.control.copy(text)
                 {
                     tracing::warn!(%error, "the text was not copied");
                 }
                 match &effect {
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
-                    Effect::Record => self.record(),
-                    Effect::Tell(notice) => self.tell(notice.clone()),
-                    Effect::CopyReport(run) => self.executor.report(run),
-                    Effect::Shell(node) => guest = Some(node.clone()),
-                    Effect::Rehearse(words) => self.rehearse(words.clone()),
+                    Effect::Record => self.save_recording(),
+                    Effect::Notify(notice) => self.notify(notice.clone()),
+                    Effect::CopyReport(run) => self.executor.render_report(run),
+                    Effect::Shell(node) => shell_node = Some(node.clone()),
+                    Effect::Rehearse(args) => self.spawn_rehearsal(args.clone()),
                     _ => {}
                 }
-                let answer = self.executor.perform(effect, &self.model);
-                next = next.or(answer);
+                let reply = self.executor.execute(effect, &self.model);
+                next = next.or(reply);
             }
         }
-        self.trace();
-        self.entitle();
-        let due = self.last_frame + pause;
-        self.due = Some(self.due.map_or(due, |other| other.min(due)));
-        if let Some(node) = guest {
+        self.trace_new_lines();
+        self.update_title();
+        let due = self.last_frame + frame_interval;
+        self.next_frame = Some(self.next_frame.map_or(due, |other| other.min(due)));
+        if let Some(node) = shell_node {
             self.open_shell(node);
         }
     }
 
     /// Sends a notification to the terminal and posts it in the background. A failed post is logged.
-    fn tell(&mut self, notice: Notice) {
-        let escapes = self.notifier.escapes(&notice);
-        if let Err(error) = self.outside.say(&escapes) {
+    fn notify(&mut self, notice: Notice) {
+        let escapes = self.notifier.escape_sequences(&notice);
+        if let Err(error) = self.control.write_escapes(&escapes) {
             tracing::warn!(%error, "the terminal was not told");
         }
-        let (notifier, to) = (self.notifier.clone(), self.executor.inlet());
-        self.posts.spawn(async move {
-            if let Err(report) = notifier.post(&notice).await {
-                let text = format!("the notice was not sent: {}", report.line());
+        let (notifier, tx) = (self.notifier.clone(), self.executor.sender());
+        self.notifications.spawn(async move {
+            if let Err(failure) = notifier.post(&notice).await {
+                let text = format!("the notice was not sent: {}", failure.to_line());
                 let origin = Origin::System;
                 let line = LogLine { at: now(), level: Level::Warn, origin, op: None, node: None, text };
-                let _ = to.send(Msg::Log(line)).await;
+                let _ = tx.send(Msg::Log(line)).await;
             }
         });
     }
 
-    fn entitle(&mut self) {
-        let title = title(&self.model);
+    fn update_title(&mut self) {
+        let title = window_title(&self.model);
         if title != self.title
-            && let Some(escape) = self.notifier.title(&title)
+            && let Some(escape) = self.notifier.title_sequence(&title)
         {
-            if let Err(error) = self.outside.say(&escape) {
+            if let Err(error) = self.control.write_escapes(&escape) {
                 tracing::warn!(%error, "the title was not set");
             }
             self.title = title;
         }
     }
 
-    async fn part(&mut self) {
-        self.executor.part(&self.model).await;
-        let all = async { while self.posts.join_next().await.is_some() {} };
-        if tokio::time::timeout(PARTING, all).await.is_err() {
+    async fn shutdown(&mut self) {
+        self.executor.shutdown(&self.model).await;
+        let pending = async { while self.notifications.join_next().await.is_some() {} };
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, pending).await.is_err() {
             tracing::warn!("the console ended before a notice was sent");
         }
     }
 
-    fn record(&self) {
+    fn save_recording(&self) {
         if let Some(recording) = self.recorder.recording() {
             let written = recordings::save(recording, self.state_dir.clone(), now());
-            let to = self.executor.inlet();
+            let tx = self.executor.sender();
             tokio::spawn(async move {
-                let _ = to.send(Msg::Recorded(written.await)).await;
+                let _ = tx.send(Msg::Recorded(written.await)).await;
             });
         }
     }
 
-    fn copy_report(&mut self, run: &RunId, report: Result<String, Report>) {
-        let copied = report.and_then(|text| {
-            self.outside.copy(&text).map_err(|error| Report::new(FailureKind::Local, error.to_string()))
+    fn copy_report(&mut self, run: &RunId, rendered: Result<String, Failure>) {
+        let copied = rendered.and_then(|text| {
+            self.control.copy(&text).map_err(|error| Failure::new(FailureKind::Local, error.to_string()))
         });
-        if let Err(report) = copied {
-            let text = format!("the report of {run} was not copied: {}", report.line());
+        if let Err(rendered) = copied {
+            let text = format!("the report of {run} was not copied: {}", rendered.to_line());
             let line = LogLine {
                 at: now(),
                 level: Level::Error,
@@ -334,24 +336,24 @@ where
                 node: None,
                 text,
             };
-            self.take(Msg::Log(line));
+            self.dispatch(Msg::Log(line));
         }
     }
 
-    fn trace(&mut self) {
-        let fresh = self.model.log.since(self.logged);
-        for line in fresh {
+    fn trace_new_lines(&mut self) {
+        let new_lines = self.model.log.since(self.traced_lines);
+        for line in new_lines {
             trace_line(line);
         }
-        self.logged = self.model.log.end();
+        self.traced_lines = self.model.log.end();
     }
 
     fn tick(&mut self) {
         if Instant::now() >= self.next_tick || self.is_arming() {
-            self.next_tick = Instant::now() + TICK;
-            self.take(Msg::Tick(now()));
-            if let Some(findings) = self.executor.judge(&self.model) {
-                self.take(findings);
+            self.next_tick = Instant::now() + TICK_INTERVAL;
+            self.dispatch(Msg::Tick(now()));
+            if let Some(findings) = self.executor.evaluate_checks(&self.model) {
+                self.dispatch(findings);
             }
         }
     }
@@ -361,38 +363,39 @@ where
     }
 
     /// Returns the earliest of the next tick, the next frame and the moment an open dialog starts accepting input.
-    fn wake(&self) -> Instant {
-        let mut wake = self.next_tick;
+    fn next_wakeup(&self) -> Instant {
+        let mut deadline = self.next_tick;
         if self.is_arming() {
             let prompt = self.model.dialog().and_then(Dialog::prompt);
-            let stood = prompt.map_or(Duration::ZERO, |prompt| now().since(prompt.shown));
-            wake = wake.min(Instant::now() + ARMS_AFTER.saturating_sub(stood).max(Duration::from_millis(1)));
+            let shown_for = prompt.map_or(Duration::ZERO, |prompt| now().since(prompt.shown));
+            deadline = deadline
+                .min(Instant::now() + ARMING_DELAY.saturating_sub(shown_for).max(Duration::from_millis(1)));
         }
         // No frames are drawn while the terminal is lost or owned by a node shell.
-        let due = self.due.filter(|_| self.lost.is_none() && self.guest.is_none());
-        due.map_or(wake, |due| wake.min(due))
+        let due = self.next_frame.filter(|_| self.terminal_error.is_none() && self.node_shell.is_none());
+        due.map_or(deadline, |due| deadline.min(due))
     }
 
     /// Draws a frame if one is due. If drawing fails, the console quits once its runs have ended.
     fn draw_if_due(&mut self) {
-        let is_due = self.due.is_some_and(|due| Instant::now() >= due);
-        if !is_due || self.lost.is_some() || self.guest.is_some() {
+        let is_due = self.next_frame.is_some_and(|due| Instant::now() >= due);
+        if !is_due || self.terminal_error.is_some() || self.node_shell.is_some() {
             return;
         }
-        (self.due, self.last_frame) = (None, Instant::now());
+        (self.next_frame, self.last_frame) = (None, Instant::now());
         if let Err(error) = self.draw() {
-            self.lost = Some(error);
-            self.take(Msg::EndAsked(true));
+            self.terminal_error = Some(error);
+            self.dispatch(Msg::ShutdownRequested(true));
         }
     }
 
     fn draw(&mut self) -> io::Result<()> {
         let _target = self.executor.command_target().enter();
-        self.outside.frame(OutsideMark::Begin)?;
+        self.control.mark_frame(FrameBoundary::Begin)?;
         let model = &self.model;
         let drawn = self.screen.draw(|frame| view(model, frame)).map(drop);
         drawn.map_err(|error| io::Error::other(error.to_string()))?;
-        self.outside.frame(OutsideMark::End)
+        self.control.mark_frame(FrameBoundary::End)
     }
 }
 
@@ -407,15 +410,15 @@ fn trace_line(line: &LogLine) {
 }
 
 /// Waits for the node shell to exit. Never completes if there is none.
-async fn end_of(guest: &mut Option<NodeShell>) -> Result<(), Report> {
-    match guest {
-        Some(guest) => guest.end().await,
+async fn wait_for_shell(shell: &mut Option<NodeShell>) -> Result<(), Failure> {
+    match shell {
+        Some(shell) => shell.wait().await,
         None => std::future::pending().await,
     }
 }
 
 /// Listens for signals that request termination.
-struct ConsoleSignals {
+struct ShutdownSignals {
     #[cfg(unix)]
     interrupt: tokio::signal::unix::Signal,
     #[cfg(unix)]
@@ -425,7 +428,7 @@ struct ConsoleSignals {
 }
 
 #[cfg(unix)]
-impl ConsoleSignals {
+impl ShutdownSignals {
     fn new() -> io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
         Ok(Self {
@@ -447,7 +450,7 @@ impl ConsoleSignals {
 }
 
 #[cfg(not(unix))]
-impl ConsoleSignals {
+impl ShutdownSignals {
     fn new() -> io::Result<Self> {
         Ok(Self {})
     }

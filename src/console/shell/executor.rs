@@ -1,8 +1,8 @@
 //! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting down.
 
-use super::observers::Link;
-use super::pods::Reader;
-use super::story_writer::StoryWriter;
+use super::connection::ClusterConnection;
+use super::pods::PodReader;
+use super::timeline_store::TimelineStore;
 use super::{ConnectBackends, ConsoleOptions};
 use crate::backend::clock::now;
 use crate::backend::host::Hosts;
@@ -10,14 +10,14 @@ use crate::console::model::Model;
 use crate::console::msg::{Effect, Msg};
 use crate::console::preflight::PreflightResult;
 use crate::domain::command::CommandTarget;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::feed::{Liveness, Source};
 use crate::domain::guard::{Permit, Request};
 use crate::domain::ids::{BudgetKey, Generation, OpId, RunId};
 use crate::domain::log::{Level, LogLine, Origin};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::{RunChange, RunCommand};
-use crate::engine::account::{RunReport, markdown};
-use crate::engine::{self, Backends, PlanInput, Run, elsewhere, journal};
+use crate::engine::report::{RunReport, render_markdown};
+use crate::engine::{self, Backends, PlanInput, Run, journal, remote_runs};
 use futures::FutureExt as _;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -30,13 +30,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-const INBOX: usize = 1024;
+const INBOX_CAPACITY: usize = 1024;
 /// The delay before retrying a kubeconfig that failed to load.
-const RETRY: Duration = Duration::from_secs(5);
+const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 /// How long canceled runs get to stop before the console exits anyway.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-struct Live {
+struct ActiveRun {
     commands: mpsc::Sender<RunCommand>,
     cancel: CancellationToken,
     task: JoinHandle<()>,
@@ -47,52 +47,52 @@ struct Live {
 pub(super) enum TaskResult {
     Msg(Msg),
     /// The result of loading the kubeconfig.
-    Connected(Result<Backends, Report>),
+    Connected(Result<Backends, Failure>),
     /// The result of taking over a run that another process started.
-    Taken(OpId, Result<Run, Report>),
+    TakenOver(OpId, Result<Run, Failure>),
     /// The result of rendering a run's report as Markdown.
-    Reported(RunId, Result<String, Report>),
+    ReportRendered(RunId, Result<String, Failure>),
 }
 
 /// Owns the cluster connection, the active runs and the other background tasks.
 pub(super) struct Executor {
     connect: ConnectBackends,
-    to: mpsc::Sender<Msg>,
+    tx: mpsc::Sender<Msg>,
     inbox: mpsc::Receiver<Msg>,
-    link: Option<Link>,
+    connection: Option<ClusterConnection>,
     generation: Generation,
     /// The selected context, or `None` for the one the console started with.
     context: Option<String>,
     /// The context to use for the next connection attempt.
-    wanted: Option<String>,
-    connecting: Option<JoinHandle<Result<Backends, Report>>>,
+    requested_context: Option<String>,
+    connecting: Option<JoinHandle<Result<Backends, Failure>>>,
     /// Tasks that read or write journals, so that a slow disk does not block the UI.
-    reading: JoinSet<TaskResult>,
-    runs: BTreeMap<OpId, Live>,
-    ends: Option<Instant>,
-    story_writer: StoryWriter,
-    reader: Reader,
+    journal_tasks: JoinSet<TaskResult>,
+    runs: BTreeMap<OpId, ActiveRun>,
+    shutdown_deadline: Option<Instant>,
+    timeline_store: TimelineStore,
+    pod_reader: PodReader,
     preflight: Option<AbortOnDropHandle<()>>,
 }
 
 impl Executor {
     /// Creates an executor and starts connecting in the background.
     pub(super) fn new(options: &ConsoleOptions) -> Self {
-        let (to, inbox) = mpsc::channel(INBOX);
+        let (tx, inbox) = mpsc::channel(INBOX_CAPACITY);
         let mut executor = Self {
             connect: options.connect.clone(),
-            to,
+            tx,
             inbox,
-            link: None,
+            connection: None,
             generation: Generation::default(),
             context: None,
-            wanted: None,
+            requested_context: None,
             connecting: None,
-            reading: JoinSet::new(),
+            journal_tasks: JoinSet::new(),
             runs: BTreeMap::new(),
-            ends: None,
-            story_writer: StoryWriter::new(options.state_dir.clone()),
-            reader: Reader::default(),
+            shutdown_deadline: None,
+            timeline_store: TimelineStore::new(options.state_dir.clone()),
+            pod_reader: PodReader::default(),
             preflight: None,
         };
         executor.reconnect(Duration::ZERO);
@@ -110,13 +110,13 @@ impl Executor {
         tokio::select! {
             biased;
             Some(msg) = self.inbox.recv() => TaskResult::Msg(msg),
-            Some(joined) = self.reading.join_next() => joined.unwrap_or_else(|error| {
-                TaskResult::Msg(log(Level::Error, None, format!("a background task failed: {error}")))
+            Some(joined) = self.journal_tasks.join_next() => joined.unwrap_or_else(|error| {
+                TaskResult::Msg(log_message(Level::Error, None, format!("a background task failed: {error}")))
             }),
             connected = connecting => {
                 self.connecting = None;
                 TaskResult::Connected(connected.unwrap_or_else(|error| {
-                    Err(Report::new(FailureKind::Unexpected, format!("connecting broke off: {error}")))
+                    Err(Failure::new(FailureKind::Unexpected, format!("connecting broke off: {error}")))
                 }))
             }
         }
@@ -128,77 +128,82 @@ impl Executor {
     }
 
     /// Returns a sender for messages to the event loop.
-    pub(super) fn inlet(&self) -> mpsc::Sender<Msg> {
-        self.to.clone()
+    pub(super) fn sender(&self) -> mpsc::Sender<Msg> {
+        self.tx.clone()
     }
 
     /// Handles the result of a connection attempt.
     ///
     /// On success, the new watches replace those of the previous connection. On failure, the previous connection is
     /// kept, or a retry is scheduled if there is none.
-    pub(super) fn connected(&mut self, connected: Result<Backends, Report>, model: &Model) -> Msg {
+    pub(super) fn handle_connected(&mut self, connected: Result<Backends, Failure>, model: &Model) -> Msg {
         match connected {
             Ok(backends) => {
-                self.context.clone_from(&self.wanted);
+                self.context.clone_from(&self.requested_context);
                 self.generation = Generation(self.generation.0 + 1);
                 let context = backends.settings.context.clone();
-                let link = Link::open(backends, self.generation, &self.to);
-                link.look_at_unfinished(&model.known.unfinished, &self.to);
-                tokio::spawn(super::past::tell_left_elsewhere(link.backends.clone(), self.to.clone()));
-                self.link = Some(link);
-                self.read_past();
+                let connection = ClusterConnection::open(backends, self.generation, &self.tx);
+                connection.verify_unfinished_runs(&model.known.unfinished, &self.tx);
+                tokio::spawn(super::history::report_remote_unfinished(
+                    connection.backends.clone(),
+                    self.tx.clone(),
+                ));
+                self.connection = Some(connection);
+                self.load_history();
                 Msg::Joined(self.generation, context)
             }
-            Err(report) if self.link.is_some() => {
-                self.wanted.clone_from(&self.context);
-                log(Level::Error, None, format!("not reconnected: {}", report.line()))
+            Err(report) if self.connection.is_some() => {
+                self.requested_context.clone_from(&self.context);
+                log_message(Level::Error, None, format!("not reconnected: {}", report.to_line()))
             }
             Err(mut report) => {
-                self.reconnect(RETRY);
-                let again = format!("it is read again every {} s, and with Ctrl-R", RETRY.as_secs());
-                report.hint = Some(report.hint.map_or(again.clone(), |hint| format!("{hint}; {again}")));
+                self.reconnect(RECONNECT_DELAY);
+                let retry_hint =
+                    format!("it is read again every {} s, and with Ctrl-R", RECONNECT_DELAY.as_secs());
+                report.hint =
+                    Some(report.hint.map_or(retry_hint.clone(), |hint| format!("{hint}; {retry_hint}")));
                 Msg::Source(model.known.generation, Source::Api, Liveness::Failing { last: None, report })
             }
         }
     }
 
-    fn reconnect(&mut self, after: Duration) {
+    fn reconnect(&mut self, delay: Duration) {
         if let Some(task) = self.connecting.take() {
             task.abort();
         }
-        let (connect, context) = (self.connect.clone(), self.wanted.clone());
+        let (connect, context) = (self.connect.clone(), self.requested_context.clone());
         self.connecting = Some(tokio::spawn(async move {
-            sleep(after).await;
+            sleep(delay).await;
             connect(context).await
         }));
     }
 
     /// Passes the current nodes to the etcd client.
     pub(super) fn nodes_changed(&self, model: &Model) {
-        if let Some(link) = &self.link {
-            link.nodes_changed(&model.known.cluster.nodes);
+        if let Some(connection) = &self.connection {
+            connection.nodes_changed(&model.known.cluster.nodes);
         }
     }
 
-    fn read_past(&mut self) {
-        let Some(link) = &self.link else { return };
-        let settings = &link.backends.settings;
+    fn load_history(&mut self) {
+        let Some(connection) = &self.connection else { return };
+        let settings = &connection.backends.settings;
         let (state_dir, context) = (settings.state_dir.clone(), settings.context.clone());
-        self.reading.spawn(async move {
-            let past = aside(move || Ok(super::past::read(&state_dir, &context))).await;
-            TaskResult::Msg(Msg::Past(past.unwrap_or_default()))
+        self.journal_tasks.spawn(async move {
+            let history = run_blocking(move || Ok(super::history::load(&state_dir, &context))).await;
+            TaskResult::Msg(Msg::Past(history.unwrap_or_default()))
         });
     }
 
     /// Evaluates the checks against the cached cluster state. Returns `None` if the findings have not changed.
-    pub(super) fn judge(&self, model: &Model) -> Option<Msg> {
-        let settings = &self.link.as_ref()?.backends.settings;
-        let findings = engine::gate::findings_now(&model.known.cluster, settings, model.now);
+    pub(super) fn evaluate_checks(&self, model: &Model) -> Option<Msg> {
+        let settings = &self.connection.as_ref()?.backends.settings;
+        let findings = engine::gate::current_findings(&model.known.cluster, settings, model.now);
         (findings != model.known.findings).then_some(Msg::Findings(self.generation, findings))
     }
 
     /// Executes an effect that does not need the terminal and returns its immediate reply, if any.
-    pub(super) fn perform(&mut self, effect: Effect, model: &Model) -> Option<Msg> {
+    pub(super) fn execute(&mut self, effect: Effect, model: &Model) -> Option<Msg> {
         match effect {
             Effect::Start { op, request, permit, automatic } => {
                 self.start(op, &request, permit, automatic, model)
@@ -206,7 +211,7 @@ impl Executor {
             Effect::TakeOver { op, run, permit, aborts, approval } => {
                 self.take_over(op, run, permit, aborts, approval)
             }
-            Effect::Command { op, command } => self.command(op, command),
+            Effect::Command { op, command } => self.send_command(op, command),
             Effect::Follow(run) => {
                 self.follow(run);
                 None
@@ -216,7 +221,7 @@ impl Executor {
                 None
             }
             Effect::Switch(context) => {
-                self.wanted = Some(context);
+                self.requested_context = Some(context);
                 self.reconnect(Duration::ZERO);
                 None
             }
@@ -229,20 +234,23 @@ impl Executor {
                 self.quit();
                 None
             }
-            effect @ (Effect::Probe(_) | Effect::Trust(_) | Effect::AskPower(_) | Effect::AskNeed(_)) => {
-                self.ask_hosts(effect, model);
+            effect @ (Effect::Probe(_)
+            | Effect::Trust(_)
+            | Effect::FetchPowerState(_)
+            | Effect::CheckRebootNeeded(_)) => {
+                self.execute_host_effect(effect, model);
                 None
             }
             Effect::KeepRollingUpdate => {
-                self.story_writer.keep(model);
+                self.timeline_store.save(model);
                 None
             }
             Effect::RecallRollingUpdate(context) => {
-                self.story_writer.recall(context, self.to.clone());
+                self.timeline_store.load(context, self.tx.clone());
                 None
             }
             effect @ (Effect::Inspect(_) | Effect::ReadLog { .. } | Effect::CloseLog) => {
-                self.reader.perform(effect, self.link.as_ref(), self.generation, &self.to);
+                self.pod_reader.execute(effect, self.connection.as_ref(), self.generation, &self.tx);
                 None
             }
             Effect::Copy(_)
@@ -250,28 +258,31 @@ impl Executor {
             | Effect::Rehearse(_)
             | Effect::CopyReport(_)
             | Effect::Record
-            | Effect::Tell(_)
+            | Effect::Notify(_)
             | Effect::Unlock(_) => None,
         }
     }
 
-    fn ask_hosts(&self, effect: Effect, model: &Model) {
-        let Some(link) = &self.link else { return };
+    fn execute_host_effect(&self, effect: Effect, model: &Model) {
+        let Some(connection) = &self.connection else { return };
         let rows = &model.known.cluster.nodes;
         match effect {
             Effect::Probe(node) => {
                 if let Some(row) = rows.get(&node) {
-                    link.probe(row.clone());
+                    connection.probe(row.clone());
                 }
             }
             Effect::Trust(host) => {
                 if let Some(hosts) = self.hosts() {
-                    super::hosts::trust(hosts, host, self.to.clone());
+                    super::hosts::spawn_trust(hosts, host, self.tx.clone());
                 }
             }
-            Effect::AskPower(node) => link.ask_power(node, &self.to),
-            Effect::AskNeed(nodes) => {
-                link.ask_need(nodes.iter().filter_map(|node| rows.get(node)).cloned().collect(), &self.to);
+            Effect::FetchPowerState(node) => connection.query_power(node, &self.tx),
+            Effect::CheckRebootNeeded(nodes) => {
+                connection.query_reboot_need(
+                    nodes.iter().filter_map(|node| rows.get(node)).cloned().collect(),
+                    &self.tx,
+                );
             }
             _ => {}
         }
@@ -279,18 +290,20 @@ impl Executor {
 
     /// Returns the target of printed commands: the cluster on the screen.
     pub(super) fn command_target(&self) -> Arc<CommandTarget> {
-        self.link.as_ref().map_or_else(CommandTarget::current, |link| link.backends.cluster.command_target())
+        self.connection
+            .as_ref()
+            .map_or_else(CommandTarget::current, |connection| connection.backends.cluster.command_target())
     }
 
     /// Returns the SSH backend, or `None` if the console is not connected or SSH is not configured.
     pub(super) fn hosts(&self) -> Option<Hosts> {
-        self.link.as_ref()?.backends.hosts.clone()
+        self.connection.as_ref()?.backends.hosts.clone()
     }
 
     /// Unlocks the SSH key at `path` in the background.
     pub(super) fn unlock(&self, path: String, passphrase: Zeroizing<String>) {
         if let Some(hosts) = self.hosts() {
-            super::hosts::unlock(hosts, path, passphrase, self.to.clone());
+            super::hosts::spawn_unlock(hosts, path, passphrase, self.tx.clone());
         }
     }
 
@@ -302,41 +315,45 @@ impl Executor {
         automatic: bool,
         model: &Model,
     ) -> Option<Msg> {
-        let Some(link) = &self.link else {
-            return Some(Msg::RunLost(op, no_cluster()));
+        let Some(connection) = &self.connection else {
+            return Some(Msg::RunLost(op, not_connected()));
         };
         self.preflight = None;
-        let facts = PlanInput::new(&link.backends, model.known.cluster.clone());
-        let plan = engine::plan(request, &facts);
-        let run = engine::start(link.backends.clone(), plan, permit, op, automatic);
-        let task = tokio::spawn(tell_run(op, run.events, self.to.clone()));
-        self.runs.insert(op, Live { commands: run.commands, cancel: run.cancel, task });
+        let input = PlanInput::new(&connection.backends, model.known.cluster.clone());
+        let plan = engine::plan(request, &input);
+        let run = engine::start(connection.backends.clone(), plan, permit, op, automatic);
+        let task = tokio::spawn(forward_run_events(op, run.events, self.tx.clone()));
+        self.runs.insert(op, ActiveRun { commands: run.commands, cancel: run.cancel, task });
         None
     }
 
     /// Starts the preflight for a dialog, replacing the previous one.
     fn prepare(&mut self, request: Box<Request>, model: &Model) -> Option<Msg> {
-        let Some(link) = &self.link else {
-            return Some(Msg::Prepared(self.generation, request, PreflightResult::Unknown(no_cluster())));
+        let Some(connection) = &self.connection else {
+            return Some(Msg::Prepared(self.generation, request, PreflightResult::Unknown(not_connected())));
         };
         let (policy, cluster) = (model.setup.policy.clone(), model.known.cluster.clone());
-        let work = super::preflight::run(link.backends.clone(), policy, (*request).clone(), cluster);
-        let (to, generation) = (self.to.clone(), self.generation);
+        let work = super::preflight::run(connection.backends.clone(), policy, (*request).clone(), cluster);
+        let (tx, generation) = (self.tx.clone(), self.generation);
         self.preflight = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let _ = to.send(Msg::Prepared(generation, request, work.await)).await;
+            let _ = tx.send(Msg::Prepared(generation, request, work.await)).await;
         })));
         None
     }
 
     /// Diagnoses a blocking PDB in the background and sends the result as a message.
     fn diagnose(&self, budget: BudgetKey) {
-        let Some(link) = &self.link else { return };
-        let (cluster, to, generation) = (link.backends.cluster.clone(), self.to.clone(), self.generation);
+        let Some(connection) = &self.connection else { return };
+        let (cluster, tx, generation) =
+            (connection.backends.cluster.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {
-            let found =
-                catch_panic(cluster.command_target().scope(engine::resolve::look(&cluster, &budget, &[])))
-                    .await;
-            let _ = to.send(Msg::Diagnosed(generation, budget, Box::new(found))).await;
+            let diagnosis = catch_panic(cluster.command_target().scope(engine::resolve::diagnose_budget(
+                &cluster,
+                &budget,
+                &[],
+            )))
+            .await;
+            let _ = tx.send(Msg::Diagnosed(generation, budget, Box::new(diagnosis))).await;
         });
     }
 
@@ -348,16 +365,20 @@ impl Executor {
         aborts: bool,
         approval: Option<String>,
     ) -> Option<Msg> {
-        let Some(link) = &self.link else { return Some(Msg::RunLost(op, no_cluster())) };
-        let (backends, to) = (link.backends.clone(), self.to.clone());
+        let Some(connection) = &self.connection else { return Some(Msg::RunLost(op, not_connected())) };
+        let (backends, tx) = (connection.backends.clone(), self.tx.clone());
         let work = async move {
-            let here = journal::find(&backends.settings.state_dir, Some(run.as_str()));
-            let tell = |text| drop(to.try_send(log(Level::Info, Some(op), text)));
-            let mut record = elsewhere::to_take_over(&backends, run.as_str(), here, tell).await?;
+            let local = journal::find(&backends.settings.state_dir, Some(run.as_str()));
+            let log_progress = |text| drop(tx.try_send(log_message(Level::Info, Some(op), text)));
+            let mut record =
+                remote_runs::prepare_takeover(&backends, run.as_str(), local, log_progress).await?;
             record.approval = approval;
-            super::past::check_reviewed(&backends, &record, aborts, &to).await?.into_iter().for_each(tell);
+            super::history::check_reviewed(&backends, &record, aborts, &tx)
+                .await?
+                .into_iter()
+                .for_each(log_progress);
             if aborts {
-                engine::put_back(backends, &record, permit, op, false)
+                engine::undo_run(backends, &record, permit, op, false)
             } else {
                 engine::resume(backends, &record, permit, op, false)
             }
@@ -367,32 +388,36 @@ impl Executor {
     }
 
     /// Runs a takeover in the background. `op` gets a result even if the takeover panics.
-    fn spawn_takeover(&mut self, op: OpId, work: impl Future<Output = Result<Run, Report>> + Send + 'static) {
+    fn spawn_takeover(
+        &mut self,
+        op: OpId,
+        work: impl Future<Output = Result<Run, Failure>> + Send + 'static,
+    ) {
         let work = self.command_target().scope(work);
-        self.reading.spawn(async move { TaskResult::Taken(op, catch_panic(work).await) });
+        self.journal_tasks.spawn(async move { TaskResult::TakenOver(op, catch_panic(work).await) });
     }
 
     /// Fetches the steps of a run that another console or machine is executing.
     fn follow(&self, run: RunId) {
-        let Some(link) = &self.link else { return };
-        let (backends, to, generation) = (link.backends.clone(), self.to.clone(), self.generation);
+        let Some(connection) = &self.connection else { return };
+        let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
         tokio::spawn(async move {
-            let record = elsewhere::find(&backends, run.as_str()).await.ok().flatten();
+            let record = remote_runs::find(&backends, run.as_str()).await.ok().flatten();
             if let Some(view) = record.and_then(|record| record.view) {
-                let _ = to.send(Msg::Theirs(generation, Box::new(view))).await;
+                let _ = tx.send(Msg::Theirs(generation, Box::new(view))).await;
             }
         });
     }
 
     /// Starts tracking a run that was taken over, or reports it as lost if the takeover failed.
-    pub(super) fn taken(&mut self, op: OpId, taken: Result<Run, Report>) -> Option<Msg> {
-        match taken {
+    pub(super) fn handle_takeover(&mut self, op: OpId, result: Result<Run, Failure>) -> Option<Msg> {
+        match result {
             Ok(run) => {
-                if self.ends.is_some() {
+                if self.shutdown_deadline.is_some() {
                     run.cancel.cancel();
                 }
-                let task = tokio::spawn(tell_run(op, run.events, self.to.clone()));
-                self.runs.insert(op, Live { commands: run.commands, cancel: run.cancel, task });
+                let task = tokio::spawn(forward_run_events(op, run.events, self.tx.clone()));
+                self.runs.insert(op, ActiveRun { commands: run.commands, cancel: run.cancel, task });
                 None
             }
             Err(report) => Some(Msg::RunLost(op, report)),
@@ -400,29 +425,30 @@ impl Executor {
     }
 
     /// Renders a run's report from its journal in the background. The result arrives as `TaskResult::ReportRendered`.
-    pub(super) fn report(&mut self, run: &RunId) {
-        let state_dir = self.link.as_ref().map(|link| link.backends.settings.state_dir.clone());
+    pub(super) fn render_report(&mut self, run: &RunId) {
+        let state_dir =
+            self.connection.as_ref().map(|connection| connection.backends.settings.state_dir.clone());
         let (run, target) = (run.clone(), self.command_target());
-        self.reading.spawn(async move {
+        self.journal_tasks.spawn(async move {
             let id = run.clone();
             let work = move || {
                 let _target = target.enter();
-                let state_dir = state_dir.ok_or_else(no_cluster)?;
+                let state_dir = state_dir.ok_or_else(not_connected)?;
                 let record = journal::find(&state_dir, Some(id.as_str()))?;
-                Ok(markdown(&RunReport::new(&record)))
+                Ok(render_markdown(&RunReport::new(&record)))
             };
-            TaskResult::Reported(run, aside(work).await)
+            TaskResult::ReportRendered(run, run_blocking(work).await)
         });
     }
 
-    fn command(&mut self, op: OpId, command: RunCommand) -> Option<Msg> {
+    fn send_command(&mut self, op: OpId, command: RunCommand) -> Option<Msg> {
         let sent = self.runs.get(&op).map(|run| run.commands.try_send(command));
         match sent {
             Some(Ok(())) => None,
             Some(Err(error)) => {
-                Some(log(Level::Error, Some(op), format!("{op} did not take the command: {error}")))
+                Some(log_message(Level::Error, Some(op), format!("{op} did not take the command: {error}")))
             }
-            None => Some(log(Level::Error, Some(op), format!("{op} is not active here"))),
+            None => Some(log_message(Level::Error, Some(op), format!("{op} is not active here"))),
         }
     }
 
@@ -431,26 +457,26 @@ impl Executor {
         for run in self.runs.values() {
             run.cancel.cancel();
         }
-        self.ends = Some(Instant::now() + PATIENCE);
+        self.shutdown_deadline = Some(Instant::now() + SHUTDOWN_GRACE_PERIOD);
     }
 
     /// Persists the rolling update and waits for the write to finish.
-    pub(super) async fn part(&mut self, model: &Model) {
-        self.story_writer.keep(model);
-        self.story_writer.finish().await;
+    pub(super) async fn shutdown(&mut self, model: &Model) {
+        self.timeline_store.save(model);
+        self.timeline_store.flush().await;
     }
 
     /// Returns `true` once the console is quitting and either all work has stopped or the grace period has expired.
     ///
     /// Also removes finished runs and reloads the run history after them.
-    pub(super) fn is_over(&mut self) -> bool {
+    pub(super) fn is_finished(&mut self) -> bool {
         let before = self.runs.len();
         self.runs.retain(|_, run| !run.task.is_finished());
-        if self.runs.len() < before && self.ends.is_none() {
-            self.read_past();
+        if self.runs.len() < before && self.shutdown_deadline.is_none() {
+            self.load_history();
         }
-        let is_idle = self.runs.is_empty() && self.reading.is_empty();
-        self.ends.is_some_and(|ends| is_idle || Instant::now() >= ends)
+        let is_idle = self.runs.is_empty() && self.journal_tasks.is_empty();
+        self.shutdown_deadline.is_some_and(|deadline| is_idle || Instant::now() >= deadline)
     }
 }
 
@@ -466,42 +492,46 @@ impl Drop for Executor {
     }
 }
 
-fn no_cluster() -> Report {
-    Report::new(FailureKind::Local, "there is no cluster yet")
+fn not_connected() -> Failure {
+    Failure::new(FailureKind::Local, "there is no cluster yet")
 }
 
 /// Turns a panic into an error, so that the operation that waits for `work` ends.
-async fn catch_panic<T>(work: impl Future<Output = Result<T, Report>>) -> Result<T, Report> {
+async fn catch_panic<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
-        Err(Report::new(FailureKind::Unexpected, "internal error: the task panicked")
-            .hint("retry, and report this bug with the log file"))
+        Err(Failure::new(FailureKind::Unexpected, "internal error: the task panicked")
+            .with_hint("retry, and report this bug with the log file"))
     })
 }
 
-async fn aside<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Report> + Send + 'static,
-) -> Result<T, Report> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
-        Err(Report::new(FailureKind::Unexpected, format!("reading the journal broke off: {error}")))
+        Err(Failure::new(FailureKind::Unexpected, format!("reading the journal broke off: {error}")))
     })
 }
 
 /// Forwards a run's events to the event loop. Reports the run as lost if the channel closes before its final event.
-async fn tell_run(op: OpId, mut events: mpsc::Receiver<crate::domain::run::RunEvent>, to: mpsc::Sender<Msg>) {
+async fn forward_run_events(
+    op: OpId,
+    mut events: mpsc::Receiver<crate::domain::run::RunEvent>,
+    tx: mpsc::Sender<Msg>,
+) {
     let mut has_finished = false;
     while let Some(event) = events.recv().await {
         has_finished |= matches!(event.change, RunChange::Finished { .. });
-        if to.send(Msg::Run(event)).await.is_err() {
+        if tx.send(Msg::Run(event)).await.is_err() {
             return;
         }
     }
     if !has_finished {
-        let report = Report::new(FailureKind::Unexpected, "its task ended before the run was over");
-        let _ = to.send(Msg::RunLost(op, report)).await;
+        let report = Failure::new(FailureKind::Unexpected, "its task ended before the run was over");
+        let _ = tx.send(Msg::RunLost(op, report)).await;
     }
 }
 
-fn log(level: Level, op: Option<OpId>, text: String) -> Msg {
+fn log_message(level: Level, op: Option<OpId>, text: String) -> Msg {
     Msg::Log(LogLine { at: now(), level, origin: Origin::System, op, node: None, text })
 }
 

@@ -4,100 +4,105 @@
 use crate::backend::host::Hosts;
 use crate::backend::power::Bmc;
 use crate::console::msg::Msg;
-use crate::domain::host::{HostQuestion, Need, RebootNeed, UnknownHost};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::host::{RebootNeed, RebootRequirement, SshPrompt, UnknownHost};
 use crate::domain::ids::{Generation, NodeName};
 use crate::domain::node::NodeRow;
 use crate::domain::power::PowerReading;
-use crate::domain::report::{FailureKind, Report};
 use futures::{StreamExt, stream};
 use std::path::PathBuf;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_QUERIES: usize = 4;
 
 /// Unlocks the SSH key at `path` in the background and sends `Msg::Unlocked`.
-pub(super) fn unlock(hosts: Hosts, path: String, passphrase: Zeroizing<String>, to: mpsc::Sender<Msg>) {
+pub(super) fn spawn_unlock(hosts: Hosts, path: String, passphrase: Zeroizing<String>, tx: mpsc::Sender<Msg>) {
     tokio::spawn(async move {
-        let opened = hosts.unlock(&PathBuf::from(&path), passphrase).await;
-        let _ = to.send(Msg::Unlocked(path, opened.map_err(Into::into))).await;
+        let result = hosts.unlock(&PathBuf::from(&path), passphrase).await;
+        let _ = tx.send(Msg::Unlocked(path, result.map_err(Into::into))).await;
     });
 }
 
 /// Records the key of an unknown host in the background and sends `Msg::Trusted`.
-pub(super) fn trust(hosts: Hosts, host: UnknownHost, to: mpsc::Sender<Msg>) {
+pub(super) fn spawn_trust(hosts: Hosts, host: UnknownHost, tx: mpsc::Sender<Msg>) {
     tokio::spawn(async move {
         let name = host.name.clone();
-        let recorded = tokio::task::spawn_blocking(move || hosts.trust(&host)).await;
-        let recorded = recorded.unwrap_or_else(|error| {
+        let result = tokio::task::spawn_blocking(move || hosts.trust(&host)).await;
+        let result = result.unwrap_or_else(|error| {
             Err(crate::backend::error::Error::new(
-                crate::domain::report::FailureKind::Unexpected,
+                crate::domain::failure::FailureKind::Unexpected,
                 "record the key of",
                 &name,
                 error.to_string(),
             ))
         });
-        let _ = to.send(Msg::Trusted(name, recorded.map_err(Into::into))).await;
+        let _ = tx.send(Msg::Trusted(name, result.map_err(Into::into))).await;
     });
 }
 
 /// Queries a node's BMC for its power state in the background and sends `Msg::Power`.
-pub(super) fn ask_power(bmc: Option<Bmc>, generation: Generation, node: NodeName, to: mpsc::Sender<Msg>) {
+pub(super) fn spawn_power_query(
+    bmc: Option<Bmc>,
+    generation: Generation,
+    node: NodeName,
+    tx: mpsc::Sender<Msg>,
+) {
     tokio::spawn(async move {
         let state = match bmc {
-            Some(bmc) => bmc.status(&node).await.map_err(Report::from),
-            None => Err(Report::new(
+            Some(bmc) => bmc.fetch_power_state(&node).await.map_err(Failure::from),
+            None => Err(Failure::new(
                 FailureKind::Local,
                 format!("no management controller (BMC) is configured for {node}"),
             )),
         };
         let reading = PowerReading { at: crate::backend::clock::now(), state };
-        let _ = to.send(Msg::Power(generation, node, reading)).await;
+        let _ = tx.send(Msg::Power(generation, node, reading)).await;
     });
 }
 
 /// Checks which hosts need a reboot, a few at a time, and sends each result as it arrives.
-pub(super) fn ask_need(
+pub(super) fn spawn_reboot_need_query(
     hosts: Hosts,
     generation: Generation,
     rows: Vec<NodeRow>,
-    to: mpsc::Sender<Msg>,
+    tx: mpsc::Sender<Msg>,
     cancel: CancellationToken,
 ) {
-    let asking = async move {
-        let answers = stream::iter(rows).map(|row| {
+    let query = async move {
+        let results = stream::iter(rows).map(|row| {
             let hosts = hosts.clone();
             async move {
-                let need = hosts.reboot_need(&row).await.unwrap_or_else(|error| RebootNeed {
+                let need = hosts.check_reboot_required(&row).await.unwrap_or_else(|error| RebootNeed {
                     at: crate::backend::clock::now(),
-                    need: Need::Unknown(error.report().line()),
+                    need: RebootRequirement::Unknown(error.to_failure().to_line()),
                 });
-                hosts.was_shown(&row.name);
+                hosts.mark_displayed(&row.name);
                 (row.name, need)
             }
         });
-        let mut answers = std::pin::pin!(answers.buffer_unordered(AT_ONCE));
-        while let Some((node, need)) = answers.next().await {
-            if to.send(Msg::Need(generation, node, need)).await.is_err() {
+        let mut results = std::pin::pin!(results.buffer_unordered(MAX_CONCURRENT_QUERIES));
+        while let Some((node, need)) = results.next().await {
+            if tx.send(Msg::Need(generation, node, need)).await.is_err() {
                 return;
             }
         }
     };
     tokio::spawn(async move {
-        let _ = cancel.run_until_cancelled(asking).await;
+        let _ = cancel.run_until_cancelled(query).await;
     });
 }
 
 /// Sends the pending SSH prompts to the event loop, initially and after every change.
-pub(super) async fn tell_questions(
-    mut asked: watch::Receiver<Vec<HostQuestion>>,
+pub(super) async fn forward_prompts(
+    mut rx: watch::Receiver<Vec<SshPrompt>>,
     generation: Generation,
-    to: mpsc::Sender<Msg>,
+    tx: mpsc::Sender<Msg>,
 ) {
     loop {
-        let questions = asked.borrow_and_update().clone();
-        if to.send(Msg::Questions(generation, questions)).await.is_err() || asked.changed().await.is_err() {
+        let prompts = rx.borrow_and_update().clone();
+        if tx.send(Msg::Questions(generation, prompts)).await.is_err() || rx.changed().await.is_err() {
             return;
         }
     }

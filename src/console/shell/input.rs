@@ -9,56 +9,56 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-const WAITING: usize = 256;
-const LIMIT: Duration = Duration::from_secs(1);
+const EVENT_CAPACITY: usize = 256;
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The current `SignalState`.
-static HEEDS: AtomicU8 = AtomicU8::new(SignalState::Deaf as u8);
+static SIGNAL_STATE: AtomicU8 = AtomicU8::new(SignalState::NotReceived as u8);
 
-const GLANCE: Duration = Duration::from_millis(200);
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InputReader {
-    Ours,
-    Wanted,
-    Theirs,
+enum ReaderState {
+    Running,
+    PauseRequested,
+    Paused,
 }
 
-static READING: Mutex<InputReader> = Mutex::new(InputReader::Ours);
-static CHANGED: Condvar = Condvar::new();
+static READER_STATE: Mutex<ReaderState> = Mutex::new(ReaderState::Running);
+static STATE_CHANGED: Condvar = Condvar::new();
 
-fn reading() -> MutexGuard<'static, InputReader> {
-    READING.lock()
+fn lock_state() -> MutexGuard<'static, ReaderState> {
+    READER_STATE.lock()
 }
 
 /// Pauses the reader thread so that another program can use the terminal. Blocks until the thread has stopped reading.
 pub(super) fn pause() {
-    let mut reading = reading();
-    *reading = InputReader::Wanted;
-    while *reading == InputReader::Wanted {
-        CHANGED.wait(&mut reading);
+    let mut state = lock_state();
+    *state = ReaderState::PauseRequested;
+    while *state == ReaderState::PauseRequested {
+        STATE_CHANGED.wait(&mut state);
     }
 }
 
 /// Resumes the reader thread after `pause`.
-pub(super) fn go_on() {
-    *reading() = InputReader::Ours;
-    CHANGED.notify_all();
+pub(super) fn resume() {
+    *lock_state() = ReaderState::Running;
+    STATE_CHANGED.notify_all();
 }
 
 /// Blocks until the next event. Reads nothing while the reader is paused.
-fn read() -> io::Result<Event> {
+fn read_event() -> io::Result<Event> {
     loop {
-        let mut reading = reading();
-        if *reading != InputReader::Ours {
-            *reading = InputReader::Theirs;
-            CHANGED.notify_all();
+        let mut state = lock_state();
+        if *state != ReaderState::Running {
+            *state = ReaderState::Paused;
+            STATE_CHANGED.notify_all();
         }
-        while *reading != InputReader::Ours {
-            CHANGED.wait(&mut reading);
+        while *state != ReaderState::Running {
+            STATE_CHANGED.wait(&mut state);
         }
-        drop(reading);
-        if crossterm::event::poll(GLANCE)? {
+        drop(state);
+        if crossterm::event::poll(POLL_TIMEOUT)? {
             return crossterm::event::read();
         }
     }
@@ -66,28 +66,28 @@ fn read() -> io::Result<Event> {
 
 /// Starts the reader thread and returns its events. The stream yields an error when the terminal closes.
 pub(super) fn events() -> impl Stream<Item = io::Result<Event>> {
-    let (to, events) = mpsc::channel(WAITING);
-    let end = to.clone();
-    std::thread::spawn(move || while to.blocking_send(read()).is_ok() {});
+    let (tx, rx) = mpsc::channel(EVENT_CAPACITY);
+    let hangup_tx = tx.clone();
+    std::thread::spawn(move || while tx.blocking_send(read_event()).is_ok() {});
     // crossterm never reports a closed terminal and keeps reading forever, so detect it separately.
     std::thread::spawn(move || {
-        wait_for_end();
-        let _ = end.blocking_send(Err(io::ErrorKind::UnexpectedEof.into()));
+        wait_for_hangup();
+        let _ = hangup_tx.blocking_send(Err(io::ErrorKind::UnexpectedEof.into()));
     });
-    ReceiverStream::new(events)
+    ReceiverStream::new(rx)
 }
 
 #[cfg(unix)]
-fn wait_for_end() {
+fn wait_for_hangup() {
     use rustix::event::{PollFd, PollFlags, poll};
     let stdin = io::stdin();
     // With no events requested, `poll` only returns on a hangup or an error.
-    let mut ends = [PollFd::new(&stdin, PollFlags::empty())];
-    while let Err(rustix::io::Errno::INTR) = poll(&mut ends, None) {}
+    let mut fds = [PollFd::new(&stdin, PollFlags::empty())];
+    while let Err(rustix::io::Errno::INTR) = poll(&mut fds, None) {}
 }
 
 #[cfg(not(unix))]
-fn wait_for_end() {
+fn wait_for_hangup() {
     std::thread::park();
 }
 
@@ -95,20 +95,20 @@ fn wait_for_end() {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum SignalState {
-    Deaf,
-    Heard,
-    Ended,
+    NotReceived,
+    Received,
+    Exited,
 }
 
 /// Publishes the event loop's progress to the exit watchdog.
-pub(super) fn heed(stage: SignalState) {
-    HEEDS.store(stage as u8, Ordering::Relaxed);
+pub(super) fn set_signal_state(state: SignalState) {
+    SIGNAL_STATE.store(state as u8, Ordering::Relaxed);
 }
 
 /// Exits the process after SIGTERM or SIGHUP if the event loop is blocked on a terminal that no longer accepts output.
 ///
 /// Runs in progress can be resumed, as after any other crash.
-pub(super) fn end_when_stuck() {
+pub(super) fn spawn_exit_watchdog() {
     #[cfg(unix)]
     tokio::spawn(async {
         use tokio::signal::unix::{SignalKind, signal};
@@ -118,9 +118,9 @@ pub(super) fn end_when_stuck() {
             _ = terminate.recv() => {}
             _ = hangup.recv() => {}
         }
-        tokio::time::sleep(LIMIT).await;
-        while HEEDS.load(Ordering::Relaxed) == SignalState::Heard as u8 {
-            tokio::time::sleep(LIMIT).await;
+        tokio::time::sleep(WATCHDOG_INTERVAL).await;
+        while SIGNAL_STATE.load(Ordering::Relaxed) == SignalState::Received as u8 {
+            tokio::time::sleep(WATCHDOG_INTERVAL).await;
         }
         tracing::error!("the terminal takes nothing any more: the console ends without it");
         let _ = crossterm::terminal::disable_raw_mode();

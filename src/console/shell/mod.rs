@@ -5,13 +5,13 @@
 
 pub mod app;
 mod background;
+mod child;
+mod connection;
+pub mod control;
 mod executor;
-mod guest;
+mod history;
 mod hosts;
 mod input;
-mod observers;
-pub mod outside;
-mod past;
 mod plugins;
 mod pods;
 mod preflight;
@@ -19,17 +19,17 @@ mod probe;
 mod recordings;
 pub mod replay;
 mod secret;
-mod story_writer;
 mod terminal;
+mod timeline_store;
 
-pub use past::unfinished_run;
+pub use history::unfinished_run;
 
 use crate::backend::clock::now;
 use crate::backend::notifier::Notifier;
 use crate::console::model::{Model, Setup};
 use crate::console::msg::UnfinishedRun;
 use crate::domain::command::CommandTarget;
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::engine::Backends;
 use futures::future::BoxFuture;
 use ratatui::Terminal;
@@ -42,7 +42,7 @@ use std::sync::Arc;
 /// Builds the backends from the kubeconfig, for the given context or else the current one. Called at startup and on
 /// every reconnect.
 pub type ConnectBackends =
-    Arc<dyn Fn(Option<String>) -> BoxFuture<'static, Result<Backends, Report>> + Send + Sync>;
+    Arc<dyn Fn(Option<String>) -> BoxFuture<'static, Result<Backends, Failure>> + Send + Sync>;
 
 /// Options for starting the console.
 #[derive(Clone)]
@@ -69,54 +69,54 @@ impl fmt::Debug for ConsoleOptions {
 /// Runs the console until the user quits.
 ///
 /// Returns lines that describe any interrupted runs, for the caller to print. Fails if the terminal cannot be used.
-pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Report> {
-    let trouble = |error: io::Error| {
-        Report::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
-            .hint("the console needs an interactive terminal; see `pitstop run` for work without one")
+pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
+    let terminal_failure = |error: io::Error| {
+        Failure::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
+            .with_hint("the console needs an interactive terminal; see `pitstop run` for work without one")
     };
-    let guard = terminal::TerminalGuard::enter(&options.setup).map_err(trouble)?;
+    let guard = terminal::TerminalGuard::enter(&options.setup).map_err(terminal_failure)?;
     let backend = CrosstermBackend::new(BufWriter::with_capacity(1 << 16, io::stdout()));
-    let mut screen = Terminal::new(backend).map_err(trouble)?;
-    let size = screen.size().map_err(trouble)?;
+    let mut screen = Terminal::new(backend).map_err(terminal_failure)?;
+    let size = screen.size().map_err(terminal_failure)?;
     let model = Model::new(options.setup.clone(), (size.width, size.height), now());
     let input = input::events();
-    input::end_when_stuck();
-    let ended = app::drive(&mut screen, model, input, options, outside::Stdout).await;
-    input::heed(input::SignalState::Ended);
+    input::spawn_exit_watchdog();
+    let result = app::run_event_loop(&mut screen, model, input, options, control::Stdout).await;
+    input::set_signal_state(input::SignalState::Exited);
     drop(guard);
-    ended.map(|model| last_words(&model)).map_err(trouble)
+    result.map(|model| exit_summary(&model)).map_err(terminal_failure)
 }
 
 /// Describes each interrupted run, starting with the commands that resume or undo it.
-fn last_words(model: &Model) -> Vec<String> {
+fn exit_summary(model: &Model) -> Vec<String> {
     use crate::domain::run::RunState;
-    use crate::domain::undo::{left_unsaid, words};
-    let all = model.runs.iter().chain(model.away.iter().map(|away| &away.run));
+    use crate::domain::undo::{descriptions, unfinished_run_leftovers};
+    let all = model.runs.iter().chain(model.background_runs.iter().map(|away| &away.run));
     let mut stopped =
         all.filter(|run| run.state != RunState::Done && run.state != RunState::Aborted).peekable();
     if model.setup.demo.is_some() {
         // Print no commands, because they would act on the real cluster in the kubeconfig.
-        let words = "The simulated cluster is gone; nothing to clean up.".to_owned();
-        return stopped.peek().map(|_| words).into_iter().collect();
+        let message = "The simulated cluster is gone; nothing to clean up.".to_owned();
+        return stopped.peek().map(|_| message).into_iter().collect();
     }
     let mut lines = Vec::new();
     for run in stopped {
-        let away = model.away.iter().find(|away| away.run.id == run.id);
+        let away = model.background_runs.iter().find(|away| away.run.id == run.id);
         let _target = away.map(|away| CommandTarget::current().for_context(&away.context).enter());
         let step = run.current().and_then(|step| run.steps.get(step));
-        let at = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
-        lines.push(format!("{} was interrupted{at}", super::view::title_of(run)));
-        let left = match run.ended {
+        let at_step = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
+        lines.push(format!("{} was interrupted{at_step}", super::view::title_of(run)));
+        let leftovers = match run.ended {
             Some(_) => run.left.clone(),
             // The run was still active when the grace period expired.
-            None => words(left_unsaid(run, RunState::Interrupted)),
+            None => descriptions(unfinished_run_leftovers(run, RunState::Interrupted)),
         };
         lines.push(format!("  resume:  {}", crate::cmd!("pitstop runs resume {}", run.id)));
         lines.push(format!("  undo:    {}", crate::cmd!("pitstop runs abort {}", run.id)));
         // Omit the kubectl command, which could be wrong because the node's current state is unknown.
-        lines.extend(left.iter().map(|left| {
-            let what = left.split_once(": kubectl").map_or(left.as_str(), |(what, _)| what);
-            format!("  changed: {what}")
+        lines.extend(leftovers.iter().map(|leftovers| {
+            let change = leftovers.split_once(": kubectl").map_or(leftovers.as_str(), |(change, _)| change);
+            format!("  changed: {change}")
         }));
     }
     lines

@@ -6,12 +6,12 @@ use crate::domain::log::{Level, LogLine, Origin};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// Spawns a task that logs each line of plugin output as a warning.
-pub(super) fn pass_on(mut said: Receiver<String>, to: Sender<Msg>) {
+pub(super) fn forward_output(mut output: Receiver<String>, tx: Sender<Msg>) {
     tokio::spawn(async move {
-        while let Some(text) = said.recv().await {
+        while let Some(text) = output.recv().await {
             let line =
                 LogLine { at: now(), level: Level::Warn, origin: Origin::System, op: None, node: None, text };
-            if to.send(Msg::Log(line)).await.is_err() {
+            if tx.send(Msg::Log(line)).await.is_err() {
                 return;
             }
         }

@@ -1,22 +1,22 @@
 //! Fetches pod details and streams container logs.
 
-use super::observers::Link;
-use crate::backend::kube::LogWish;
+use super::connection::ClusterConnection;
+use crate::backend::kube::LogRequest;
 use crate::console::msg::{Effect, Msg};
-use crate::console::tail::News;
+use crate::console::tail::LogUpdate;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::Generation;
-use crate::domain::report::{FailureKind, Report};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 /// The number of log chunks to buffer. Beyond that, backpressure keeps a fast log from using more memory.
-const PARTS: usize = 4;
+const LOG_BUFFER_CHUNKS: usize = 4;
 
 /// Streams at most one container log at a time. Dropping it stops the stream.
 #[derive(Debug, Default)]
-pub(super) struct Reader(Option<AbortHandle>);
+pub(super) struct PodReader(Option<AbortHandle>);
 
-impl Reader {
+impl PodReader {
     fn stop(&mut self) {
         if let Some(task) = self.0.take() {
             task.abort();
@@ -24,48 +24,52 @@ impl Reader {
     }
 
     /// Executes `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect stops the current stream.
-    pub(super) fn perform(
+    pub(super) fn execute(
         &mut self,
         effect: Effect,
-        link: Option<&Link>,
+        connection: Option<&ClusterConnection>,
         generation: Generation,
-        to: &mpsc::Sender<Msg>,
+        tx: &mpsc::Sender<Msg>,
     ) {
-        let cluster = link.map(|link| link.backends.cluster.clone());
-        let to = to.clone();
-        let no_cluster = || Report::new(FailureKind::Local, "there is no cluster yet");
+        let cluster = connection.map(|connection| connection.backends.cluster.clone());
+        let tx = tx.clone();
+        let not_connected = || Failure::new(FailureKind::Local, "there is no cluster yet");
         match effect {
             Effect::Inspect(pod) => {
                 tokio::spawn(async move {
-                    let found = match cluster {
-                        Some(cluster) => cluster.pod_detail(&pod).await.map_err(|error| error.report()),
-                        None => Err(no_cluster()),
+                    let result = match cluster {
+                        Some(cluster) => {
+                            cluster.fetch_pod_detail(&pod).await.map_err(|error| error.to_failure())
+                        }
+                        None => Err(not_connected()),
                     };
-                    let _ = to.send(Msg::Inspected(generation, pod, Box::new(found))).await;
+                    let _ = tx.send(Msg::Inspected(generation, pod, Box::new(result))).await;
                 });
             }
-            Effect::ReadLog { reading, pod, container, previous } => {
+            Effect::ReadLog { reading: stream_id, pod, container, previous } => {
                 self.stop();
-                let wish = LogWish { pod, container, previous };
+                let request = LogRequest { pod, container, previous };
                 let task = tokio::spawn(async move {
-                    let (parts, mut read) = mpsc::channel(PARTS);
-                    let tell = async {
-                        while let Some(lines) = read.recv().await {
-                            if to.send(Msg::Heard(reading, News::Lines(lines))).await.is_err() {
+                    let (chunk_tx, mut chunk_rx) = mpsc::channel(LOG_BUFFER_CHUNKS);
+                    let forward = async {
+                        while let Some(lines) = chunk_rx.recv().await {
+                            if tx.send(Msg::ContainerLog(stream_id, LogUpdate::Lines(lines))).await.is_err() {
                                 return;
                             }
                         }
                     };
-                    let reading_it = async {
+                    let stream = async {
                         match cluster {
-                            Some(cluster) => {
-                                cluster.pod_log(&wish, parts).await.err().map(|error| error.report())
-                            }
-                            None => Some(no_cluster()),
+                            Some(cluster) => cluster
+                                .stream_pod_log(&request, chunk_tx)
+                                .await
+                                .err()
+                                .map(|error| error.to_failure()),
+                            None => Some(not_connected()),
                         }
                     };
-                    let (end, ()) = tokio::join!(reading_it, tell);
-                    let _ = to.send(Msg::Heard(reading, News::End(end))).await;
+                    let (end, ()) = tokio::join!(stream, forward);
+                    let _ = tx.send(Msg::ContainerLog(stream_id, LogUpdate::End(end))).await;
                 });
                 self.0 = Some(task.abort_handle());
             }
@@ -74,7 +78,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for PodReader {
     fn drop(&mut self) {
         self.stop();
     }

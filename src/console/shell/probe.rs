@@ -22,28 +22,28 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at};
 use tokio_util::sync::CancellationToken;
 
-const AT_ONCE: usize = 8;
-const GIVE_UP_AFTER: usize = 3;
+const MAX_CONCURRENT_PROBES: usize = 8;
+const MAX_INITIAL_FAILURES: usize = 3;
 /// The interval between SSH health checks, and between retries of a failed host.
-const AGAIN: Duration = Duration::from_secs(10);
-const TRIES: u8 = 6;
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_ATTEMPTS: u8 = 6;
 
 /// The probed node, the number of attempts so far and the outcome.
-type HostResponse = (NodeRow, u8, Result<HostFacts, Error>);
+type ProbeResult = (NodeRow, u8, Result<HostFacts, Error>);
 
 /// Schedules and retries host probes.
 pub(super) struct Prober {
     hosts: Hosts,
     generation: Generation,
-    to: mpsc::Sender<Msg>,
+    tx: mpsc::Sender<Msg>,
     /// Nodes waiting to be probed, with the number of attempts so far.
     queue: VecDeque<(NodeRow, u8)>,
-    later: Vec<(NodeRow, u8)>,
-    known: BTreeMap<NodeName, NodeRow>,
-    last: Option<Stamp>,
-    failed: usize,
-    turn: usize,
-    under_way: JoinSet<HostResponse>,
+    retries: Vec<(NodeRow, u8)>,
+    nodes: BTreeMap<NodeName, NodeRow>,
+    last_success: Option<Stamp>,
+    failures: usize,
+    round_robin_index: usize,
+    in_flight: JoinSet<ProbeResult>,
     cancel: CancellationToken,
 }
 
@@ -51,67 +51,67 @@ pub(super) struct Prober {
 pub(super) fn spawn(
     hosts: Hosts,
     generation: Generation,
-    asked: mpsc::Receiver<NodeRow>,
-    to: mpsc::Sender<Msg>,
+    requests: mpsc::Receiver<NodeRow>,
+    tx: mpsc::Sender<Msg>,
     cancel: CancellationToken,
 ) {
     let prober = Prober {
         hosts,
         generation,
-        to,
+        tx,
         queue: VecDeque::new(),
-        later: Vec::new(),
-        known: BTreeMap::new(),
-        last: None,
-        failed: 0,
-        turn: 0,
-        under_way: JoinSet::new(),
+        retries: Vec::new(),
+        nodes: BTreeMap::new(),
+        last_success: None,
+        failures: 0,
+        round_robin_index: 0,
+        in_flight: JoinSet::new(),
         cancel: cancel.clone(),
     };
     tokio::spawn(async move {
-        let _ = cancel.run_until_cancelled(prober.run(asked)).await;
+        let _ = cancel.run_until_cancelled(prober.run(requests)).await;
     });
 }
 
 impl Prober {
-    async fn run(mut self, mut asked: mpsc::Receiver<NodeRow>) {
-        let mut turns = interval_at(Instant::now() + AGAIN, AGAIN);
+    async fn run(mut self, mut requests: mpsc::Receiver<NodeRow>) {
+        let mut ticker = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
         loop {
-            while self.under_way.len() < AT_ONCE && self.may_try() {
-                let Some((row, tries)) = self.queue.pop_front() else { break };
+            while self.in_flight.len() < MAX_CONCURRENT_PROBES && self.can_probe() {
+                let Some((row, attempts)) = self.queue.pop_front() else { break };
                 let hosts = self.hosts.clone();
-                self.under_way.spawn(async move {
-                    let facts = Box::pin(hosts.facts(&row)).await;
-                    (row, tries + 1, facts)
+                self.in_flight.spawn(async move {
+                    let facts = Box::pin(hosts.fetch_facts(&row)).await;
+                    (row, attempts + 1, facts)
                 });
             }
             tokio::select! {
-                row = asked.recv() => match row {
+                row = requests.recv() => match row {
                     Some(row) => self.enqueue(row),
                     None => return,
                 },
-                Some(answer) = self.under_way.join_next() => {
-                    if let Ok(answer) = answer && !self.take(answer).await {
+                Some(result) = self.in_flight.join_next() => {
+                    if let Ok(result) = result && !self.handle_result(result).await {
                         return;
                     }
                 }
-                _ = turns.tick() => self.next_turn(),
+                _ = ticker.tick() => self.handle_tick(),
             }
         }
     }
 
-    fn may_try(&self) -> bool {
-        self.last.is_some() || self.failed < GIVE_UP_AFTER
+    fn can_probe(&self) -> bool {
+        self.last_success.is_some() || self.failures < MAX_INITIAL_FAILURES
     }
 
     /// Queues a probe. Control-plane nodes go first because they matter most and are few.
     fn enqueue(&mut self, row: NodeRow) {
-        if self.known.insert(row.name.clone(), row.clone()).is_some() {
+        if self.nodes.insert(row.name.clone(), row.clone()).is_some() {
             // A repeated request comes from the user or follows a reboot, so SSH is worth trying again.
-            self.failed = 0;
+            self.failures = 0;
         }
         self.queue.retain(|(queued, _)| queued.name != row.name);
-        self.later.retain(|(queued, _)| queued.name != row.name);
+        self.retries.retain(|(queued, _)| queued.name != row.name);
         if row.is_control_plane() {
             self.queue.push_front((row, 0));
         } else {
@@ -122,71 +122,75 @@ impl Prober {
     /// Requeues failed probes and, if idle, probes one known host to keep the SSH status fresh.
     ///
     /// That probe is also how probing recovers after `MAX_INITIAL_FAILURES`.
-    fn next_turn(&mut self) {
-        self.queue.extend(self.later.drain(..));
-        let masters: Vec<&NodeRow> = self.known.values().filter(|row| row.is_control_plane()).collect();
-        let rota = if masters.is_empty() { self.known.values().collect() } else { masters };
-        if rota.is_empty() {
+    fn handle_tick(&mut self) {
+        self.queue.extend(self.retries.drain(..));
+        let control_planes: Vec<&NodeRow> =
+            self.nodes.values().filter(|row| row.is_control_plane()).collect();
+        let candidates =
+            if control_planes.is_empty() { self.nodes.values().collect() } else { control_planes };
+        if candidates.is_empty() {
             return;
         }
-        let row = rota.get(self.turn % rota.len()).map(|row| (*row).clone());
-        self.turn += 1;
+        let row = candidates.get(self.round_robin_index % candidates.len()).map(|row| (*row).clone());
+        self.round_robin_index += 1;
         if let Some(row) = row
-            && self.under_way.is_empty()
+            && self.in_flight.is_empty()
         {
             let hosts = self.hosts.clone();
-            self.under_way.spawn(async move {
-                let facts = Box::pin(hosts.facts(&row)).await;
-                (row, TRIES, facts)
+            self.in_flight.spawn(async move {
+                let facts = Box::pin(hosts.fetch_facts(&row)).await;
+                (row, MAX_ATTEMPTS, facts)
             });
         }
     }
 
     /// Reports the result of a probe. Returns `false` if the event loop has stopped.
-    async fn take(&mut self, (row, tries, answer): HostResponse) -> bool {
-        match answer {
+    async fn handle_result(&mut self, (row, attempts, result): ProbeResult) -> bool {
+        match result {
             Ok(facts) => {
                 let at = now();
-                self.last = Some(at);
-                if tries < TRIES && self.hosts.asks_reboot_need() {
-                    let (hosts, to) = (self.hosts.clone(), self.to.clone());
-                    super::hosts::ask_need(
+                self.last_success = Some(at);
+                if attempts < MAX_ATTEMPTS && self.hosts.auto_check_reboot() {
+                    let (hosts, tx) = (self.hosts.clone(), self.tx.clone());
+                    super::hosts::spawn_reboot_need_query(
                         hosts,
                         self.generation,
                         vec![row.clone()],
-                        to,
+                        tx,
                         self.cancel.clone(),
                     );
                 } else if !row.is_control_plane() {
-                    self.hosts.was_shown(&row.name);
+                    self.hosts.mark_displayed(&row.name);
                 }
                 let host = Msg::Host(self.generation, row.name.clone(), facts);
-                self.say(host).await && self.live(Liveness::Live(at)).await
+                self.send(host).await && self.send_liveness(Liveness::Live(at)).await
             }
             Err(error) => {
-                tracing::debug!(node = %row.name, error = %error.report(), "the host was not reached");
-                self.failed += 1;
-                let away = Msg::HostAway(self.generation, row.name.clone(), error.report());
-                if !self.say(away).await {
+                tracing::debug!(node = %row.name, error = %error.to_failure(), "the host was not reached");
+                self.failures += 1;
+                let unreachable = Msg::HostUnreachable(self.generation, row.name.clone(), error.to_failure());
+                if !self.send(unreachable).await {
                     return false;
                 }
-                if tries < TRIES {
-                    self.later.push((row, tries));
+                if attempts < MAX_ATTEMPTS {
+                    self.retries.push((row, attempts));
                 }
                 // One unreachable host does not mean that SSH is down.
-                match self.last {
-                    Some(last) => self.live(Liveness::Live(last)).await,
-                    None => self.live(Liveness::Failing { last: None, report: error.report() }).await,
+                match self.last_success {
+                    Some(last) => self.send_liveness(Liveness::Live(last)).await,
+                    None => {
+                        self.send_liveness(Liveness::Failing { last: None, report: error.to_failure() }).await
+                    }
                 }
             }
         }
     }
 
-    async fn live(&self, liveness: Liveness) -> bool {
-        self.say(Msg::Source(self.generation, Source::Ssh, liveness)).await
+    async fn send_liveness(&self, liveness: Liveness) -> bool {
+        self.send(Msg::Source(self.generation, Source::Ssh, liveness)).await
     }
 
-    async fn say(&self, msg: Msg) -> bool {
-        self.to.send(msg).await.is_ok()
+    async fn send(&self, msg: Msg) -> bool {
+        self.tx.send(msg).await.is_ok()
     }
 }

@@ -7,8 +7,8 @@ use crate::console::model::{Model, Setup};
 use crate::console::record::{Recorded, Recording};
 use crate::console::update::update;
 use crate::console::view::view;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::time::clock;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::time::format_timer;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use futures::{Stream, StreamExt};
 use ratatui::Terminal;
@@ -23,56 +23,56 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// Longer gaps between messages are shortened to this duration.
-const LONGEST: Duration = Duration::from_secs(2);
-const FRAME: Duration = Duration::from_millis(16);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+const FRAME_INTERVAL: Duration = Duration::from_millis(16);
 
 /// Options for replaying a recording.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Playing {
+pub struct ReplayOptions {
     /// The playback speed, where 1.0 is real time.
     pub speed: f64,
     /// Whether to start paused, so that the user steps through the messages.
-    pub is_stepping: bool,
+    pub start_paused: bool,
 }
 
 /// Reads and parses the recording at `path`.
-pub fn read(path: &Path) -> Result<Recording, Report> {
+pub fn read(path: &Path) -> Result<Recording, Failure> {
     let name = path.display();
     let text = std::fs::read_to_string(path)
-        .map_err(|error| Report::new(FailureKind::Local, format!("{name} cannot be read: {error}")))?;
-    let read = Recording::read(&text);
-    read.map(|(_, recording)| recording).map_err(|mut report| {
-        report.message = format!("{name} cannot be played: {}", report.message);
-        report
+        .map_err(|error| Failure::new(FailureKind::Local, format!("{name} cannot be read: {error}")))?;
+    let parsed = Recording::parse(&text);
+    parsed.map(|(_, recording)| recording).map_err(|mut failure| {
+        failure.message = format!("{name} cannot be played: {}", failure.message);
+        failure
     })
 }
 
 /// Replays `recording` in the real terminal until the user quits.
-pub async fn play(recording: Recording, playing: Playing) -> Result<(), Report> {
-    let trouble = |error: io::Error| {
-        Report::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
-            .hint("a recording is played in an interactive terminal")
+pub async fn play(recording: Recording, options: ReplayOptions) -> Result<(), Failure> {
+    let terminal_failure = |error: io::Error| {
+        Failure::new(FailureKind::Local, format!("the terminal cannot be used: {error}"))
+            .with_hint("a recording is played in an interactive terminal")
     };
-    let guard = terminal::TerminalGuard::enter(&Setup::default()).map_err(trouble)?;
+    let guard = terminal::TerminalGuard::enter(&Setup::default()).map_err(terminal_failure)?;
     let backend = CrosstermBackend::new(BufWriter::with_capacity(1 << 16, io::stdout()));
-    let mut screen = Terminal::new(backend).map_err(trouble)?;
-    let played = drive(&mut screen, recording, playing, input::events()).await;
+    let mut screen = Terminal::new(backend).map_err(terminal_failure)?;
+    let result = run_event_loop(&mut screen, recording, options, input::events()).await;
     drop(guard);
-    played.map_err(trouble)
+    result.map_err(terminal_failure)
 }
 
 /// A recording and the model at the current position in it.
-pub struct Tape {
+pub struct Playback {
     recording: Recording,
     model: Model,
     /// The index of the next message to apply.
-    at: usize,
+    position: usize,
 }
 
-impl Tape {
+impl Playback {
     /// Creates a playback positioned at the start of `recording`.
     pub fn new(recording: Recording) -> Self {
-        Self { model: recording.start.clone(), recording, at: 0 }
+        Self { model: recording.start.clone(), recording, position: 0 }
     }
 
     /// Returns the model at the current position.
@@ -80,37 +80,37 @@ impl Tape {
         &self.model
     }
 
-    fn next(&self) -> Option<&Recorded> {
-        self.recording.heard.get(self.at).map(|heard| &**heard)
+    fn peek(&self) -> Option<&Recorded> {
+        self.recording.events.get(self.position).map(|event| &**event)
     }
 
     /// Applies the next message and discards its effects. Returns `false` at the end of the recording.
     pub fn step(&mut self) -> bool {
-        let Some(heard) = self.recording.heard.get(self.at) else { return false };
-        let msg = heard.message(&self.model);
+        let Some(event) = self.recording.events.get(self.position) else { return false };
+        let msg = event.to_message(&self.model);
         drop(update(&mut self.model, msg));
-        self.at += 1;
+        self.position += 1;
         true
     }
 
-    fn go(&mut self, at: usize) {
-        if at < self.at {
+    fn seek(&mut self, position: usize) {
+        if position < self.position {
             self.model = self.recording.start.clone();
-            self.at = 0;
+            self.position = 0;
         }
-        while self.at < at && self.step() {}
+        while self.position < position && self.step() {}
     }
 
-    fn pause(&self) -> Duration {
-        let last = self.at.checked_sub(1).and_then(|last| self.recording.heard.get(last));
-        match (last, self.next()) {
-            (Some(last), Some(next)) => next.at.since(last.at).min(LONGEST),
+    fn delay_to_next(&self) -> Duration {
+        let last = self.position.checked_sub(1).and_then(|last| self.recording.events.get(last));
+        match (last, self.peek()) {
+            (Some(last), Some(next)) => next.at.since(last.at).min(MAX_PAUSE),
             _ => Duration::ZERO,
         }
     }
 
     /// Renders the current model at the recorded terminal size.
-    pub fn screen(&self) -> Buffer {
+    pub fn render(&self) -> Buffer {
         let (columns, lines) = self.model.size;
         let mut terminal = match Terminal::new(TestBackend::new(columns.max(1), lines.max(1))) {
             Ok(terminal) => terminal,
@@ -122,32 +122,32 @@ impl Tape {
         }
     }
 
-    fn words(&self, speed: f64, is_playing: bool) -> String {
-        let heard = &self.recording.heard;
-        let (first, last) = (heard.first(), self.at.checked_sub(1).and_then(|last| heard.get(last)));
-        let passed = match (first, last) {
+    fn status_line(&self, speed: f64, is_playing: bool) -> String {
+        let events = &self.recording.events;
+        let (first, last) = (events.first(), self.position.checked_sub(1).and_then(|last| events.get(last)));
+        let elapsed = match (first, last) {
             (Some(first), Some(last)) => last.at.since(first.at),
             _ => Duration::ZERO,
         };
-        let state = match (self.next(), is_playing) {
+        let state = match (self.peek(), is_playing) {
             (None, _) => "end",
             (Some(_), true) => "playing",
             (Some(_), false) => "stopped",
         };
         format!(
             " replay {}/{} {} x{speed} {state} | Space play, n next, b back, + - speed, g start, G end, q quit ",
-            self.at,
-            heard.len(),
-            clock(passed),
+            self.position,
+            events.len(),
+            format_timer(elapsed),
         )
     }
 }
 
 /// Replays `recording` on `screen` until the user quits or `input` ends.
-pub async fn drive<B, S>(
+pub async fn run_event_loop<B, S>(
     screen: &mut Terminal<B>,
     recording: Recording,
-    playing: Playing,
+    options: ReplayOptions,
     input: S,
 ) -> io::Result<()>
 where
@@ -156,18 +156,21 @@ where
     S: Stream<Item = io::Result<Event>>,
 {
     let mut input = pin!(input.fuse());
-    let mut player =
-        TapePlayer { tape: Tape::new(recording), speed: playing.speed, is_playing: !playing.is_stepping };
+    let mut player = Player {
+        playback: Playback::new(recording),
+        speed: options.speed,
+        is_playing: !options.start_paused,
+    };
     let mut due = Instant::now();
     loop {
         player.draw(screen)?;
-        let frame = Instant::now() + FRAME;
-        let is_moving = player.is_playing && player.tape.next().is_some();
+        let frame = Instant::now() + FRAME_INTERVAL;
+        let is_advancing = player.is_playing && player.playback.peek().is_some();
         tokio::select! {
             biased;
             event = input.next() => match event {
                 Some(Ok(Event::Key(key))) if key.kind != KeyEventKind::Release => {
-                    if player.press(key) {
+                    if player.handle_key(key) {
                         return Ok(());
                     }
                     due = Instant::now();
@@ -175,43 +178,43 @@ where
                 Some(Ok(_)) => {}
                 Some(Err(_)) | None => return Ok(()),
             },
-            () = sleep_until(due.max(frame)), if is_moving => {
+            () = sleep_until(due.max(frame)), if is_advancing => {
                 // Apply every message that is due, so that fast playback does not draw each one.
-                while due <= Instant::now() && player.tape.next().is_some() {
-                    player.tape.step();
-                    due += player.tape.pause().div_f64(player.speed);
+                while due <= Instant::now() && player.playback.peek().is_some() {
+                    player.playback.step();
+                    due += player.playback.delay_to_next().div_f64(player.speed);
                 }
             }
         }
     }
 }
 
-struct TapePlayer {
-    tape: Tape,
+struct Player {
+    playback: Playback,
     speed: f64,
     is_playing: bool,
 }
 
-impl TapePlayer {
+impl Player {
     /// Handles a key press and returns `true` if it quits the replay.
-    fn press(&mut self, key: KeyEvent) -> bool {
-        let end = self.tape.recording.heard.len();
+    fn handle_key(&mut self, key: KeyEvent) -> bool {
+        let end = self.playback.recording.events.len();
         match key.code {
             KeyCode::Char('q') | KeyCode::Esc => return true,
             KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return true,
             KeyCode::Char(' ') => self.is_playing ^= true,
             KeyCode::Char('n') | KeyCode::Right | KeyCode::Enter => {
                 self.is_playing = false;
-                self.tape.step();
+                self.playback.step();
             }
             KeyCode::Char('b') | KeyCode::Left => {
                 self.is_playing = false;
-                self.tape.go(self.tape.at.saturating_sub(1));
+                self.playback.seek(self.playback.position.saturating_sub(1));
             }
-            KeyCode::PageDown => self.tape.go((self.tape.at + 100).min(end)),
-            KeyCode::PageUp => self.tape.go(self.tape.at.saturating_sub(100)),
-            KeyCode::Char('g') | KeyCode::Home => self.tape.go(0),
-            KeyCode::Char('G') | KeyCode::End => self.tape.go(end),
+            KeyCode::PageDown => self.playback.seek((self.playback.position + 100).min(end)),
+            KeyCode::PageUp => self.playback.seek(self.playback.position.saturating_sub(100)),
+            KeyCode::Char('g') | KeyCode::Home => self.playback.seek(0),
+            KeyCode::Char('G') | KeyCode::End => self.playback.seek(end),
             KeyCode::Char('+' | '=') => self.speed = (self.speed * 2.0).min(1024.0),
             KeyCode::Char('-') => self.speed = (self.speed / 2.0).max(1.0 / 16.0),
             _ => {}
@@ -226,21 +229,21 @@ impl TapePlayer {
         B: Backend,
         B::Error: std::fmt::Display,
     {
-        let was = self.tape.screen();
-        let words = self.tape.words(self.speed, self.is_playing);
+        let recorded = self.playback.render();
+        let status = self.playback.status_line(self.speed, self.is_playing);
         let drawn = screen.draw(|frame| {
             let area = frame.area();
             let buffer = frame.buffer_mut();
-            let shown = area.intersection(was.area);
-            for place in shown.positions() {
-                buffer[place] = was[place].clone();
+            let visible = area.intersection(recorded.area);
+            for position in visible.positions() {
+                buffer[position] = recorded[position].clone();
             }
-            let line = Rect { y: shown.bottom().min(area.bottom().saturating_sub(1)), height: 1, ..area };
+            let line = Rect { y: visible.bottom().min(area.bottom().saturating_sub(1)), height: 1, ..area };
             buffer.set_style(line, Style::new().add_modifier(Modifier::REVERSED));
-            for place in line.intersection(area).positions() {
-                buffer[place].set_symbol(" ");
+            for position in line.intersection(area).positions() {
+                buffer[position].set_symbol(" ");
             }
-            buffer.set_stringn(line.x, line.y, &words, usize::from(line.width), Style::new());
+            buffer.set_stringn(line.x, line.y, &status, usize::from(line.width), Style::new());
         });
         drawn.map(drop).map_err(|error| io::Error::other(error.to_string()))
     }

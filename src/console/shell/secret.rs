@@ -3,14 +3,14 @@
 //! The text never enters the model, a message or a recording. They only get the number of dots to draw.
 
 use crate::console::dialog::Dialog;
-use crate::console::dialog::host::MOST_DOTS;
+use crate::console::dialog::host::MAX_MASK_LEN;
 use crate::console::keymap::{Code, Key};
 use crate::console::model::Model;
 use crate::console::msg::Msg;
 use zeroize::{Zeroize, Zeroizing};
 
 /// Input beyond this length is ignored.
-const MOST: usize = 1024;
+const MAX_PASSPHRASE_BYTES: usize = 1024;
 
 /// The contents of a passphrase field, zeroized on drop.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct MaskedField(Zeroizing<String>);
 
 impl MaskedField {
     /// Edits the passphrase if its dialog is on top. Returns `None` if the key was not consumed.
-    pub(super) fn press(&mut self, model: &Model, key: Key) -> Option<Msg> {
+    pub(super) fn handle_key(&mut self, model: &Model, key: Key) -> Option<Msg> {
         let Some(Dialog::Passphrase(_)) = model.dialog() else {
             self.0.zeroize();
             return None;
@@ -33,28 +33,28 @@ impl MaskedField {
             }
             _ => return None,
         }
-        Some(self.told())
+        Some(self.length_message())
     }
 
     /// Appends pasted text without its trailing newline. Returns `None` if the passphrase dialog is not on top.
-    pub(super) fn paste(&mut self, model: &Model, text: &str) -> Option<Msg> {
+    pub(super) fn handle_paste(&mut self, model: &Model, text: &str) -> Option<Msg> {
         let Some(Dialog::Passphrase(_)) = model.dialog() else { return None };
         text.trim_end_matches(['\r', '\n']).chars().for_each(|ch| self.push(ch));
-        Some(self.told())
+        Some(self.length_message())
     }
 
     fn push(&mut self, ch: char) {
         // Reserve up front, because reallocating would leave copies of the passphrase in memory.
         if self.0.capacity() == 0 {
-            self.0.reserve(MOST);
+            self.0.reserve(MAX_PASSPHRASE_BYTES);
         }
-        if self.0.len() + ch.len_utf8() <= MOST {
+        if self.0.len() + ch.len_utf8() <= MAX_PASSPHRASE_BYTES {
             self.0.push(ch);
         }
     }
 
-    fn told(&self) -> Msg {
-        Msg::Masked(u8::try_from(self.0.chars().count()).unwrap_or(u8::MAX).min(MOST_DOTS))
+    fn length_message(&self) -> Msg {
+        Msg::Masked(u8::try_from(self.0.chars().count()).unwrap_or(u8::MAX).min(MAX_MASK_LEN))
     }
 
     /// Returns the passphrase and clears the field.

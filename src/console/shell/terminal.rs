@@ -14,22 +14,22 @@ use std::sync::Arc;
 use std::thread;
 
 /// Pushes the title onto xterm's title stack (`CSI 22 ; 2 t`, popped by `CSI 23 ; 2 t`). Other terminals ignore it.
-const KEEP_TITLE: &str = "\x1b[22;2t";
+const SAVE_TITLE: &str = "\x1b[22;2t";
 const RESTORE_TITLE: &str = "\x1b[23;2t";
 
-type Hook = Arc<dyn Fn(&PanicHookInfo<'_>) + Send + Sync>;
+type PanicHook = Arc<dyn Fn(&PanicHookInfo<'_>) + Send + Sync>;
 
 /// Enables click and wheel reports (1000) with unbounded coordinates (1006). Motion reports stay off because they would
 /// flood a slow connection.
-const TAKE_MOUSE: &str = "\x1b[?1000h\x1b[?1006h";
-const GIVE_MOUSE: &str = "\x1b[?1006l\x1b[?1000l";
+const ENABLE_MOUSE: &str = "\x1b[?1000h\x1b[?1006h";
+const DISABLE_MOUSE: &str = "\x1b[?1006l\x1b[?1000l";
 /// Queries the background color (OSC 11).
-const ASK_BACKGROUND: &str = "\x1b]11;?\x1b\\";
+const QUERY_BACKGROUND: &str = "\x1b]11;?\x1b\\";
 
 /// Keeps the terminal set up for the console until dropped: alternate screen, raw mode, hidden cursor, bracketed paste
 /// and optional mouse capture.
 pub(super) struct TerminalGuard {
-    previous: Hook,
+    previous_hook: PanicHook,
 }
 
 impl TerminalGuard {
@@ -44,10 +44,10 @@ impl TerminalGuard {
             return Err(io::Error::other("TERM=dumb has no screen to draw on"));
         }
         // Create the guard first, so that it restores the terminal if a later step fails.
-        let guard = Self { previous: hook() };
-        take(setup.has_mouse)?;
-        if setup.asks_background {
-            execute!(io::stdout(), Print(ASK_BACKGROUND))?;
+        let guard = Self { previous_hook: install_panic_hook() };
+        enable_modes(setup.has_mouse)?;
+        if setup.auto_theme {
+            execute!(io::stdout(), Print(QUERY_BACKGROUND))?;
         }
         Ok(guard)
     }
@@ -57,18 +57,18 @@ impl Drop for TerminalGuard {
     fn drop(&mut self) {
         restore();
         if !thread::panicking() {
-            let previous = Arc::clone(&self.previous);
+            let previous = Arc::clone(&self.previous_hook);
             panic::set_hook(Box::new(move |info| previous(info)));
         }
     }
 }
 
 /// Saves the title and switches the terminal to the console's modes.
-pub(super) fn take(has_mouse: bool) -> io::Result<()> {
+pub(super) fn enable_modes(has_mouse: bool) -> io::Result<()> {
     enable_raw_mode()?;
-    execute!(io::stdout(), Print(KEEP_TITLE), EnterAlternateScreen, EnableBracketedPaste, Hide)?;
+    execute!(io::stdout(), Print(SAVE_TITLE), EnterAlternateScreen, EnableBracketedPaste, Hide)?;
     if has_mouse {
-        execute!(io::stdout(), Print(TAKE_MOUSE))?;
+        execute!(io::stdout(), Print(ENABLE_MOUSE))?;
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ pub(super) fn restore() {
     let _ = execute!(
         out,
         EndSynchronizedUpdate,
-        Print(GIVE_MOUSE),
+        Print(DISABLE_MOUSE),
         Show,
         DisableBracketedPaste,
         LeaveAlternateScreen,
@@ -93,14 +93,14 @@ pub(super) fn restore() {
 ///
 /// A panic on this thread restores the terminal before it is printed. A panic on another thread is only logged, because
 /// the console keeps running.
-fn hook() -> Hook {
-    let previous: Hook = Arc::from(panic::take_hook());
-    let (report, screen) = (Arc::clone(&previous), thread::current().id());
+fn install_panic_hook() -> PanicHook {
+    let previous: PanicHook = Arc::from(panic::take_hook());
+    let (previous_hook, ui_thread) = (Arc::clone(&previous), thread::current().id());
     panic::set_hook(Box::new(move |info| {
         tracing::error!(panic = %info, "a task panicked");
-        if thread::current().id() == screen {
+        if thread::current().id() == ui_thread {
             restore();
-            report(info);
+            previous_hook(info);
         }
     }));
     previous

@@ -3,12 +3,12 @@
 //! Only `y`, or the exact name followed by Enter, confirms a dialog, and only if the dialog is armed and the key is not
 //! a repeat. Every other key cancels, scrolls, types or is ignored.
 
-use super::{actions, entries, flash, hosts, palette, pods, resolve, runs, typing};
-use crate::console::dialog::confirm::toggled;
+use super::{actions, flash, hosts, palette, pods, remedies, runs, text_prompts, typing};
+use crate::console::dialog::confirm::with_option_toggled;
 use crate::console::dialog::rehearsal;
-use crate::console::dialog::{Choice, Confirm, Dialog, Page, Prompt, QuitAsk, Subject, Toggle};
+use crate::console::dialog::{Choice, ConfirmDialog, Dialog, Page, Prompt, QuitDialog, Subject, Toggle};
 use crate::console::keymap::{Code, Key};
-use crate::console::layout::is_drawn;
+use crate::console::layout::is_large_enough;
 use crate::console::model::Model;
 use crate::console::msg::Effect;
 use crate::console::page;
@@ -19,53 +19,59 @@ use crate::domain::plan::Kind;
 use crate::domain::time::Stamp;
 
 /// The number of rows of a page that hold no text.
-const FRAME: usize = 5;
+const PAGE_CHROME_ROWS: usize = 5;
 /// The maximum width of a page in columns.
-const WIDEST: u16 = 106;
+const MAX_PAGE_WIDTH: u16 = 106;
 /// The number of columns of a page that hold no text.
-const MARGINS: usize = 16;
+const PAGE_CHROME_COLUMNS: usize = 16;
 
 /// Passes a key to the topmost dialog.
-pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
+pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     let now = model.now;
-    if scroll_question(model, key) {
+    if scroll_prompt(model, key) {
         return Vec::new();
     }
     match model.dialogs.last_mut() {
         None => Vec::new(),
-        Some(Dialog::Confirm(_)) => confirm(model, key),
-        Some(Dialog::Ask(ask)) => match simple(&mut ask.prompt, &mut ask.notice, key, now) {
-            YesNo::Yes => runs::submit(model),
-            answer => close_on_no(model, &answer),
-        },
-        Some(Dialog::Quit(ask)) => match simple(&mut ask.prompt, &mut ask.notice, key, now) {
-            YesNo::Yes => quit_now(model),
-            answer => close_on_no(model, &answer),
-        },
-        Some(Dialog::Entry(_)) => entries::press(model, key),
-        Some(Dialog::Palette(_)) => palette::press(model, key),
-        Some(Dialog::Passphrase(_)) => hosts::passphrase(model, key),
-        Some(Dialog::Trust(_)) => hosts::trust(model, key),
+        Some(Dialog::Confirm(_)) => handle_confirm_key(model, key),
+        Some(Dialog::Step(dialog)) => {
+            match handle_yes_no_key(&mut dialog.prompt, &mut dialog.notice, key, now) {
+                YesNo::Yes => runs::submit(model),
+                answer => close_on_no(model, &answer),
+            }
+        }
+        Some(Dialog::Quit(dialog)) => {
+            match handle_yes_no_key(&mut dialog.prompt, &mut dialog.notice, key, now) {
+                YesNo::Yes => quit_now(model),
+                answer => close_on_no(model, &answer),
+            }
+        }
+        Some(Dialog::Entry(_)) => text_prompts::handle_key(model, key),
+        Some(Dialog::Palette(_)) => palette::handle_key(model, key),
+        Some(Dialog::Passphrase(_)) => hosts::handle_passphrase_key(model, key),
+        Some(Dialog::Trust(_)) => hosts::handle_trust_key(model, key),
         Some(Dialog::Help(_)) => {
-            help(model, key);
+            handle_help_key(model, key);
             Vec::new()
         }
-        Some(Dialog::Ways(_)) => resolve::press(model, key),
-        Some(Dialog::Pods(_)) => pods::press(model, key),
-        Some(Dialog::Tail(_)) => pods::press_log(model, key),
-        Some(Dialog::Page(_)) if key.is(Key::char('y')) => copy_page(model),
-        Some(Dialog::Page(Page { subject: Subject::Unfinished, .. })) if is_for_unfinished(key) => {
+        Some(Dialog::Remedies(_)) => remedies::handle_key(model, key),
+        Some(Dialog::Pods(_)) => pods::handle_list_key(model, key),
+        Some(Dialog::Tail(_)) => pods::handle_log_key(model, key),
+        Some(Dialog::Page(_)) if key.is_same_key(Key::char('y')) => copy_page(model),
+        Some(Dialog::Page(Page { subject: Subject::Unfinished, .. })) if is_unfinished_page_key(key) => {
             match key.code {
                 Code::Tab => {
                     model.unfinished_at = (model.unfinished_at + 1) % model.known.unfinished.len().max(1);
                 }
-                Code::Char('N') => actions::ask_earlier(model, false),
-                _ => actions::ask_earlier(model, true),
+                Code::Char('N') => actions::open_takeover_confirm(model, false),
+                _ => actions::open_takeover_confirm(model, true),
             }
             Vec::new()
         }
-        Some(Dialog::Page(Page { subject: Subject::Lock, .. })) if is_for_lock(key) => lock_page(model, key),
-        Some(Dialog::Page(_)) => pods::on_page(model, key).unwrap_or_else(|| {
+        Some(Dialog::Page(Page { subject: Subject::Lock, .. })) if is_lock_page_key(key) => {
+            handle_lock_page_key(model, key)
+        }
+        Some(Dialog::Page(_)) => pods::handle_page_key(model, key).unwrap_or_else(|| {
             scroll_page(model, key);
             Vec::new()
         }),
@@ -79,13 +85,13 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
 }
 
 /// Handles a key in the help. `/` starts a search, which then receives typed characters.
-fn help(model: &mut Model, key: Key) {
+fn handle_help_key(model: &mut Model, key: Key) {
     let Some(Dialog::Help(scroll)) = model.dialogs.last_mut() else { return };
-    let is_typed = model.searching.as_mut().is_some_and(|text| typing::edit(text, key));
+    let was_edited = model.searching.as_mut().is_some_and(|text| typing::edit(text, key));
     match model.searching {
-        _ if is_typed => *scroll = 0,
+        _ if was_edited => *scroll = 0,
         Some(_) if key.code == Code::Esc => model.searching = None,
-        None if key.is(Key::char('/')) => model.searching = Some(String::new()),
+        None if key.is_same_key(Key::char('/')) => model.searching = Some(String::new()),
         _ => {
             if scroll_or_close(scroll, key, key.code == Code::Char('?')) {
                 model.dialogs.pop();
@@ -99,10 +105,10 @@ fn help(model: &mut Model, key: Key) {
 ///
 /// The topmost prompt restarts its arming delay because it is redrawn. If the terminal is too small to draw prompts,
 /// they are closed so that no key can confirm them unseen.
-pub(super) fn resized(model: &mut Model, size: (u16, u16)) {
+pub(super) fn handle_resize(model: &mut Model, size: (u16, u16)) {
     model.size = size;
     let now = model.now;
-    if !is_drawn(size) {
+    if !is_large_enough(size) {
         model.dialogs.retain(|dialog| dialog.prompt().is_none());
     }
     if let Some(prompt) = model.dialogs.last_mut().and_then(Dialog::prompt_mut) {
@@ -113,13 +119,13 @@ pub(super) fn resized(model: &mut Model, size: (u16, u16)) {
 /// Scrolls a page, first clamping an offset that is far past the end so that scrolling up takes effect immediately.
 fn scroll_page(model: &mut Model, key: Key) {
     let Some(Dialog::Page(page)) = model.dialog() else { return };
-    let wide = usize::from(model.size.0.min(WIDEST)).saturating_sub(MARGINS).max(1);
+    let text_width = usize::from(model.size.0.min(MAX_PAGE_WIDTH)).saturating_sub(PAGE_CHROME_COLUMNS).max(1);
     let facts = page::facts(model, &page.subject);
-    let lines: usize = facts.iter().map(|fact| fact.text.chars().count() / wide + 1).sum();
-    let shown = usize::from(model.size.1).saturating_sub(FRAME);
+    let lines: usize = facts.iter().map(|fact| fact.text.chars().count() / text_width + 1).sum();
+    let visible_rows = usize::from(model.size.1).saturating_sub(PAGE_CHROME_ROWS);
     let Some(Dialog::Page(page)) = model.dialogs.last_mut() else { return };
     if page.scroll > lines.saturating_mul(4) {
-        page.scroll = lines.saturating_sub(shown);
+        page.scroll = lines.saturating_sub(visible_rows);
     }
     if scroll_or_close(&mut page.scroll, key, false) {
         model.dialogs.pop();
@@ -127,26 +133,26 @@ fn scroll_page(model: &mut Model, key: Key) {
 }
 
 /// Scrolls the text of the topmost prompt. Returns `true` if the key was consumed.
-fn scroll_question(model: &mut Model, key: Key) -> bool {
+fn scroll_prompt(model: &mut Model, key: Key) -> bool {
     // Arrows, `j` and `k` also scroll, unless the dialog needs them for typing or choosing.
-    let lines = match model.dialogs.last() {
+    let scrolls_by_line = match model.dialogs.last() {
         Some(Dialog::Confirm(confirm)) => {
             confirm.level == ConfirmLevel::Key
                 && confirm.choices.is_empty()
                 && confirm.prompt.typed.is_empty()
         }
-        Some(Dialog::Ask(_)) => !key.ctrl,
+        Some(Dialog::Step(_)) => !key.ctrl,
         _ => false,
     };
     let scroll = match model.dialogs.last_mut() {
         Some(Dialog::Confirm(confirm)) => &mut confirm.scroll,
-        Some(Dialog::Ask(ask)) => &mut ask.scroll,
+        Some(Dialog::Step(dialog)) => &mut dialog.scroll,
         Some(Dialog::Entry(entry)) => &mut entry.scroll,
         _ => return false,
     };
     match key.code {
-        Code::Down | Code::Char('j') if lines => *scroll = scroll.saturating_add(1),
-        Code::Up | Code::Char('k') if lines => *scroll = scroll.saturating_sub(1),
+        Code::Down | Code::Char('j') if scrolls_by_line => *scroll = scroll.saturating_add(1),
+        Code::Up | Code::Char('k') if scrolls_by_line => *scroll = scroll.saturating_sub(1),
         Code::PageDown => *scroll = scroll.saturating_add(4),
         Code::PageUp => *scroll = scroll.saturating_sub(4),
         _ => return false,
@@ -155,28 +161,28 @@ fn scroll_question(model: &mut Model, key: Key) -> bool {
 }
 
 /// Returns `true` for the keys of the unfinished runs page: Tab (next), `N` (resume) and `X` (undo).
-fn is_for_unfinished(key: Key) -> bool {
+fn is_unfinished_page_key(key: Key) -> bool {
     !key.ctrl && !key.repeat && matches!(key.code, Code::Tab | Code::Char('N' | 'X'))
 }
 
 /// Returns `true` for the keys of the lock page: `A` (adopt) and `C` (clear).
-fn is_for_lock(key: Key) -> bool {
-    key.is(Key::char('A')) || key.is(Key::char('C'))
+fn is_lock_page_key(key: Key) -> bool {
+    key.is_same_key(Key::char('A')) || key.is_same_key(Key::char('C'))
 }
 
 /// Toggles adopting an abandoned lock for the next run, or prompts to clear it. A lock that is still being renewed is
 /// left alone.
-fn lock_page(model: &mut Model, key: Key) -> Vec<Effect> {
-    let is_left = model.known.cluster.lock.as_ref().is_some_and(|lock| {
+fn handle_lock_page_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    let is_abandoned = model.known.cluster.lock.as_ref().is_some_and(|lock| {
         let is_ours = lock.run.as_ref().is_some_and(|id| model.live_runs().any(|run| run.id == *id));
         !is_ours && (lock.failure_note.is_some() || lock.is_stale(model.now))
     });
     if model.setup.policy.read_only {
         flash(model, Level::Warn, "this console is read-only");
-    } else if !is_left {
+    } else if !is_abandoned {
         flash(model, Level::Warn, "No lock was left behind: nothing to adopt or clear");
-    } else if key.is(Key::char('C')) {
-        actions::ask(model, Kind::Unlock, None);
+    } else if key.is_same_key(Key::char('C')) {
+        actions::open_confirm(model, Kind::Unlock, None);
     } else if model.lock_choice == LockChoice::Adopt {
         model.lock_choice = LockChoice::Take;
     } else {
@@ -221,28 +227,38 @@ fn scroll_or_close(scroll: &mut usize, key: Key, is_close: bool) -> bool {
 pub(super) enum YesNo {
     Yes,
     No,
-    None,
+    Undecided,
 }
 
 /// Interprets a key in a prompt that is confirmed with `y`.
-pub(super) fn simple(prompt: &mut Prompt, notice: &mut Option<String>, key: Key, now: Stamp) -> YesNo {
+pub(super) fn handle_yes_no_key(
+    prompt: &mut Prompt,
+    notice: &mut Option<String>,
+    key: Key,
+    now: Stamp,
+) -> YesNo {
     match key.code {
         Code::Esc | Code::Enter | Code::Char('n' | 'q') if !key.ctrl => YesNo::No,
         Code::Char('y') if !key.ctrl => {
-            if may_confirm(prompt, notice, key, now) {
+            if accept_confirm_key(prompt, notice, key, now) {
                 YesNo::Yes
             } else {
-                YesNo::None
+                YesNo::Undecided
             }
         }
-        _ => YesNo::None,
+        _ => YesNo::Undecided,
     }
 }
 
 /// Returns `true` if a confirming key counts.
 ///
 /// A key that comes too early restarts the arming delay, so that a stray or held key cannot confirm just by continuing.
-pub(super) fn may_confirm(prompt: &mut Prompt, notice: &mut Option<String>, key: Key, now: Stamp) -> bool {
+pub(super) fn accept_confirm_key(
+    prompt: &mut Prompt,
+    notice: &mut Option<String>,
+    key: Key,
+    now: Stamp,
+) -> bool {
     if key.repeat {
         return false;
     }
@@ -261,7 +277,7 @@ fn close_on_no(model: &mut Model, answer: &YesNo) -> Vec<Effect> {
     Vec::new()
 }
 
-fn confirm(model: &mut Model, key: Key) -> Vec<Effect> {
+fn handle_confirm_key(model: &mut Model, key: Key) -> Vec<Effect> {
     let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
     if key.repeat && key.code != Code::Backspace {
         return Vec::new();
@@ -274,55 +290,55 @@ fn confirm(model: &mut Model, key: Key) -> Vec<Effect> {
             // The first arrow press jumps to the first required option.
             let needed = confirm.choices.iter().position(|choice| choice.is_needed);
             let needed = needed.filter(|_| confirm.at.is_none());
-            confirm.at = needed.or_else(|| next(confirm.at, confirm.choices.len()));
+            confirm.at = needed.or_else(|| next_choice(confirm.at, confirm.choices.len()));
         }
-        Code::BackTab | Code::Up => confirm.at = prior(confirm.at, confirm.choices.len()),
+        Code::BackTab | Code::Up => confirm.at = previous_choice(confirm.at, confirm.choices.len()),
         Code::Char(' ') => {
             // If no option is selected, Space toggles all required options, or the only one.
             let is_only = confirm.choices.len() == 1;
-            let is_meant = |(at, choice): &(usize, &Choice)| {
-                confirm.at.map_or(choice.is_needed || is_only, |chosen| chosen == *at)
+            let is_target = |(index, choice): &(usize, &Choice)| {
+                confirm.at.map_or(choice.is_needed || is_only, |selected| selected == *index)
             };
-            let meant = confirm.choices.iter().enumerate().filter(is_meant);
-            let toggles: Vec<Toggle> = meant.map(|(_, choice)| choice.toggle).collect();
+            let targets = confirm.choices.iter().enumerate().filter(is_target);
+            let toggles: Vec<Toggle> = targets.map(|(_, choice)| choice.toggle).collect();
             for toggle in toggles {
-                turn(model, toggle);
+                toggle_option(model, toggle);
             }
         }
-        Code::Enter => return enter(model),
-        _ => return answer(model, key),
+        Code::Enter => return handle_confirm_enter(model),
+        _ => return handle_confirm_char(model, key),
     }
     Vec::new()
 }
 
 /// Handles a character in a confirmation dialog. `y` confirms if a key is enough. Other characters spell the name,
 /// which is always accepted.
-fn answer(model: &mut Model, key: Key) -> Vec<Effect> {
+fn handle_confirm_char(model: &mut Model, key: Key) -> Vec<Effect> {
     let now = model.now;
     let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
     let is_first = confirm.level == ConfirmLevel::Key && confirm.prompt.typed.is_empty() && !key.ctrl;
-    let begins_name = |ch: char| confirm.name().is_some_and(|name| name.starts_with(ch));
+    let begins_name = |ch: char| confirm.confirmation_name().is_some_and(|name| name.starts_with(ch));
     let is_blank = confirm.prompt.typed.is_empty() && !key.ctrl && confirm.earlier.is_none();
     if key.code == Code::Char('r')
         && is_blank
         && !begins_name('r')
-        && let Some(words) = rehearsal::words(&confirm.request)
+        && let Some(args) = rehearsal::rehearse_args(&confirm.request)
     {
-        model.rehearsed = Some((words.clone(), None));
-        return vec![Effect::Rehearse(words)];
+        model.rehearsed = Some((args.clone(), None));
+        return vec![Effect::Rehearse(args)];
     }
     match key.code {
         // If the name itself starts with `y`, the key must be followed by Enter.
         Code::Char('y') if is_first && !begins_name('y') => {
-            let Confirm { prompt, notice, .. } = &mut **confirm;
-            if may_confirm(prompt, notice, key, now) {
+            let ConfirmDialog { prompt, notice, .. } = &mut **confirm;
+            if accept_confirm_key(prompt, notice, key, now) {
                 return actions::submit(model);
             }
         }
         Code::Char(ch) if is_first && !begins_name(ch) => {
             if matches!(ch, 'n' | 'q') {
                 model.dialogs.pop();
-                model.said_no = Some(now);
+                model.cancelled_at = Some(now);
             } else {
                 confirm.notice = Some("Press y to confirm, Esc to cancel".to_owned());
             }
@@ -340,14 +356,14 @@ fn answer(model: &mut Model, key: Key) -> Vec<Effect> {
 ///
 /// Submits if the name was typed exactly, cancels if no name is required and nothing was typed, and otherwise shows a
 /// hint.
-fn enter(model: &mut Model) -> Vec<Effect> {
+fn handle_confirm_enter(model: &mut Model) -> Vec<Effect> {
     let now = model.now;
     let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() else { return Vec::new() };
-    let name = confirm.name().unwrap_or_default().to_owned();
-    let Confirm { level, prompt, notice, at, .. } = &mut **confirm;
+    let name = confirm.confirmation_name().unwrap_or_default().to_owned();
+    let ConfirmDialog { level, prompt, notice, at, .. } = &mut **confirm;
     let is_yes = *level == ConfirmLevel::Key && prompt.typed == "y";
     if is_yes || !name.is_empty() && prompt.typed == name {
-        return if may_confirm(prompt, notice, Key::of(Code::Enter), now) {
+        return if accept_confirm_key(prompt, notice, Key::new(Code::Enter), now) {
             actions::submit(model)
         } else {
             Vec::new()
@@ -367,44 +383,44 @@ fn enter(model: &mut Model) -> Vec<Effect> {
     Vec::new()
 }
 
-fn next(at: Option<usize>, len: usize) -> Option<usize> {
-    match at {
+fn next_choice(selected: Option<usize>, len: usize) -> Option<usize> {
+    match selected {
         None if len > 0 => Some(0),
-        Some(at) if at + 1 < len => Some(at + 1),
+        Some(selected) if selected + 1 < len => Some(selected + 1),
         _ => None,
     }
 }
 
-fn prior(at: Option<usize>, len: usize) -> Option<usize> {
-    match at {
+fn previous_choice(selected: Option<usize>, len: usize) -> Option<usize> {
+    match selected {
         None => len.checked_sub(1),
-        Some(at) => at.checked_sub(1),
+        Some(selected) => selected.checked_sub(1),
     }
 }
 
 /// Toggles an option and rebuilds the dialog, which updates its figures and may raise the confirmation level.
-fn turn(model: &mut Model, toggle: Toggle) {
+fn toggle_option(model: &mut Model, toggle: Toggle) {
     let Some(Dialog::Confirm(confirm)) = model.dialogs.pop() else { return };
-    let fresh = if toggle == Toggle::SkipPods {
-        let fresh = resolve::for_all(model, !confirm.skips());
-        fresh.map(|fresh| Confirm { at: confirm.at, ..fresh })
+    let rebuilt = if toggle == Toggle::SkipPods {
+        let rebuilt = remedies::confirm_all(model, !confirm.skips_pods());
+        rebuilt.map(|rebuilt| ConfirmDialog { at: confirm.at, ..rebuilt })
     } else {
-        toggled(model, &confirm, toggle)
+        with_option_toggled(model, &confirm, toggle)
     };
-    match fresh {
-        Ok(fresh) => model.dialogs.push(Dialog::Confirm(Box::new(fresh))),
-        Err(report) => actions::deny(model, &report),
+    match rebuilt {
+        Ok(rebuilt) => model.dialogs.push(Dialog::Confirm(Box::new(rebuilt))),
+        Err(report) => actions::show_denial(model, &report),
     }
 }
 
 /// Quits, or prompts first if a run is active.
 pub(super) fn quit(model: &mut Model) -> Vec<Effect> {
-    let is_asked = matches!(model.dialogs.last(), Some(Dialog::Quit(_)));
-    if !model.is_at_work() {
+    let is_prompting = matches!(model.dialogs.last(), Some(Dialog::Quit(_)));
+    if !model.has_active_runs() {
         return quit_now(model);
     }
-    if !is_asked {
-        model.dialogs.push(Dialog::Quit(QuitAsk { prompt: Prompt::new(model.now), notice: None }));
+    if !is_prompting {
+        model.dialogs.push(Dialog::Quit(QuitDialog { prompt: Prompt::new(model.now), notice: None }));
     }
     Vec::new()
 }
@@ -415,7 +431,7 @@ pub(super) fn quit_now(model: &mut Model) -> Vec<Effect> {
     if std::mem::replace(&mut model.is_quitting, true) {
         return Vec::new();
     }
-    if model.is_at_work() {
+    if model.has_active_runs() {
         flash(model, Level::Warn, "Quitting: stopping what is running");
     }
     vec![Effect::Quit]

@@ -1,18 +1,18 @@
 //! Applies updates from the API server, etcd and other data sources to the model, and logs notable changes.
 
-use super::{away, rolling_updates};
+use super::{background_runs, rolling_updates};
 use crate::console::model::{ClusterData, Lists, Model, Pane};
 use crate::console::msg::{Effect, UnfinishedRun};
-use crate::console::rolling_update::Watch;
+use crate::console::rolling_update::RollWatch;
 use crate::domain::access::AccessReview;
 use crate::domain::etcd::EtcdView;
-use crate::domain::feed::{Delta, KeptTable, Liveness, Observation, Source};
+use crate::domain::failure::Failure;
+use crate::domain::feed::{Delta, Liveness, Observation, Source, TableKind};
 use crate::domain::ids::{Generation, NodeName, RunId};
+use crate::domain::leftover::LeftoverChange;
 use crate::domain::log::{Level, LogLine, Origin};
 use crate::domain::node::{NodeRow, Readiness};
-use crate::domain::open_change::OpenChange;
 use crate::domain::plan::StepKind;
-use crate::domain::report::Report;
 use crate::domain::run::RunView;
 use crate::domain::time::Stamp;
 
@@ -20,28 +20,28 @@ use crate::domain::time::Stamp;
 ///
 /// Data for the same context is kept, with its age, until the new connection replaces it. Data for another context is
 /// discarded.
-pub(super) fn joined(model: &mut Model, generation: Generation, context: String) -> Vec<Effect> {
+pub(super) fn handle_connected(model: &mut Model, generation: Generation, context: String) -> Vec<Effect> {
     if generation <= model.known.generation {
         return Vec::new();
     }
     if context != model.setup.policy.context {
         let unfinished = std::mem::take(&mut model.known.unfinished);
         model.known = ClusterData { unfinished, ..ClusterData::default() };
-        model.watch = Watch::default();
-        leave(model);
+        model.watch = RollWatch::default();
+        reset_for_new_context(model);
     }
     model.known.generation = generation;
     model.known.is_joined = true;
-    model.known.cluster.forget_trouble();
-    model.known.asked.clear();
+    model.known.cluster.clear_failures();
+    model.known.probed_boots.clear();
     for source in [Source::Api, Source::Etcd, Source::Ssh] {
         model.known.sources.insert(source, Liveness::Connecting);
     }
-    say(model, Level::Info, None, format!("context {context}"));
+    push_log(model, Level::Info, None, format!("context {context}"));
     model.setup.policy.context.clone_from(&context);
-    away::come_back(model);
+    background_runs::reattach(model);
     sort_unfinished(model);
-    if model.watch.rolling_update.seen().is_none() {
+    if model.watch.rolling_update.last_observed().is_none() {
         vec![Effect::RecallRollingUpdate(context)]
     } else {
         Vec::new()
@@ -50,8 +50,8 @@ pub(super) fn joined(model: &mut Model, generation: Generation, context: String)
 
 /// Clears the state that belongs to the previous cluster. Its active runs continue in the background, and finished ones
 /// remain in their journals.
-fn leave(model: &mut Model) {
-    away::leave(model);
+fn reset_for_new_context(model: &mut Model) {
+    background_runs::detach(model);
     model.open = None;
     model.closed = None;
     model.held.clear();
@@ -67,27 +67,27 @@ fn leave(model: &mut Model) {
 }
 
 /// Applies a watch observation to the model. If another process's run holds the lock, returns an effect to follow it.
-pub(super) fn seen(model: &mut Model, seen: Observation) -> Vec<Effect> {
-    model.watch.is_news |= rolling_updates::may_matter(model, &seen);
-    model.known.rollouts.see(&seen);
-    match seen {
-        Observation::Nodes(delta) => nodes(model, delta),
+pub(super) fn apply_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
+    model.watch.is_news |= rolling_updates::needs_refresh_on_tick(model, &observation);
+    model.known.rollouts.observe(&observation);
+    match observation {
+        Observation::Nodes(delta) => apply_node_delta(model, delta),
         Observation::Event(line) => model.log.push(line),
         Observation::Version(version) => model.known.version = Some(version),
         Observation::Liveness(liveness) => {
-            model.known.cluster.see(Observation::Liveness(liveness.clone()));
-            return source(model, Source::Api, liveness);
+            model.known.cluster.observe(Observation::Liveness(liveness.clone()));
+            return update_liveness(model, Source::Api, liveness);
         }
         Observation::Lock(lock) => {
             let run = lock.as_ref().and_then(|lock| lock.run.clone());
-            model.known.cluster.see(Observation::Lock(lock));
-            let is_theirs = |run: &RunId| model.runs.iter().all(|known| known.id != *run);
-            return run.filter(is_theirs).map(Effect::Follow).into_iter().collect();
+            model.known.cluster.observe(Observation::Lock(lock));
+            let is_foreign = |run: &RunId| model.runs.iter().all(|own| own.id != *run);
+            return run.filter(is_foreign).map(Effect::Follow).into_iter().collect();
         }
-        seen => {
-            let is_of_pods = matches!(seen, Observation::Pods(_));
-            model.known.cluster.see(seen);
-            if is_of_pods {
+        observation => {
+            let is_pod_update = matches!(observation, Observation::Pods(_));
+            model.known.cluster.observe(observation);
+            if is_pod_update {
                 model.moved.values_mut().for_each(|moved| moved.is_old = true);
             }
         }
@@ -97,65 +97,65 @@ pub(super) fn seen(model: &mut Model, seen: Observation) -> Vec<Effect> {
 
 /// Logs the progress of rollouts in `kube-system`. They are warnings while one of this console's runs is active, unless
 /// it is an upgrade, which causes them.
-pub(super) fn rollouts(model: &mut Model) {
-    let lines = model.known.rollouts.look(model.now, model.known.cluster.pods());
+pub(super) fn log_rollouts(model: &mut Model) {
+    let lines = model.known.rollouts.poll(model.now, model.known.cluster.pods());
     let is_upgrade = |run: &RunView| run.steps.iter().any(|view| view.step.kind == StepKind::Versions);
-    let is_beside = model.live_runs().any(|run| !is_upgrade(run));
-    let level = if is_beside { Level::Warn } else { Level::Info };
+    let is_concurrent = model.live_runs().any(|run| !is_upgrade(run));
+    let level = if is_concurrent { Level::Warn } else { Level::Info };
     for line in lines {
-        say(model, level, None, line);
+        push_log(model, level, None, line);
     }
 }
 
-fn nodes(model: &mut Model, delta: Delta<NodeRow>) {
-    let is_first = !model.known.cluster.has(KeptTable::Nodes);
-    model.known.cluster.is_listed(KeptTable::Nodes);
+fn apply_node_delta(model: &mut Model, delta: Delta<NodeRow>) {
+    let is_initial_list = !model.known.cluster.was_listed(TableKind::Nodes);
+    model.known.cluster.mark_listed(TableKind::Nodes);
     match delta {
         Delta::Reset(rows) => {
             let mut before = std::mem::take(&mut model.known.cluster.nodes);
             for row in rows {
                 let old = before.remove(&row.name);
-                arrived(model, old.as_deref(), row, is_first);
+                upsert_node(model, old.as_deref(), row, is_initial_list);
             }
             for name in before.keys() {
-                removed(model, name.clone());
+                handle_node_removed(model, name.clone());
             }
         }
         Delta::Upsert(row) => {
             let old = model.known.cluster.nodes.remove(&row.name);
-            arrived(model, old.as_deref(), row, false);
+            upsert_node(model, old.as_deref(), row, false);
         }
         Delta::Remove(row) => {
             model.known.cluster.nodes.remove(&row.name);
-            removed(model, row.name);
+            handle_node_removed(model, row.name);
         }
     }
 }
 
-fn arrived(model: &mut Model, old: Option<&NodeRow>, mut row: NodeRow, is_first: bool) {
+fn upsert_node(model: &mut Model, old: Option<&NodeRow>, mut row: NodeRow, is_initial_list: bool) {
     let name = row.name.clone();
     match old.filter(|old| old.uid == row.uid) {
         Some(old) => {
-            keep_boot(old, &mut row, model.now);
-            for (level, text) in changes(old, &row) {
-                say(model, level, Some(name.clone()), text);
+            carry_over_boot_time(old, &mut row, model.now);
+            for (level, text) in describe_node_changes(old, &row) {
+                push_log(model, level, Some(name.clone()), text);
             }
         }
-        None if is_first => {}
-        None => say(model, Level::Info, Some(name.clone()), format!("{name} joined the cluster")),
+        None if is_initial_list => {}
+        None => push_log(model, Level::Info, Some(name.clone()), format!("{name} joined the cluster")),
     }
-    model.known.cluster.put_node(row);
+    model.known.cluster.upsert_node(row);
 }
 
-fn removed(model: &mut Model, name: NodeName) {
+fn handle_node_removed(model: &mut Model, name: NodeName) {
     model.lists.nodes.marked.remove(&name);
     let text = format!("{name} was removed from the cluster");
-    say(model, Level::Warn, Some(name), text);
+    push_log(model, Level::Warn, Some(name), text);
 }
 
 /// Keeps the boot time across updates and sets it when the boot ID changes, because the API does not report when a node
 /// booted.
-fn keep_boot(old: &NodeRow, row: &mut NodeRow, now: Stamp) {
+fn carry_over_boot_time(old: &NodeRow, row: &mut NodeRow, now: Stamp) {
     if old.boot_id == row.boot_id {
         row.booted = row.booted.or(old.booted);
     } else if !old.boot_id.is_empty() {
@@ -163,13 +163,13 @@ fn keep_boot(old: &NodeRow, row: &mut NodeRow, now: Stamp) {
     }
 }
 
-fn changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
+fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
     let name = &row.name;
     let mut lines = Vec::new();
     if old.cordoned != row.cordoned {
-        let by = row.cordon.as_ref().map(|note| format!(" by {}", note.holder)).unwrap_or_default();
+        let by_holder = row.cordon.as_ref().map(|note| format!(" by {}", note.holder)).unwrap_or_default();
         let text = if row.cordoned {
-            format!("{name} was cordoned{by}")
+            format!("{name} was cordoned{by_holder}")
         } else {
             format!("{name} is schedulable again")
         };
@@ -179,12 +179,12 @@ fn changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
         lines.push((Level::Info, format!("{name} rebooted: boot id {}", row.boot_id)));
     }
     if old.readiness != row.readiness {
-        let (level, word) = match row.readiness {
+        let (level, status) = match row.readiness {
             Readiness::Ready => (Level::Info, "is Ready"),
             Readiness::NotReady => (Level::Warn, "is NotReady"),
             Readiness::Unknown => (Level::Warn, "stopped reporting"),
         };
-        lines.push((level, format!("{name} {word}")));
+        lines.push((level, format!("{name} {status}")));
     }
     for pressure in row.pressure.iter().filter(|kind| !old.pressure.contains(*kind)) {
         lines.push((Level::Warn, format!("{name} is under pressure: {pressure}")));
@@ -193,84 +193,85 @@ fn changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
 }
 
 /// Stores the result of an etcd poll and logs changes of leader or fault tolerance.
-pub(super) fn etcd(model: &mut Model, view: EtcdView) -> Vec<Effect> {
+pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect> {
     let leader = |view: &EtcdView| view.leader().map(|member| member.id);
     let margin = |view: &EtcdView| -> Vec<_> {
         view.clusters().map(|cluster| cluster.quorum().map(crate::domain::etcd::Quorum::margin)).collect()
     };
     let mut lines = Vec::new();
-    if let Some(quorum) = view.quorum().filter(|_| !view.is_silent()) {
-        model.known.heard = Some((quorum, view.at));
+    if let Some(quorum) = view.quorum().filter(|_| !view.is_unreachable()) {
+        model.known.last_quorum = Some((quorum, view.at));
     }
     if let Some(old) = &model.known.cluster.etcd {
-        if let (Some(before), Some(now)) = (leader(old), view.leader())
-            && before != now.id
+        if let (Some(before), Some(current)) = (leader(old), view.leader())
+            && before != current.id
         {
-            lines.push((Level::Info, format!("etcd: {} leads now", now.name)));
+            lines.push((Level::Info, format!("etcd: {} leads now", current.name)));
         }
         let (before, after) = (margin(old), margin(&view));
         if old.quorum().is_some()
             && let Some(quorum) = view.quorum()
             && before != after
             // `update_liveness` already logs when etcd becomes unreachable or recovers.
-            && !(old.is_silent() || view.is_silent())
+            && !(old.is_unreachable() || view.is_unreachable())
         {
             let is_worse = before.iter().zip(&after).any(|(before, after)| after < before);
             let level = if is_worse { Level::Warn } else { Level::Info };
-            lines.push((level, view.words().unwrap_or_else(|| quorum.words())));
+            lines.push((level, view.describe_clusters().unwrap_or_else(|| quorum.describe())));
         }
     }
     model.known.cluster.etcd = Some(view);
     for (level, text) in lines {
-        say(model, level, None, text);
+        push_log(model, level, None, text);
     }
     Vec::new()
 }
 
 /// Stores the results of the access reviews and logs the missing RBAC rules when they change.
-pub(super) fn access(model: &mut Model, answers: Vec<AccessReview>) -> Vec<Effect> {
-    let mut missing: Vec<String> = answers.iter().filter_map(|(_, answer)| answer.clone()).collect();
+pub(super) fn apply_permissions(model: &mut Model, reviews: Vec<AccessReview>) -> Vec<Effect> {
+    let mut missing: Vec<String> =
+        reviews.iter().filter_map(|(_, missing_rule)| missing_rule.clone()).collect();
     missing.dedup();
-    if !missing.is_empty() && answers != model.known.access {
-        say(model, Level::Warn, None, format!("not allowed here: {}", missing.join("; ")));
+    if !missing.is_empty() && reviews != model.known.access {
+        push_log(model, Level::Warn, None, format!("not allowed here: {}", missing.join("; ")));
     }
-    model.known.access = answers;
+    model.known.access = reviews;
     Vec::new()
 }
 
 /// Stores the liveness of a source and logs when it fails or recovers.
-pub(super) fn source(model: &mut Model, source: Source, liveness: Liveness) -> Vec<Effect> {
+pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liveness) -> Vec<Effect> {
     let name = match source {
         Source::Api => "API server",
         Source::Etcd => "etcd",
         Source::Ssh => "SSH",
     };
     let line = match (model.known.sources.get(&source), &liveness) {
-        (Some(Liveness::Failing { report: old, .. }), Liveness::Failing { report, .. })
-            if old.kind == report.kind =>
+        (Some(Liveness::Failing { report: old, .. }), Liveness::Failing { report: failure, .. })
+            if old.kind == failure.kind =>
         {
             None
         }
-        (_, Liveness::Failing { report, .. }) => Some((Level::Error, report.line())),
-        (Some(Liveness::Failing { report, .. }), Liveness::Live(_)) => {
-            let away: Vec<&str> = match source {
-                Source::Ssh => model.known.away.keys().map(NodeName::as_str).collect(),
+        (_, Liveness::Failing { report: failure, .. }) => Some((Level::Error, failure.to_line())),
+        (Some(Liveness::Failing { report: failure, .. }), Liveness::Live(_)) => {
+            let unreachable: Vec<&str> = match source {
+                Source::Ssh => model.known.unreachable.keys().map(NodeName::as_str).collect(),
                 Source::Api | Source::Etcd => Vec::new(),
             };
-            let told = report.line();
-            match &away[..] {
+            let failure_text = failure.to_line();
+            match &unreachable[..] {
                 [] => Some((Level::Info, "answers again".to_owned())),
                 // The logged failure was about this host, so there is nothing new to report.
-                [one] if told.contains(one) => None,
-                away => Some((Level::Warn, format!("works, except to {}", away.join(", ")))),
+                [host] if failure_text.contains(host) => None,
+                unreachable => Some((Level::Warn, format!("works, except to {}", unreachable.join(", ")))),
             }
         }
-        (Some(Liveness::Absent(old)), Liveness::Absent(why)) if old == why => None,
-        (_, Liveness::Absent(why)) => Some((Level::Info, why.clone())),
+        (Some(Liveness::Absent(old)), Liveness::Absent(reason)) if old == reason => None,
+        (_, Liveness::Absent(reason)) => Some((Level::Info, reason.clone())),
         _ => None,
     };
     if let Some((level, text)) = line {
-        say(model, level, None, format!("{name}: {text}"));
+        push_log(model, level, None, format!("{name}: {text}"));
     }
     model.known.sources.insert(source, liveness);
     if !model.known.is_joined {
@@ -283,57 +284,54 @@ pub(super) fn source(model: &mut Model, source: Source, liveness: Liveness) -> V
 }
 
 /// Adds and logs runs that earlier processes left unfinished.
-pub(super) fn unfinished(model: &mut Model, mut unfinished: Vec<UnfinishedRun>) -> Vec<Effect> {
-    for earlier_run in &unfinished {
-        say(
+pub(super) fn add_unfinished_runs(model: &mut Model, mut unfinished: Vec<UnfinishedRun>) -> Vec<Effect> {
+    for entry in &unfinished {
+        push_log(
             model,
             Level::Warn,
             None,
-            format!(
-                "interrupted run: {}: {}; left: {}",
-                earlier_run.run,
-                earlier_run.words,
-                earlier_run.left.join("; ")
-            ),
+            format!("interrupted run: {}: {}; left: {}", entry.run, entry.description, entry.left.join("; ")),
         );
     }
     // Runs from other machines arrive after connecting, when the user may already be typing, so they raise no alert.
     model.is_calling |= !model.known.is_joined && !unfinished.is_empty();
-    let is_new = |known: &UnfinishedRun| unfinished.iter().all(|one| one.run != known.run);
-    let known = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
-    unfinished.extend(known);
+    let is_new = |existing: &UnfinishedRun| unfinished.iter().all(|added| added.run != existing.run);
+    let existing = std::mem::take(&mut model.known.unfinished).into_iter().filter(is_new).collect::<Vec<_>>();
+    unfinished.extend(existing);
     model.known.unfinished = unfinished;
     sort_unfinished(model);
     Vec::new()
 }
 
 fn sort_unfinished(model: &mut Model) {
-    let here = &model.setup.policy.context;
-    model.known.unfinished.sort_by_key(|earlier_run| earlier_run.context != *here);
+    let context = &model.setup.policy.context;
+    model.known.unfinished.sort_by_key(|entry| entry.context != *context);
 }
 
 /// Stores the verified state of an unfinished run's leftover changes. The journal only records their state at the time.
-pub(super) fn stands(model: &mut Model, run: &RunId, left: Vec<OpenChange>) -> Vec<Effect> {
-    let Some(earlier_run) = model.known.unfinished.iter_mut().find(|earlier_run| earlier_run.run == *run)
-    else {
+pub(super) fn apply_leftovers(model: &mut Model, run: &RunId, leftovers: Vec<LeftoverChange>) -> Vec<Effect> {
+    let Some(entry) = model.known.unfinished.iter_mut().find(|entry| entry.run == *run) else {
         return Vec::new();
     };
-    if earlier_run.now == left {
+    if entry.now == leftovers {
         return Vec::new();
     }
-    let known = left.iter().filter(|one| one.now.is_some());
-    let lines: Vec<String> = known.map(OpenChange::line).collect();
-    earlier_run.now = left;
-    model.is_calling &= model.known.unfinished.iter().any(|earlier_run| !earlier_run.is_put_back());
+    let verified = leftovers.iter().filter(|leftover| leftover.now.is_some());
+    let lines: Vec<String> = verified.map(LeftoverChange::line).collect();
+    entry.now = leftovers;
+    model.is_calling &= model.known.unfinished.iter().any(|entry| !entry.is_reverted());
     if !lines.is_empty() {
-        say(model, Level::Info, None, format!("what {run} left: {}", lines.join("; ")));
+        push_log(model, Level::Info, None, format!("what {run} left: {}", lines.join("; ")));
     }
     Vec::new()
 }
 
 /// Reports where a recording was saved, or why saving failed.
-pub(super) fn recorded(model: &mut Model, written: Result<(String, usize), Report>) -> Vec<Effect> {
-    let (level, text) = match written {
+pub(super) fn handle_recording_saved(
+    model: &mut Model,
+    result: Result<(String, usize), Failure>,
+) -> Vec<Effect> {
+    let (level, text) = match result {
         Ok((path, messages)) => (
             Level::Info,
             format!(
@@ -341,15 +339,15 @@ pub(super) fn recorded(model: &mut Model, written: Result<(String, usize), Repor
                 crate::cmd!("pitstop replay {}", path)
             ),
         ),
-        Err(report) => (Level::Error, format!("no recording: {}", report.line())),
+        Err(failure) => (Level::Error, format!("no recording: {}", failure.to_line())),
     };
     super::flash(model, level, text.clone());
-    say(model, level, None, text);
+    push_log(model, level, None, text);
     Vec::new()
 }
 
 /// Appends a system message to the log.
-pub(super) fn say(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
+pub(super) fn push_log(model: &mut Model, level: Level, node: Option<NodeName>, text: String) {
     let at = model.now;
     model.log.push(LogLine { at, level, origin: Origin::System, op: None, node, text });
 }

@@ -1,88 +1,89 @@
 //! Routes keys and pasted text to the topmost dialog, the filter being edited or a pane command.
 
-use super::{actions, dialogs, entries, flash, hosts, lists, pods, resolve, runs, typing};
+use super::{actions, dialogs, flash, hosts, lists, pods, remedies, runs, text_prompts, typing};
 use crate::console::alarm;
 use crate::console::browse::BrowseScope;
 use crate::console::dialog::{Dialog, Page, PaletteDialog, Subject};
-use crate::console::keymap::{Code, Command, Key, bindings, command, obstacle};
-use crate::console::layout::is_drawn;
+use crate::console::keymap::{Code, Command, Key, bindings, command_for_key, rejection_reason};
+use crate::console::layout::is_large_enough;
 use crate::console::model::{Model, Pane};
 use crate::console::msg::Effect;
 use crate::console::panes;
 use crate::domain::feed::Source;
 use crate::domain::guard::ConfirmLevel;
 use crate::domain::ids::{NodeName, OpId};
-use crate::domain::kinds::{Kind, OnNodes};
+use crate::domain::kinds::{Kind, NodeScope};
 use crate::domain::log::Level;
 use crate::domain::run::RunView;
 use std::time::Duration;
 
 /// Characters that follow each other within this time count as one word.
-const BURST: Duration = Duration::from_millis(300);
+const TYPING_BURST_GAP: Duration = Duration::from_millis(300);
 
 /// Handles a key press.
-pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
+pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     model.flash = None;
-    if !is_drawn(model.size) {
-        return unseen(model, key);
+    if !is_large_enough(model.size) {
+        return handle_key_when_too_small(model, key);
     }
-    if key.is(Key::ctrl('c')) {
+    if key.is_same_key(Key::ctrl('c')) {
         return dialogs::quit(model);
     }
-    let types = model.editing.is_some()
+    let is_typing = model.editing.is_some()
         || model.searching.is_some()
-        || model.dialog().is_some_and(Dialog::takes_text);
-    if key.is(Key::ctrl('w')) && !types {
+        || model.dialog().is_some_and(Dialog::accepts_text);
+    if key.is_same_key(Key::ctrl('w')) && !is_typing {
         return vec![Effect::Record];
     }
     if !model.dialogs.is_empty() {
-        return dialogs::press(model, key);
+        return dialogs::handle_key(model, key);
     }
-    if is_late(model, key) {
+    if swallow_after_cancel(model, key) {
         return Vec::new();
     }
     if let Some(pane) = model.editing {
-        edit(model, pane, key);
+        edit_filter(model, pane, key);
         return Vec::new();
     }
-    match command(model.setup.preset, model.focus, key) {
+    match command_for_key(model.setup.preset, model.focus, key) {
         Some(command) => execute(model, command, None),
-        None => elsewhere(model, key),
+        None => handle_other_pane_key(model, key),
     }
 }
 
 /// Handles a key while the terminal is too small to draw. The only possible action is to quit, and only if no run is
 /// active.
-fn unseen(model: &mut Model, key: Key) -> Vec<Effect> {
-    let ends = key.is(Key::ctrl('c')) || key.is(Key::char('q'));
-    if ends && !model.is_at_work() { dialogs::quit_now(model) } else { Vec::new() }
+fn handle_key_when_too_small(model: &mut Model, key: Key) -> Vec<Effect> {
+    let is_quit = key.is_same_key(Key::ctrl('c')) || key.is_same_key(Key::char('q'));
+    if is_quit && !model.has_active_runs() { dialogs::quit_now(model) } else { Vec::new() }
 }
 
 /// Returns `true` if the character continues a word whose first letter canceled a dialog, and must therefore be
 /// ignored.
-fn is_late(model: &mut Model, key: Key) -> bool {
+fn swallow_after_cancel(model: &mut Model, key: Key) -> bool {
     let is_letter = matches!(key.code, Code::Char(_)) && !key.ctrl;
-    let follows = model.said_no.is_some_and(|at| model.now.since(at) < BURST);
-    model.said_no = (is_letter && follows).then_some(model.now);
-    model.said_no.is_some()
+    let follows = model.cancelled_at.is_some_and(|index| model.now.since(index) < TYPING_BURST_GAP);
+    model.cancelled_at = (is_letter && follows).then_some(model.now);
+    model.cancelled_at.is_some()
 }
 
 /// Handles a key that is bound in another pane. On an etcd member, node keys act on the member's node. Otherwise a hint
 /// names the right pane.
-fn elsewhere(model: &mut Model, key: Key) -> Vec<Effect> {
+fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
     use Command as C;
-    let known = bindings(model.setup.preset).find(|binding| binding.keys.iter().any(|one| one.is(key)));
-    let Some(command) = known.map(|binding| binding.command) else { return Vec::new() };
-    let acts = matches!(command, C::Run(kind) if kind.rules().nodes != OnNodes::None);
-    if acts
+    let matched =
+        bindings(model.setup.preset).find(|binding| binding.keys.iter().any(|bound| bound.is_same_key(key)));
+    let Some(command) = matched.map(|binding| binding.command) else { return Vec::new() };
+    let targets_node = matches!(command, C::Run(kind) if kind.rules().nodes != NodeScope::None);
+    if targets_node
         && model.focus == Pane::Etcd
         && let Some(node) = member_node(model)
     {
         return execute(model, command, Some(node));
     }
     let (object, pane) = match command {
-        C::Story => ("the rolling update", 6),
-        _ if acts || matches!(command, C::Mark | C::Needs | C::Power | C::Shell) => ("a node", 1),
+        C::Timeline => ("the rolling update", 6),
+        _ if targets_node || matches!(command, C::Mark | C::Needs | C::Power | C::Shell) => ("a node", 1),
         _ => ("a list", 1),
     };
     flash(model, Level::Warn, format!("{key} works on {object}: press {pane}"));
@@ -96,14 +97,14 @@ fn member_node(model: &Model) -> Option<NodeName> {
 }
 
 /// Appends pasted text to the focused text field. Pasting never submits.
-pub(super) fn paste(model: &mut Model, text: &str) -> Vec<Effect> {
-    if !is_drawn(model.size) {
+pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
+    if !is_large_enough(model.size) {
         return Vec::new();
     }
-    let line = crate::domain::text::clean(text);
+    let line = crate::domain::text::sanitize(text);
     match model.dialogs.last_mut() {
         Some(Dialog::Palette(palette)) => palette.text.push_str(line.trim()),
-        Some(Dialog::Confirm(confirm)) if confirm.name().is_some() => {
+        Some(Dialog::Confirm(confirm)) if confirm.confirmation_name().is_some() => {
             confirm.prompt.typed.push_str(line.trim());
             confirm.notice = None;
         }
@@ -111,9 +112,9 @@ pub(super) fn paste(model: &mut Model, text: &str) -> Vec<Effect> {
             trust.prompt.typed.push_str(line.trim());
         }
         Some(Dialog::Entry(entry)) => entry.prompt.typed.push_str(line.trim()),
-        Some(_) => pods::paste(model, line.trim()),
+        Some(_) => pods::handle_paste(model, line.trim()),
         None => {
-            if let Some(filter) = model.editing.and_then(|pane| lists::filter(model, pane)) {
+            if let Some(filter) = model.editing.and_then(|pane| lists::filter_mut(model, pane)) {
                 filter.push_str(line.trim());
             }
         }
@@ -121,28 +122,28 @@ pub(super) fn paste(model: &mut Model, text: &str) -> Vec<Effect> {
     Vec::new()
 }
 
-fn edit(model: &mut Model, pane: Pane, key: Key) {
-    let Some(filter) = lists::filter(model, pane) else {
+fn edit_filter(model: &mut Model, pane: Pane, key: Key) {
+    let Some(filter) = lists::filter_mut(model, pane) else {
         model.editing = None;
         return;
     };
     match key.code {
-        _ if typing::edit(filter, key) => lists::settle(model, pane),
+        _ if typing::edit(filter, key) => lists::ensure_selection(model, pane),
         Code::Esc => {
             filter.clear();
             model.editing = None;
         }
         Code::Enter | Code::Tab => model.editing = None,
-        Code::Up => lists::go(model, Command::Up),
-        Code::Down => lists::go(model, Command::Down),
+        Code::Up => lists::navigate(model, Command::Up),
+        Code::Down => lists::navigate(model, Command::Down),
         _ => {}
     }
 }
 
 /// Executes a command from a key binding or the command line, which may name a `target` node.
-pub(super) fn execute(model: &mut Model, command: Command, on: Option<NodeName>) -> Vec<Effect> {
+pub(super) fn execute(model: &mut Model, command: Command, target: Option<NodeName>) -> Vec<Effect> {
     use Command as C;
-    if let Some(reason) = obstacle(model, command) {
+    if let Some(reason) = rejection_reason(model, command) {
         flash(model, Level::Warn, reason);
         if let Some(flash) = &mut model.flash {
             flash.refuses = Some(command);
@@ -153,44 +154,44 @@ pub(super) fn execute(model: &mut Model, command: Command, on: Option<NodeName>)
         C::Unfinished => open_unfinished(model),
         C::Focus(Pane::Run) if model.shows_unfinished() => open_unfinished(model),
         C::Focus(pane) => focus(model, pane),
-        C::NextPane => turn(model, 1),
-        C::PriorPane => turn(model, -1),
+        C::NextPane => cycle_focus(model, 1),
+        C::PriorPane => cycle_focus(model, -1),
         C::Up | C::Down | C::Top | C::Bottom | C::PageUp | C::PageDown | C::HalfUp | C::HalfDown => {
-            lists::go(model, command);
+            lists::navigate(model, command);
         }
         C::Filter => model.editing = Some(model.focus),
         C::Palette => model.dialogs.push(Dialog::Palette(PaletteDialog::default())),
         C::Help => model.dialogs.push(Dialog::Help(0)),
-        C::Back => back(model),
-        C::Sort => lists::sort(model),
+        C::Back => go_back(model),
+        C::Sort => lists::cycle_sort(model),
         C::Reverse => model.lists.query_mut(model.focus).descending ^= true,
-        C::Copy => return lists::copy(model),
+        C::Copy => return lists::copy_selection(model),
         C::Report => return lists::copy_report(model),
-        C::Mark => lists::mark(model),
+        C::Mark => lists::toggle_mark(model),
         C::Details => open_page(model),
-        C::Moved => pods::open_moved(model),
+        C::Moved => pods::open_evicted(model),
         C::Events => show_events(model),
-        C::Block => return resolve::open_told(model),
-        C::Extend => return hosts::extend(model),
-        C::Shell => return hosts::open_shell(model, on),
-        C::Power => return hosts::ask_power(model, on),
-        C::Answer => hosts::answer(model),
-        C::Needs => return hosts::ask_need(model, on),
+        C::Block => return remedies::open_current(model),
+        C::Extend => return hosts::extend_timeout(model),
+        C::Shell => return hosts::open_shell(model, target),
+        C::Power => return hosts::query_power(model, target),
+        C::Answer => hosts::open_prompt(model),
+        C::Needs => return hosts::query_reboot_need(model, target),
         C::Reconnect => {
             flash(model, Level::Info, "reading the kubeconfig again");
             return vec![Effect::Reconnect];
         }
         C::Record => return vec![Effect::Record],
-        C::Story => model.dialogs.push(Dialog::Page(Page { subject: Subject::Story, scroll: 0 })),
+        C::Timeline => model.dialogs.push(Dialog::Page(Page { subject: Subject::Timeline, scroll: 0 })),
         C::Lock => model.dialogs.push(Dialog::Page(Page { subject: Subject::Lock, scroll: 0 })),
         C::Runs => model.dialogs.push(Dialog::Page(Page { subject: Subject::Runs, scroll: 0 })),
         C::Zoom => model.is_zoomed ^= true,
-        C::Accept | C::Settle => entries::open(model, command),
+        C::Accept | C::Settle => text_prompts::open(model, command),
         C::NextRun => next_run(model),
         C::Quit => return dialogs::quit(model),
-        C::Run(kind) => actions::ask(model, kind, on),
+        C::Run(kind) => actions::open_confirm(model, kind, target),
         C::Confirm | C::Automatic | C::Pause | C::HandOver | C::Retry | C::Skip | C::Last | C::Abort => {
-            return runs::command(model, command);
+            return runs::handle_command(model, command);
         }
     }
     Vec::new()
@@ -206,19 +207,19 @@ fn show_events(model: &mut Model) {
 pub(super) fn focus(model: &mut Model, pane: Pane) {
     // Pressing the key again in the node pane jumps to the node that has a problem.
     if (pane, model.focus) == (Pane::Nodes, Pane::Nodes)
-        && let Some(node) = alarm::node(model)
+        && let Some(node) = alarm::affected_node(model)
     {
         model.lists.nodes.query.filter.clear();
-        let at = panes::node_keys(model).iter().position(|key| *key == node);
-        if let Some(at) = at {
-            lists::select(model, pane, at);
+        let index = panes::node_keys(model).iter().position(|key| *key == node);
+        if let Some(index) = index {
+            lists::select(model, pane, index);
         }
     }
     if pane == Pane::Budgets && model.focus != pane {
-        resolve::select_blocking(model);
+        remedies::select_blocking(model);
     }
     if pane == Pane::Run && model.open_run().is_none() {
-        model.open = main_run(model);
+        model.open = default_run(model);
     }
     if pane == Pane::RollingUpdate {
         model.watch.is_called = false;
@@ -229,10 +230,10 @@ pub(super) fn focus(model: &mut Model, pane: Pane) {
 }
 
 /// Returns the run to open by default: an active one, else the most recent. Remedy runs are the last resort.
-fn main_run(model: &Model) -> Option<OpId> {
-    let is_own = |run: &&RunView| run.kind != Kind::Resolve;
-    let live = model.live_runs().filter(is_own).last();
-    let last = || model.runs.iter().rfind(is_own);
+fn default_run(model: &Model) -> Option<OpId> {
+    let is_primary = |run: &&RunView| run.kind != Kind::Resolve;
+    let live = model.live_runs().filter(is_primary).last();
+    let last = || model.runs.iter().rfind(is_primary);
     live.or_else(last).or(model.runs.last()).map(|run| run.op)
 }
 
@@ -243,24 +244,24 @@ fn open_unfinished(model: &mut Model) {
 }
 
 /// Focuses the next or previous pane, skipping the run and rolling update panes if they are empty.
-fn turn(model: &mut Model, by: isize) {
-    let is_there = |pane: &Pane| match pane {
+fn cycle_focus(model: &mut Model, offset: isize) {
+    let is_available = |pane: &Pane| match pane {
         Pane::Run => model.open_run().is_some(),
         Pane::RollingUpdate => model.watch.rolling_update.began().is_some(),
         _ => true,
     };
-    let panes: Vec<Pane> = Pane::ALL.into_iter().filter(is_there).collect();
-    let at = panes.iter().position(|pane| *pane == model.focus).unwrap_or(0);
-    let by = if by > 0 { 1 } else { panes.len() - 1 };
-    let next = panes.get((at + by) % panes.len()).copied().unwrap_or(Pane::Nodes);
+    let panes: Vec<Pane> = Pane::ALL.into_iter().filter(is_available).collect();
+    let index = panes.iter().position(|pane| *pane == model.focus).unwrap_or(0);
+    let offset = if offset > 0 { 1 } else { panes.len() - 1 };
+    let next = panes.get((index + offset) % panes.len()).copied().unwrap_or(Pane::Nodes);
     focus(model, next);
 }
 
 /// Handles Esc by clearing the first of these that applies: the filter, the marks, an alert, the zoom, the log
 /// selection, a finished run, its summary line and the focus.
-fn back(model: &mut Model) {
+fn go_back(model: &mut Model) {
     let pane = model.focus;
-    if let Some(filter) = lists::filter(model, pane)
+    if let Some(filter) = lists::filter_mut(model, pane)
         && !filter.is_empty()
     {
         filter.clear();
@@ -274,7 +275,7 @@ fn back(model: &mut Model) {
         model.is_zoomed = false;
     } else if pane == Pane::Log && model.lists.log.selected.is_some() {
         model.lists.log.selected = None;
-    } else if model.open_run().is_some_and(|run| run.state.is_over()) {
+    } else if model.open_run().is_some_and(|run| run.state.is_terminal()) {
         model.closed = model.open.take();
         if pane == Pane::Run {
             model.focus = Pane::Nodes;
@@ -287,33 +288,38 @@ fn back(model: &mut Model) {
 }
 
 fn next_run(model: &mut Model) {
-    let at = model.runs.iter().position(|run| Some(run.op) == model.open);
-    let next = at.map_or(model.runs.len().saturating_sub(1), |at| (at + 1) % model.runs.len().max(1));
+    let index = model.runs.iter().position(|run| Some(run.op) == model.open);
+    let next =
+        index.map_or(model.runs.len().saturating_sub(1), |index| (index + 1) % model.runs.len().max(1));
     model.open = model.runs.get(next).map(|run| run.op);
     model.lists.run.selected = None;
 }
 
 fn open_page(model: &mut Model) {
-    let at = panes::selected(model, model.focus);
-    if let (Pane::Nodes, Some(at)) = (model.focus, at)
-        && let Some(node) = panes::node_keys(model).into_iter().nth(at)
+    let index = panes::selected_index(model, model.focus);
+    if let (Pane::Nodes, Some(index)) = (model.focus, index)
+        && let Some(node) = panes::node_keys(model).into_iter().nth(index)
     {
-        return pods::open(model, BrowseScope::Node(node));
+        return pods::open_list(model, BrowseScope::Node(node));
     }
     let subject = match model.focus {
         Pane::Nodes => None,
-        Pane::Etcd => at.and_then(|at| panes::member_keys(model).into_iter().nth(at)).map(Subject::Member),
-        Pane::Budgets => at.and_then(|at| panes::budget_keys(model).into_iter().nth(at)).map(Subject::Budget),
+        Pane::Etcd => {
+            index.and_then(|index| panes::member_keys(model).into_iter().nth(index)).map(Subject::Member)
+        }
+        Pane::Budgets => {
+            index.and_then(|index| panes::budget_keys(model).into_iter().nth(index)).map(Subject::Budget)
+        }
         Pane::Log => {
             let keys = panes::line_keys(model);
-            at.or(keys.len().checked_sub(1)).and_then(|at| keys.get(at).copied()).map(Subject::Line)
+            index.or(keys.len().checked_sub(1)).and_then(|index| keys.get(index).copied()).map(Subject::Line)
         }
-        Pane::Run => at.and_then(|at| Some(Subject::Step(model.open?, at))),
+        Pane::Run => index.and_then(|index| Some(Subject::Step(model.open?, index))),
         Pane::RollingUpdate => {
-            at.and_then(|at| panes::track_keys(model).into_iter().nth(at)).map(Subject::Turn)
+            index.and_then(|index| panes::track_keys(model).into_iter().nth(index)).map(Subject::NodeRun)
         }
     };
-    let is_filtered = lists::filter(model, model.focus).is_some_and(|filter| !filter.is_empty());
+    let is_filtered = lists::filter_mut(model, model.focus).is_some_and(|filter| !filter.is_empty());
     let source = match model.focus {
         Pane::Nodes | Pane::Budgets | Pane::RollingUpdate => Some(Source::Api),
         Pane::Etcd => Some(Source::Etcd),

@@ -3,10 +3,8 @@
 //! It is synchronous and deterministic, so the same messages always produce the same model and effects.
 
 mod actions;
-mod away;
-mod boots;
+mod background_runs;
 mod dialogs;
-mod entries;
 mod feeds;
 mod hosts;
 mod keys;
@@ -15,13 +13,15 @@ mod mouse;
 mod notices;
 mod palette;
 mod pods;
-mod resolve;
+mod probes;
+mod remedies;
 mod rolling_updates;
+mod run_log;
 mod runs;
-mod story;
+mod text_prompts;
 mod typing;
 
-use super::keymap::obstacle;
+use super::keymap::rejection_reason;
 use super::model::{Flash, Model, Pane, Theme};
 use super::msg::{Effect, Msg};
 use crate::domain::feed::Observation;
@@ -30,77 +30,83 @@ use crate::domain::log::Level;
 use crate::domain::time::Stamp;
 use std::time::Duration;
 
-const FLASH_STAYS: Duration = Duration::from_secs(8);
+const FLASH_DURATION: Duration = Duration::from_secs(8);
 
 /// Applies `msg` to `model` and returns the effects to execute.
 pub fn update(model: &mut Model, msg: Msg) -> Vec<Effect> {
-    let effects = take(model, msg);
-    tidy(model);
+    let effects = dispatch(model, msg);
+    reconcile(model);
     effects
 }
 
-fn take(model: &mut Model, msg: Msg) -> Vec<Effect> {
+fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
         msg @ (Msg::Key(..) | Msg::Paste(_) | Msg::Mouse(..) | Msg::Resize(..) | Msg::Background(_)) => {
-            of_terminal(model, msg)
+            handle_terminal_msg(model, msg)
         }
         Msg::Tick(at) => tick(model, at),
         Msg::Joined(generation, context) => {
             model.preflight = None;
-            feeds::joined(model, generation, context)
+            feeds::handle_connected(model, generation, context)
         }
-        Msg::Seen(generation, seen) => when_current(model, generation, |model| of_cluster(model, seen)),
+        Msg::Seen(generation, observation) => {
+            when_current(model, generation, |model| handle_observation(model, observation))
+        }
         Msg::Actors(generation, actors, report) => {
-            when_current(model, generation, |model| rolling_updates::actors(model, actors, report))
+            when_current(model, generation, |model| rolling_updates::handle_actors(model, actors, report))
         }
-        Msg::Recalled(context, earlier) => rolling_updates::recalled(model, &context, earlier),
-        Msg::Etcd(generation, view) => when_current(model, generation, |model| feeds::etcd(model, view)),
+        Msg::Recalled(context, saved) => rolling_updates::handle_loaded(model, &context, saved),
+        Msg::Etcd(generation, view) => {
+            when_current(model, generation, |model| feeds::apply_etcd_status(model, view))
+        }
         Msg::Source(generation, source, liveness) => {
-            when_current(model, generation, |model| feeds::source(model, source, liveness))
+            when_current(model, generation, |model| feeds::update_liveness(model, source, liveness))
         }
-        Msg::Access(generation, answers) => {
-            when_current(model, generation, |model| feeds::access(model, answers))
+        Msg::Access(generation, reviews) => {
+            when_current(model, generation, |model| feeds::apply_permissions(model, reviews))
         }
-        msg @ (Msg::Host(..) | Msg::HostAway(..) | Msg::Need(..) | Msg::Questions(..) | Msg::Power(..)) => {
-            of_hosts(model, msg)
-        }
-        msg @ (Msg::Inspected(..) | Msg::Heard(..)) => of_pods(model, msg),
-        Msg::Masked(dots) => hosts::masked(model, dots),
-        Msg::Unlocked(path, outcome) => hosts::unlocked(model, &path, outcome),
-        Msg::Trusted(name, outcome) => hosts::trusted(model, &name, outcome),
-        Msg::Run(event) => runs::event(model, &event),
-        Msg::RunLost(op, report) => runs::lost(model, op, &report),
-        Msg::Unfinished(unfinished) => feeds::unfinished(model, unfinished),
-        Msg::Stands(run, left) => feeds::stands(model, &run, left),
+        msg @ (Msg::Host(..)
+        | Msg::HostUnreachable(..)
+        | Msg::Need(..)
+        | Msg::Questions(..)
+        | Msg::Power(..)) => handle_host_msg(model, msg),
+        msg @ (Msg::Inspected(..) | Msg::ContainerLog(..)) => handle_pod_msg(model, msg),
+        Msg::Masked(dots) => hosts::set_passphrase_length(model, dots),
+        Msg::Unlocked(path, outcome) => hosts::handle_unlock_result(model, &path, outcome),
+        Msg::Trusted(name, outcome) => hosts::handle_trust_result(model, &name, outcome),
+        Msg::Run(event) => runs::handle_event(model, &event),
+        Msg::RunLost(op, report) => runs::handle_lost(model, op, &report),
+        Msg::Unfinished(unfinished) => feeds::add_unfinished_runs(model, unfinished),
+        Msg::Stands(run, leftovers) => feeds::apply_leftovers(model, &run, leftovers),
         Msg::Theirs(generation, run) => when_current(model, generation, |model| {
             model.known.theirs = Some(run);
             Vec::new()
         }),
-        Msg::Diagnosed(generation, budget, found) => {
-            when_current(model, generation, |model| resolve::diagnosed(model, budget, *found))
+        Msg::Diagnosed(generation, budget, result) => {
+            when_current(model, generation, |model| remedies::handle_diagnosis(model, budget, *result))
         }
         msg @ (Msg::Prepared(..) | Msg::Rehearsed(..)) => record_dialog_result(model, msg),
-        Msg::Past(past) => {
-            model.known.past = past;
+        Msg::Past(history) => {
+            model.known.past = history;
             Vec::new()
         }
         Msg::Findings(generation, findings) => when_current(model, generation, |model| {
             model.known.findings = findings;
             Vec::new()
         }),
-        msg @ (Msg::Log(_) | Msg::LogDropped(_)) => of_log(model, msg),
-        Msg::Recorded(written) => feeds::recorded(model, written),
-        Msg::ShellEnded(node, ended) => hosts::shell_ended(model, &node, ended),
-        Msg::EndAsked(false) => dialogs::quit(model),
-        Msg::EndAsked(true) => dialogs::quit_now(model),
+        msg @ (Msg::Log(_) | Msg::LogDropped(_)) => handle_log_msg(model, msg),
+        Msg::Recorded(written) => feeds::handle_recording_saved(model, written),
+        Msg::ShellEnded(node, ended) => hosts::handle_shell_exit(model, &node, ended),
+        Msg::ShutdownRequested(false) => dialogs::quit(model),
+        Msg::ShutdownRequested(true) => dialogs::quit_now(model),
     }
 }
 
-fn of_cluster(model: &mut Model, seen: Observation) -> Vec<Effect> {
-    let is_news = rolling_updates::is_news(model, &seen);
-    let mut effects = feeds::seen(model, seen);
-    if is_news {
-        effects.extend(rolling_updates::look(model));
+fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
+    let needs_refresh = rolling_updates::needs_immediate_refresh(model, &observation);
+    let mut effects = feeds::apply_observation(model, observation);
+    if needs_refresh {
+        effects.extend(rolling_updates::refresh(model));
     }
     effects
 }
@@ -112,7 +118,9 @@ fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
             super::preflight::record(model, &request, result);
         }
         Msg::Rehearsed(args, result) => {
-            if let Some((_, outcome)) = model.rehearsed.as_mut().filter(|(known, _)| *known == args) {
+            if let Some((_, outcome)) =
+                model.rehearsed.as_mut().filter(|(pending_args, _)| *pending_args == args)
+            {
                 *outcome = Some(*result);
             }
         }
@@ -121,7 +129,7 @@ fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
     Vec::new()
 }
 
-fn of_log(model: &mut Model, msg: Msg) -> Vec<Effect> {
+fn handle_log_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
         Msg::Log(line) => model.log.push(line),
         Msg::LogDropped(count) => model.log.dropped = model.log.dropped.saturating_add(count),
@@ -130,23 +138,23 @@ fn of_log(model: &mut Model, msg: Msg) -> Vec<Effect> {
     Vec::new()
 }
 
-fn of_terminal(model: &mut Model, msg: Msg) -> Vec<Effect> {
+fn handle_terminal_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
         Msg::Key(key, at) => {
-            advance(model, at);
-            notices::attended(model);
-            return keys::press(model, key);
+            advance_clock(model, at);
+            notices::reset_idle_timers(model);
+            return keys::handle_key(model, key);
         }
         Msg::Mouse(gesture, spot, at) => {
-            advance(model, at);
-            notices::attended(model);
-            return mouse::gesture(model, gesture, spot);
+            advance_clock(model, at);
+            notices::reset_idle_timers(model);
+            return mouse::handle_gesture(model, gesture, spot);
         }
-        Msg::Paste(text) => return keys::paste(model, &text),
-        Msg::Resize(columns, lines) => dialogs::resized(model, (columns, lines)),
+        Msg::Paste(text) => return keys::handle_paste(model, &text),
+        Msg::Resize(columns, lines) => dialogs::handle_resize(model, (columns, lines)),
         // A theme that the user chose in the meantime takes precedence.
-        Msg::Background(is_light) if std::mem::take(&mut model.setup.asks_background) => {
-            model.setup.look.theme = if is_light { Theme::Light } else { Theme::Dark };
+        Msg::Background(is_light) if std::mem::take(&mut model.setup.auto_theme) => {
+            model.setup.appearance.theme = if is_light { Theme::Light } else { Theme::Dark };
         }
         _ => {}
     }
@@ -154,48 +162,48 @@ fn of_terminal(model: &mut Model, msg: Msg) -> Vec<Effect> {
 }
 
 fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
-    advance(model, at);
-    feeds::rollouts(model);
-    let mut effects = runs::look(model);
-    effects.extend(notices::due(model));
-    effects.extend(resolve::refresh(model));
+    advance_clock(model, at);
+    feeds::log_rollouts(model);
+    let mut effects = runs::refresh(model);
+    effects.extend(notices::send_due(model));
+    effects.extend(remedies::refresh(model));
     effects.extend(super::preflight::refresh(model));
-    effects.extend(rolling_updates::look_again(model));
-    effects.extend(rolling_updates::keep(model));
-    effects.extend(boots::ask(model));
-    effects.extend(pods::look(model));
+    effects.extend(rolling_updates::refresh_if_due(model));
+    effects.extend(rolling_updates::save_if_due(model));
+    effects.extend(probes::probe_visible(model));
+    effects.extend(pods::refresh(model));
     effects
 }
 
-fn of_pods(model: &mut Model, msg: Msg) -> Vec<Effect> {
+fn handle_pod_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
-        Msg::Inspected(generation, pod, found) => {
-            when_current(model, generation, |model| pods::told(model, &pod, *found))
+        Msg::Inspected(generation, pod, result) => {
+            when_current(model, generation, |model| pods::handle_details(model, &pod, *result))
         }
-        Msg::Heard(reading, news) => {
-            pods::heard(model, reading, news);
+        Msg::ContainerLog(stream_id, log_update) => {
+            pods::handle_log_update(model, stream_id, log_update);
             Vec::new()
         }
         _ => Vec::new(),
     }
 }
 
-fn of_hosts(model: &mut Model, msg: Msg) -> Vec<Effect> {
+fn handle_host_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
         Msg::Host(generation, node, facts) => {
-            when_current(model, generation, |model| hosts::told(model, node, facts))
+            when_current(model, generation, |model| hosts::handle_facts(model, node, facts))
         }
-        Msg::HostAway(generation, node, report) => {
-            when_current(model, generation, |model| hosts::away(model, node, report))
+        Msg::HostUnreachable(generation, node, report) => {
+            when_current(model, generation, |model| hosts::handle_unreachable(model, node, report))
         }
         Msg::Need(generation, node, need) => {
-            when_current(model, generation, |model| hosts::need(model, node, need))
+            when_current(model, generation, |model| hosts::handle_reboot_need(model, node, need))
         }
-        Msg::Questions(generation, questions) => {
-            when_current(model, generation, |model| hosts::questions(model, questions))
+        Msg::Questions(generation, prompts) => {
+            when_current(model, generation, |model| hosts::handle_prompts(model, prompts))
         }
         Msg::Power(generation, node, reading) => {
-            when_current(model, generation, |model| hosts::power(model, node, reading))
+            when_current(model, generation, |model| hosts::handle_power_reading(model, node, reading))
         }
         _ => Vec::new(),
     }
@@ -211,9 +219,9 @@ fn when_current(
 }
 
 /// Advances the model's clock, which never goes backwards, and expires the flash message.
-fn advance(model: &mut Model, at: Stamp) {
+fn advance_clock(model: &mut Model, at: Stamp) {
     model.now = model.now.max(at);
-    if model.flash.as_ref().is_some_and(|flash| model.now.since(flash.at) > FLASH_STAYS) {
+    if model.flash.as_ref().is_some_and(|flash| model.now.since(flash.at) > FLASH_DURATION) {
         model.flash = None;
     }
 }
@@ -225,37 +233,37 @@ fn flash(model: &mut Model, level: Level, text: impl Into<String>) {
 
 /// Clears a flash message whose reason for refusing a command no longer holds, and selects a row in panes that have
 /// none selected.
-fn tidy(model: &mut Model) {
-    let said = model.flash.as_ref().and_then(|flash| Some((flash.refuses?, &flash.text)));
-    if said.is_some_and(|(command, text)| obstacle(model, command).as_ref() != Some(text)) {
+fn reconcile(model: &mut Model) {
+    let refusal = model.flash.as_ref().and_then(|flash| Some((flash.refuses?, &flash.text)));
+    if refusal.is_some_and(|(command, text)| rejection_reason(model, command).as_ref() != Some(text)) {
         model.flash = None;
     }
     let lists = &model.lists;
-    let are_new = [
+    let unselected = [
         (Pane::Nodes, lists.nodes.selected.is_none()),
         (Pane::Etcd, lists.etcd.selected.is_none()),
         (Pane::Budgets, lists.budgets.selected.is_none()),
     ];
-    for (pane, _) in are_new.into_iter().filter(|(_, is_new)| *is_new) {
-        lists::settle(model, pane);
+    for (pane, _) in unselected.into_iter().filter(|(_, is_unselected)| *is_unselected) {
+        lists::ensure_selection(model, pane);
     }
 }
 
 #[cfg(test)]
-mod earlier_tests;
-#[cfg(test)]
-mod entries_tests;
+mod browsing_tests;
 #[cfg(test)]
 mod hosts_tests;
-#[cfg(test)]
-mod look_tests;
 #[cfg(test)]
 mod pods_tests;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
-mod resolve_tests;
+mod remedies_tests;
 #[cfg(test)]
 mod safety_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod text_prompts_tests;
+#[cfg(test)]
+mod unfinished_tests;

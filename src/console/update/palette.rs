@@ -1,21 +1,21 @@
 //! Handles keys in the command line and executes the entered commands.
 
 use super::keys::{execute, focus};
-use super::{actions, flash, lists, pods, resolve, typing};
+use super::{actions, flash, lists, pods, remedies, typing};
 use crate::console::dialog::{Dialog, PaletteDialog};
 use crate::console::keymap::{Code, Key};
 use crate::console::model::{Model, Pane, Theme};
 use crate::console::msg::Effect;
-use crate::console::palette::{PaletteLine, parse, suggestions};
+use crate::console::palette::{PaletteAction, parse, suggestions};
 use crate::domain::ids::OpId;
 use crate::domain::log::Level;
 
 /// The number of suggestions that PageUp and PageDown move by.
-pub const PAGE: usize = 8;
+pub const PAGE_SIZE: usize = 8;
 
 /// Edits, completes or submits the command line.
-pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
-    let offered = match model.dialogs.last() {
+pub(super) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    let candidates = match model.dialogs.last() {
         Some(Dialog::Palette(palette)) => suggestions(model, &palette.text),
         _ => Vec::new(),
     };
@@ -28,20 +28,26 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
         Code::Enter if key.repeat => {}
         Code::Enter => return submit(model),
         Code::Tab | Code::Right => {
-            let chosen = palette.at.unwrap_or(0);
-            if let Some(offer) = offered.get(chosen) {
-                palette.text.clone_from(&offer.text);
+            let selected = palette.at.unwrap_or(0);
+            if let Some(suggestion) = candidates.get(selected) {
+                palette.text.clone_from(&suggestion.text);
                 palette.at = None;
             }
         }
         Code::Down => {
-            palette.at = Some(palette.at.map_or(0, |at| at + 1).min(offered.len().saturating_sub(1)));
+            palette.at =
+                Some(palette.at.map_or(0, |index| index + 1).min(candidates.len().saturating_sub(1)));
         }
         Code::PageDown => {
-            palette.at = Some(palette.at.map_or(PAGE, |at| at + PAGE).min(offered.len().saturating_sub(1)));
+            palette.at = Some(
+                palette
+                    .at
+                    .map_or(PAGE_SIZE, |index| index + PAGE_SIZE)
+                    .min(candidates.len().saturating_sub(1)),
+            );
         }
-        Code::Up => palette.at = palette.at.and_then(|at| at.checked_sub(1)),
-        Code::PageUp => palette.at = palette.at.and_then(|at| at.checked_sub(PAGE)),
+        Code::Up => palette.at = palette.at.and_then(|index| index.checked_sub(1)),
+        Code::PageUp => palette.at = palette.at.and_then(|index| index.checked_sub(PAGE_SIZE)),
         Code::Backspace => {
             palette.at = None;
             if palette.text.pop().is_none() {
@@ -61,10 +67,12 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
 /// dialog.
 fn submit(model: &mut Model) -> Vec<Effect> {
     let Some(Dialog::Palette(mut palette)) = model.dialogs.pop() else { return Vec::new() };
-    if let Some(offer) = palette.at.and_then(|at| suggestions(model, &palette.text).into_iter().nth(at)) {
-        palette.text = offer.text;
+    if let Some(suggestion) =
+        palette.at.and_then(|index| suggestions(model, &palette.text).into_iter().nth(index))
+    {
+        palette.text = suggestion.text;
         palette.at = None;
-        if offer.wants_more {
+        if suggestion.needs_argument {
             model.dialogs.push(Dialog::Palette(palette));
             return Vec::new();
         }
@@ -73,7 +81,7 @@ fn submit(model: &mut Model) -> Vec<Effect> {
         return Vec::new();
     }
     match parse(model, &palette.text) {
-        Ok(line) => perform(model, line),
+        Ok(line) => run_line(model, line),
         Err(notice) => {
             palette.notice = Some(notice);
             model.dialogs.push(Dialog::Palette(palette));
@@ -82,27 +90,27 @@ fn submit(model: &mut Model) -> Vec<Effect> {
     }
 }
 
-fn perform(model: &mut Model, line: PaletteLine) -> Vec<Effect> {
+fn run_line(model: &mut Model, line: PaletteAction) -> Vec<Effect> {
     match line {
-        PaletteLine::Command(command) => return execute(model, command, None),
-        PaletteLine::On(command, node) => return execute(model, command, Some(node)),
-        PaletteLine::Upgrade(to) => actions::ask_upgrade(model, to),
-        PaletteLine::Block(key) => return resolve::open(model, key),
-        PaletteLine::Filter(text) => match lists::filter(model, model.focus) {
+        PaletteAction::Command(command) => return execute(model, command, None),
+        PaletteAction::OnNode(command, node) => return execute(model, command, Some(node)),
+        PaletteAction::Upgrade(version) => actions::open_upgrade_confirm(model, version),
+        PaletteAction::Block(key) => return remedies::open(model, key),
+        PaletteAction::Filter(text) => match lists::filter_mut(model, model.focus) {
             Some(filter) => *filter = text,
             None => flash(model, Level::Warn, "this pane has no filter"),
         },
-        PaletteLine::Sort(word) => {
-            if !lists::sort_by(model, &word) {
-                flash(model, Level::Warn, format!("this pane cannot be sorted by {word}"));
+        PaletteAction::Sort(column) => {
+            if !lists::sort_by(model, &column) {
+                flash(model, Level::Warn, format!("this pane cannot be sorted by {column}"));
             }
         }
-        PaletteLine::Theme(theme) => set_theme(model, theme),
-        PaletteLine::Ascii => model.setup.look.ascii ^= true,
-        PaletteLine::Open(op) => open(model, op),
-        PaletteLine::Pods(scope) => pods::open(model, scope),
-        PaletteLine::Context(context) => return switch(model, context),
-        PaletteLine::More(text) => {
+        PaletteAction::Theme(theme) => set_theme(model, theme),
+        PaletteAction::Ascii => model.setup.appearance.ascii ^= true,
+        PaletteAction::Open(op) => open_run(model, op),
+        PaletteAction::Pods(scope) => pods::open_list(model, scope),
+        PaletteAction::Context(context) => return switch_context(model, context),
+        PaletteAction::Incomplete(text) => {
             model.dialogs.push(Dialog::Palette(PaletteDialog { text, at: None, notice: None }));
         }
     }
@@ -110,7 +118,7 @@ fn perform(model: &mut Model, line: PaletteLine) -> Vec<Effect> {
 }
 
 /// Switches to another context. Active runs stay connected to their own cluster.
-fn switch(model: &mut Model, context: String) -> Vec<Effect> {
+fn switch_context(model: &mut Model, context: String) -> Vec<Effect> {
     if !model.starting.is_empty() {
         flash(model, Level::Warn, "a run is just beginning: retry in a moment");
         return Vec::new();
@@ -120,11 +128,11 @@ fn switch(model: &mut Model, context: String) -> Vec<Effect> {
 }
 
 fn set_theme(model: &mut Model, theme: Theme) {
-    model.setup.look.theme = theme;
-    model.setup.asks_background = false;
+    model.setup.appearance.theme = theme;
+    model.setup.auto_theme = false;
 }
 
-fn open(model: &mut Model, op: OpId) {
+fn open_run(model: &mut Model, op: OpId) {
     if model.run(op).is_some() {
         model.open = Some(op);
         model.lists.run.selected = None;

@@ -1,36 +1,36 @@
 //! Handles the pod list, the pod details page and the container log viewer.
 
-use super::{flash, resolve, typing};
-use crate::console::browse::{Browse, BrowseScope};
+use super::{flash, remedies, typing};
+use crate::console::browse::{BrowseScope, PodBrowser};
 use crate::console::dialog::{Dialog, Page, Subject};
 use crate::console::keymap::{Code, Key};
-use crate::console::layout::{self, Shape};
+use crate::console::layout::{self, Breakpoint};
 use crate::console::model::{Inspected, Model};
 use crate::console::msg::Effect;
-use crate::console::tail::{News, Tail};
+use crate::console::tail::{LogUpdate, LogViewer};
 use crate::domain::detail::PodDetail;
+use crate::domain::failure::Failure;
 use crate::domain::ids::{BudgetKey, PodKey};
 use crate::domain::log::Level;
-use crate::domain::report::Report;
 use std::time::Duration;
 
-const AGAIN: Duration = Duration::from_secs(5);
-const FRAME: u16 = 8;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const CHROME_ROWS: u16 = 8;
 
 /// Opens the list of the pods in `scope`.
-pub(super) fn open(model: &mut Model, scope: BrowseScope) {
-    let browse = Browse::new(model, scope);
+pub(super) fn open_list(model: &mut Model, scope: BrowseScope) {
+    let browse = PodBrowser::new(model, scope);
     model.dialogs.push(Dialog::Pods(Box::new(browse)));
 }
 
 /// Opens the list of pods that the open run has evicted.
-pub(super) fn open_moved(model: &mut Model) {
+pub(super) fn open_evicted(model: &mut Model) {
     if let Some(op) = model.open {
-        open(model, BrowseScope::Run(op));
+        open_list(model, BrowseScope::Run(op));
     }
 }
 
-fn change(model: &mut Model, apply: impl FnOnce(&mut Browse)) {
+fn modify_list(model: &mut Model, apply: impl FnOnce(&mut PodBrowser)) {
     let Some(Dialog::Pods(mut browse)) = model.dialogs.pop() else { return };
     apply(&mut browse);
     browse.refresh(model);
@@ -38,44 +38,50 @@ fn change(model: &mut Model, apply: impl FnOnce(&mut Browse)) {
 }
 
 /// Refreshes the open pod list, or refetches the open pod if its details are stale.
-pub(super) fn look(model: &mut Model) -> Vec<Effect> {
+pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     if matches!(model.dialog(), Some(Dialog::Pods(_))) {
-        change(model, |_| {});
+        modify_list(model, |_| {});
     }
     let Some(Dialog::Page(Page { subject: Subject::Pod(pod), .. })) = model.dialog() else {
         return Vec::new();
     };
-    let known = model.inspected.as_ref().filter(|known| known.pod == *pod);
-    let is_due = known.is_none_or(|known| model.now.since(known.at) >= AGAIN);
+    let cached = model.inspected.as_ref().filter(|cached| cached.pod == *pod);
+    let is_due = cached.is_none_or(|cached| model.now.since(cached.at) >= REFRESH_INTERVAL);
     if is_due { vec![inspect(model, &pod.clone())] } else { Vec::new() }
 }
 
 /// Requests the pod's details. Any cached details stay visible until the response arrives.
 fn inspect(model: &mut Model, pod: &PodKey) -> Effect {
-    let now = model.now;
-    match model.inspected.as_mut().filter(|known| known.pod == *pod) {
-        Some(known) => known.at = now,
-        None => model.inspected = Some(Inspected { pod: pod.clone(), at: now, found: None }),
+    let current = model.now;
+    match model.inspected.as_mut().filter(|cached| cached.pod == *pod) {
+        Some(cached) => cached.at = current,
+        None => model.inspected = Some(Inspected { pod: pod.clone(), at: current, found: None }),
     }
     Effect::Inspect(pod.clone())
 }
 
 /// Stores a pod's details and starts the log stream if the viewer was waiting for them.
-pub(super) fn told(model: &mut Model, pod: &PodKey, found: Result<PodDetail, Report>) -> Vec<Effect> {
-    let Some(known) = model.inspected.as_mut().filter(|known| known.pod == *pod) else { return Vec::new() };
-    known.found = Some(found.clone());
-    let Some(Dialog::Tail(tail)) = model.dialogs.last_mut() else { return Vec::new() };
-    if tail.pod != *pod || tail.container.is_some() {
+pub(super) fn handle_details(
+    model: &mut Model,
+    pod: &PodKey,
+    result: Result<PodDetail, Failure>,
+) -> Vec<Effect> {
+    let Some(cached) = model.inspected.as_mut().filter(|cached| cached.pod == *pod) else {
+        return Vec::new();
+    };
+    cached.found = Some(result.clone());
+    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    if viewer.pod != *pod || viewer.container.is_some() {
         return Vec::new();
     }
-    match found {
+    match result {
         Ok(detail) => {
-            tail.container = Some(detail.main);
-            read(model)
+            viewer.container = Some(detail.main);
+            start_stream(model)
         }
-        Err(report) => {
-            model.tail.begin();
-            model.tail.take(News::End(Some(report)));
+        Err(failure) => {
+            model.tail.restart();
+            model.tail.apply(LogUpdate::End(Some(failure)));
             Vec::new()
         }
     }
@@ -90,37 +96,42 @@ pub(super) fn open_page(model: &mut Model, pod: PodKey) -> Vec<Effect> {
 
 /// Opens the log of the container that kubectl would choose by default.
 fn open_log(model: &mut Model, pod: PodKey) -> Vec<Effect> {
-    model.tail.begin();
-    let known = model.inspected.as_ref().filter(|known| known.pod == pod);
-    let detail = known.and_then(|known| known.found.as_ref()?.as_ref().ok());
+    model.tail.restart();
+    let cached = model.inspected.as_ref().filter(|cached| cached.pod == pod);
+    let detail = cached.and_then(|cached| cached.found.as_ref()?.as_ref().ok());
     let container = detail.map(|detail| detail.main.clone());
     let is_known = container.is_some();
-    model.dialogs.push(Dialog::Tail(Box::new(Tail::new(pod.clone(), container))));
-    if is_known { read(model) } else { vec![inspect(model, &pod)] }
+    model.dialogs.push(Dialog::Tail(Box::new(LogViewer::new(pod.clone(), container))));
+    if is_known { start_stream(model) } else { vec![inspect(model, &pod)] }
 }
 
-fn read(model: &mut Model) -> Vec<Effect> {
-    let reading = model.tail.begin();
-    let Some(Dialog::Tail(tail)) = model.dialogs.last_mut() else { return Vec::new() };
-    tail.last = None;
-    let Some(container) = tail.container.clone() else { return Vec::new() };
-    vec![Effect::ReadLog { reading, pod: tail.pod.clone(), container, previous: tail.previous }]
+fn start_stream(model: &mut Model) -> Vec<Effect> {
+    let stream_id = model.tail.restart();
+    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    viewer.last = None;
+    let Some(container) = viewer.container.clone() else { return Vec::new() };
+    vec![Effect::ReadLog {
+        reading: stream_id,
+        pod: viewer.pod.clone(),
+        container,
+        previous: viewer.previous,
+    }]
 }
 
 /// Applies a log update, unless it belongs to an earlier stream.
-pub(super) fn heard(model: &mut Model, reading: u64, news: News) {
-    if model.tail.reading == reading {
-        model.tail.take(news);
+pub(super) fn handle_log_update(model: &mut Model, stream_id: u64, update: LogUpdate) {
+    if model.tail.reading == stream_id {
+        model.tail.apply(update);
     }
 }
 
-fn page(model: &Model) -> isize {
+fn page_height(model: &Model) -> isize {
     let area = ratatui::layout::Rect::new(0, 0, model.size.0, model.size.1);
-    let frame = if layout::shape(area) == Shape::One { FRAME - 2 } else { FRAME };
+    let frame = if layout::breakpoint_for(area) == Breakpoint::One { CHROME_ROWS - 2 } else { CHROME_ROWS };
     isize::try_from(model.size.1.saturating_sub(frame).max(1)).unwrap_or(1)
 }
 
-fn way(key: Key, page: isize) -> Option<isize> {
+fn scroll_delta(key: Key, page: isize) -> Option<isize> {
     Some(match key.code {
         Code::Down => 1,
         Code::Up => -1,
@@ -139,34 +150,34 @@ fn way(key: Key, page: isize) -> Option<isize> {
 }
 
 /// Handles a key in the pod list.
-pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
-    let page = page(model);
+pub(super) fn handle_list_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    let page = page_height(model);
     let Some(Dialog::Pods(browse)) = model.dialogs.last_mut() else { return Vec::new() };
     if browse.is_typing && !matches!(key.code, Code::Up | Code::Down) {
-        type_filter(model, key);
+        edit_filter(model, key);
         return Vec::new();
     }
-    if let Some(by) = way(key, page) {
-        let Browse { list, keys, .. } = &mut **browse;
-        list.step(keys, by);
+    if let Some(delta) = scroll_delta(key, page) {
+        let PodBrowser { list, keys, .. } = &mut **browse;
+        list.move_selection(keys, delta);
         return Vec::new();
     }
     let selected = browse.selected().cloned();
     match key.code {
         Code::Esc if !browse.list.query.filter.is_empty() => {
-            change(model, |browse| browse.list.query.filter.clear());
+            modify_list(model, |browse| browse.list.query.filter.clear());
         }
         Code::Esc | Code::Char('q') => drop(model.dialogs.pop()),
         Code::Char('/') => browse.is_typing = true,
-        Code::Char('s') => change(model, Browse::sort),
-        Code::Char('r') => change(model, |browse| browse.list.query.descending ^= true),
+        Code::Char('s') => modify_list(model, PodBrowser::cycle_sort),
+        Code::Char('r') => modify_list(model, |browse| browse.list.query.descending ^= true),
         Code::Char('d') => {
             if let BrowseScope::Node(node) = browse.scope.clone() {
                 model.dialogs.push(Dialog::Page(Page { subject: Subject::Node(node), scroll: 0 }));
             }
         }
-        Code::Char('y') => return selected.map(|pod| copy(model, &pod)).unwrap_or_default(),
-        Code::Char('B') => return selected.map(|pod| block(model, &pod)).unwrap_or_default(),
+        Code::Char('y') => return selected.map(|pod| copy_name(model, &pod)).unwrap_or_default(),
+        Code::Char('B') => return selected.map(|pod| open_remedies(model, &pod)).unwrap_or_default(),
         Code::Enter if !key.repeat => return selected.map(|pod| open_page(model, pod)).unwrap_or_default(),
         Code::Char('l') => return selected.map(|pod| open_log(model, pod)).unwrap_or_default(),
         _ => {}
@@ -174,8 +185,8 @@ pub(super) fn press(model: &mut Model, key: Key) -> Vec<Effect> {
     Vec::new()
 }
 
-fn type_filter(model: &mut Model, key: Key) {
-    change(model, |browse| match key.code {
+fn edit_filter(model: &mut Model, key: Key) {
+    modify_list(model, |browse| match key.code {
         _ if typing::edit(&mut browse.list.query.filter, key) => {}
         Code::Esc => {
             browse.list.query.filter.clear();
@@ -187,89 +198,89 @@ fn type_filter(model: &mut Model, key: Key) {
 }
 
 /// Appends pasted text to the filter being edited in the pod list or log viewer.
-pub(super) fn paste(model: &mut Model, text: &str) {
+pub(super) fn handle_paste(model: &mut Model, text: &str) {
     match model.dialogs.last_mut() {
         Some(Dialog::Pods(browse)) if browse.is_typing => {
-            change(model, |browse| browse.list.query.filter.push_str(text));
+            modify_list(model, |browse| browse.list.query.filter.push_str(text));
         }
-        Some(Dialog::Tail(tail)) if tail.is_typing => tail.filter.push_str(text),
+        Some(Dialog::Tail(viewer)) if viewer.is_typing => viewer.filter.push_str(text),
         _ => {}
     }
 }
 
 /// Selects the clicked pod, and opens it on a double click.
-pub(super) fn clicked(model: &mut Model, at: usize, is_second: bool) -> Vec<Effect> {
+pub(super) fn handle_click(model: &mut Model, index: usize, is_double: bool) -> Vec<Effect> {
     let Some(Dialog::Pods(browse)) = model.dialogs.last_mut() else { return Vec::new() };
-    let Browse { list, keys, .. } = &mut **browse;
-    list.select(keys, at);
-    if is_second { press(model, Key::of(Code::Enter)) } else { Vec::new() }
+    let PodBrowser { list, keys, .. } = &mut **browse;
+    list.select(keys, index);
+    if is_double { handle_list_key(model, Key::new(Code::Enter)) } else { Vec::new() }
 }
 
-fn copy(model: &mut Model, pod: &PodKey) -> Vec<Effect> {
+fn copy_name(model: &mut Model, pod: &PodKey) -> Vec<Effect> {
     flash(model, Level::Info, format!("copied {pod}"));
     vec![Effect::Copy(pod.to_string())]
 }
 
-fn block(model: &mut Model, pod: &PodKey) -> Vec<Effect> {
+fn open_remedies(model: &mut Model, pod: &PodKey) -> Vec<Effect> {
     let row = model.known.cluster.pods().rows().get(pod);
     let budget: Option<BudgetKey> =
-        row.and_then(|row| model.known.cluster.budgets_of(row).next()).map(|budget| budget.key.clone());
+        row.and_then(|row| model.known.cluster.budgets_covering(row).next()).map(|budget| budget.key.clone());
     if let Some(budget) = budget {
-        return resolve::open(model, budget);
+        return remedies::open(model, budget);
     }
     flash(model, Level::Info, format!("no budget covers {pod}"));
     Vec::new()
 }
 
 /// Handles `l` and `B` on a pod's details page. Returns `None` for any other key or page.
-pub(super) fn on_page(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
+pub(super) fn handle_page_key(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
     let Some(Dialog::Page(Page { subject: Subject::Pod(pod), .. })) = model.dialog() else { return None };
     let pod = pod.clone();
     match key.code {
         Code::Char('l') if !key.ctrl => Some(open_log(model, pod)),
-        Code::Char('B') => Some(block(model, &pod)),
+        Code::Char('B') => Some(open_remedies(model, &pod)),
         _ => None,
     }
 }
 
 /// Handles a key in the log viewer.
-pub(super) fn press_log(model: &mut Model, key: Key) -> Vec<Effect> {
-    let page = page(model);
-    let Some(Dialog::Tail(tail)) = model.dialogs.last_mut() else { return Vec::new() };
-    if tail.is_typing {
+pub(super) fn handle_log_key(model: &mut Model, key: Key) -> Vec<Effect> {
+    let page = page_height(model);
+    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    if viewer.is_typing {
         match key.code {
-            _ if typing::edit(&mut tail.filter, key) => tail.last = None,
+            _ if typing::edit(&mut viewer.filter, key) => viewer.last = None,
             Code::Esc => {
-                tail.filter.clear();
-                tail.is_typing = false;
+                viewer.filter.clear();
+                viewer.is_typing = false;
             }
-            Code::Enter | Code::Tab => tail.is_typing = false,
+            Code::Enter | Code::Tab => viewer.is_typing = false,
             _ => {}
         }
         return Vec::new();
     }
-    if let Some(by) = way(key, page) {
-        tail.go(&model.tail, by);
+    if let Some(delta) = scroll_delta(key, page) {
+        viewer.scroll(&model.tail, delta);
         return Vec::new();
     }
     match key.code {
-        Code::Esc if !tail.filter.is_empty() => tail.filter.clear(),
+        Code::Esc if !viewer.filter.is_empty() => viewer.filter.clear(),
         Code::Esc | Code::Char('q') => {
             model.dialogs.pop();
-            model.tail.begin();
+            model.tail.restart();
             return vec![Effect::CloseLog];
         }
-        Code::Char('/') => tail.is_typing = true,
-        Code::Char('f') => tail.last = None,
+        Code::Char('/') => viewer.is_typing = true,
+        Code::Char('f') => viewer.last = None,
         Code::Char('p') if !key.repeat => {
-            tail.previous ^= true;
-            return read(model);
+            viewer.previous ^= true;
+            return start_stream(model);
         }
-        Code::Char('r') if !key.repeat => return read(model),
+        Code::Char('r') if !key.repeat => return start_stream(model),
         Code::Char('c') if !key.repeat => return next_container(model),
         Code::Char('y') => {
             let lines: Vec<&str> =
-                model.tail.visible(&tail.filter).into_iter().map(|(_, line)| line).collect();
+                model.tail.visible(&viewer.filter).into_iter().map(|(_, line)| line).collect();
             let text = lines.join("\n");
             flash(model, Level::Info, "log copied");
             return vec![Effect::Copy(text)];
@@ -280,14 +291,15 @@ pub(super) fn press_log(model: &mut Model, key: Key) -> Vec<Effect> {
 }
 
 fn next_container(model: &mut Model) -> Vec<Effect> {
-    let Some(Dialog::Tail(tail)) = model.dialogs.last_mut() else { return Vec::new() };
-    let known = model.inspected.as_ref().filter(|known| known.pod == tail.pod);
-    let detail = known.and_then(|known| known.found.as_ref()?.as_ref().ok());
-    let now = tail.container.clone().unwrap_or_default();
-    let next = detail.and_then(|detail| detail.next(&now)).map(|container| container.name.clone());
-    if let Some(next) = next.filter(|next| *next != now) {
-        tail.container = Some(next);
-        return read(model);
+    let Some(Dialog::Tail(viewer)) = model.dialogs.last_mut() else { return Vec::new() };
+    let cached = model.inspected.as_ref().filter(|cached| cached.pod == viewer.pod);
+    let detail = cached.and_then(|cached| cached.found.as_ref()?.as_ref().ok());
+    let current = viewer.container.clone().unwrap_or_default();
+    let next =
+        detail.and_then(|detail| detail.next_container(&current)).map(|container| container.name.clone());
+    if let Some(next) = next.filter(|next| *next != current) {
+        viewer.container = Some(next);
+        return start_stream(model);
     }
     flash(model, Level::Info, "the pod has no other container");
     Vec::new()

@@ -1,11 +1,11 @@
 //! Renders the health of each data source for the header and for the panes that depend on it.
 
-use super::look::FrameStyle;
+use super::style::FrameStyle;
 use super::theme::Tone;
 use crate::console::model::Model;
-use crate::console::phase::{SourceState, pulse};
+use crate::console::phase::{SourceState, source_state};
 use crate::domain::feed::{Liveness, Source};
-use crate::domain::time::brief;
+use crate::domain::time::format_duration;
 use ratatui::text::Span;
 
 fn name(source: Source) -> &'static str {
@@ -18,9 +18,9 @@ fn name(source: Source) -> &'static str {
 
 /// Renders a source's name and status glyph, such as `api ●`. Ages appear in the panes, so that the badge keeps its
 /// width.
-pub fn badge<'a>(look: &FrameStyle, model: &Model, source: Source) -> [Span<'a>; 2] {
-    let glyphs = look.glyphs;
-    let (tone, sign) = match pulse(model, source) {
+pub fn badge<'a>(style: &FrameStyle, model: &Model, source: Source) -> [Span<'a>; 2] {
+    let glyphs = style.glyphs;
+    let (tone, glyph) = match source_state(model, source) {
         SourceState::Absent => (Tone::Muted, glyphs.none),
         SourceState::Connecting => (Tone::Unknown, glyphs.unknown),
         // Hosts are only probed occasionally, and one that is rebooting is expected not to respond.
@@ -31,24 +31,24 @@ pub fn badge<'a>(look: &FrameStyle, model: &Model, source: Source) -> [Span<'a>;
         SourceState::Delayed(_) => (Tone::Warn, glyphs.delayed),
         SourceState::Lost(_) => (Tone::Bad, glyphs.bad),
     };
-    [look.say(Tone::Muted, format!("{} ", name(source))), look.say(tone, sign)]
+    [style.span(Tone::Muted, format!("{} ", name(source))), style.span(tone, glyph)]
 }
 
 /// Returns the age of the data, such as `as of 37s ago`, if its source has stopped responding.
-pub fn as_of(model: &Model, source: Source) -> Option<String> {
-    match pulse(model, source) {
-        SourceState::Lost(Some(age)) => Some(format!("as of {} ago", brief(age))),
+pub fn stale_label(model: &Model, source: Source) -> Option<String> {
+    match source_state(model, source) {
+        SourceState::Lost(Some(age)) => Some(format!("as of {} ago", format_duration(age))),
         SourceState::Lost(None) => Some("no answer yet".to_owned()),
         _ => None,
     }
 }
 
 /// Explains why a source provides no data. Returns `None` if the source is live or has not reported yet.
-pub fn why_empty(model: &Model, source: Source) -> Option<(Tone, String)> {
+pub fn unavailable_message(model: &Model, source: Source) -> Option<(Tone, String)> {
     match model.known.sources.get(&source)? {
-        Liveness::Absent(why) => Some((Tone::Muted, format!("not available: {why}"))),
+        Liveness::Absent(reason) => Some((Tone::Muted, format!("not available: {reason}"))),
         Liveness::Connecting => Some((Tone::Unknown, "connecting".to_owned())),
         Liveness::Live(_) => None,
-        Liveness::Failing { report, .. } => Some((Tone::Bad, report.line())),
+        Liveness::Failing { report, .. } => Some((Tone::Bad, report.to_line())),
     }
 }

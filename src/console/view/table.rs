@@ -1,20 +1,20 @@
 //! Draws a table from its visible rows, dropping columns by rank when space is short.
 
-use super::look::FrameStyle;
-use super::text::{columns, cut_middle, line_width, width};
+use super::style::FrameStyle;
+use super::text::{line_width, saturating_u16, truncate_middle, width};
 use super::theme::Tone;
 use crate::console::layout::{first_row, rows};
-use crate::console::panes::Fit;
+use crate::console::panes::ColumnWidth;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
 /// The number of blank cells between columns.
 const GAP: u16 = 2;
-const GUTTER: u16 = 3;
+const GUTTER_WIDTH: u16 = 3;
 
 /// A column's title and sizing rules.
-pub type Head = (&'static str, Fit);
+pub type ColumnHeader = (&'static str, ColumnWidth);
 
 /// One visible row of a table.
 #[derive(Debug, Clone)]
@@ -25,102 +25,103 @@ pub struct TableRow<'a> {
 }
 
 /// Distributes `max_width` among the columns by rank. Returns each column's width, or `None` if it is dropped.
-pub fn fit(all: &[Head], natural: &[u16], room: u16) -> Vec<Option<u16>> {
-    let mut kept = vec![None; all.len()];
-    let mut order: Vec<usize> = (0..all.len()).collect();
-    order.sort_by_key(|&at| all[at].1.rank);
-    let wish = |at: usize| natural[at].min(all[at].1.max);
-    let mut left = room;
-    for &at in &order {
+pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) -> Vec<Option<u16>> {
+    let mut widths = vec![None; headers.len()];
+    let mut order: Vec<usize> = (0..headers.len()).collect();
+    order.sort_by_key(|&index| headers[index].1.drop_order);
+    let preferred = |index: usize| natural[index].min(headers[index].1.max);
+    let mut remaining = max_width;
+    for &index in &order {
         // Drop optional columns that are empty.
-        if natural[at] == 0 && all[at].1.rank > 0 {
+        if natural[index] == 0 && headers[index].1.drop_order > 0 {
             continue;
         }
-        let gap = if kept.iter().any(Option::is_some) { GAP } else { 0 };
-        let least = wish(at).min(all[at].1.min);
-        if least + gap <= left {
-            kept[at] = Some(least);
-            left -= least + gap;
-        } else if all[at].1.rank == 0 && left > gap {
-            kept[at] = Some(left - gap);
-            left = 0;
+        let gap = if widths.iter().any(Option::is_some) { GAP } else { 0 };
+        let min_width = preferred(index).min(headers[index].1.min);
+        if min_width + gap <= remaining {
+            widths[index] = Some(min_width);
+            remaining -= min_width + gap;
+        } else if headers[index].1.drop_order == 0 && remaining > gap {
+            widths[index] = Some(remaining - gap);
+            remaining = 0;
         }
     }
-    for &at in &order {
-        if let Some(given) = &mut kept[at] {
-            let more = wish(at).saturating_sub(*given).min(left);
-            *given += more;
-            left -= more;
+    for &index in &order {
+        if let Some(assigned) = &mut widths[index] {
+            let more = preferred(index).saturating_sub(*assigned).min(remaining);
+            *assigned += more;
+            remaining -= more;
         }
     }
-    kept
+    widths
 }
 
 /// Draws the header and the visible rows. `sorted` holds the title of the sort column and whether the order is
 /// descending.
 pub fn draw(
-    look: &FrameStyle,
+    style: &FrameStyle,
     buf: &mut Buffer,
     area: Rect,
-    all: &[Head],
+    headers: &[ColumnHeader],
     body: &[TableRow<'_>],
     focused: bool,
     sorted: Option<(&str, bool)>,
 ) {
-    let title = |(own, _): &Head| match sorted {
-        Some((title, false)) if title == *own => format!("{title}{}", look.glyphs.down),
-        Some((title, true)) if title == *own => format!("{title}{}", look.glyphs.up),
-        _ => (*own).to_owned(),
+    let title = |(name, _): &ColumnHeader| match sorted {
+        Some((title, false)) if title == *name => format!("{title}{}", style.glyphs.down),
+        Some((title, true)) if title == *name => format!("{title}{}", style.glyphs.up),
+        _ => (*name).to_owned(),
     };
-    let natural: Vec<u16> = all
+    let natural: Vec<u16> = headers
         .iter()
         .enumerate()
-        .map(|(at, column)| {
-            let cells = body.iter().filter_map(|row| row.cells.get(at)).map(line_width).max().unwrap_or(0);
-            if cells == 0 { 0 } else { columns(cells.max(width(&title(column)))) }
+        .map(|(index, column)| {
+            let cells = body.iter().filter_map(|row| row.cells.get(index)).map(line_width).max().unwrap_or(0);
+            if cells == 0 { 0 } else { saturating_u16(cells.max(width(&title(column)))) }
         })
         .collect();
-    let widths = fit(all, &natural, area.width.saturating_sub(GUTTER));
+    let widths = fit_columns(headers, &natural, area.width.saturating_sub(GUTTER_WIDTH));
     let (heading, below) = first_row(area);
-    let titles: Vec<Line<'_>> = all.iter().map(|column| look.line(Tone::Muted, title(column))).collect();
-    draw_cells(look, buf, heading, all, &widths, &titles);
-    for (place, row) in rows(below).zip(body) {
-        draw_cells(look, buf, place, all, &widths, &row.cells);
-        let cursor = if row.selected { look.glyphs.selected } else { " " };
-        let mark = if row.marked { look.glyphs.marked } else { " " };
-        let gutter = Line::from(vec![look.say(Tone::Accent, cursor), look.say(Tone::Warn, mark)]);
-        look.put(buf, Rect { width: GUTTER.min(place.width), ..place }, gutter);
+    let titles: Vec<Line<'_>> = headers.iter().map(|column| style.line(Tone::Muted, title(column))).collect();
+    draw_cells(style, buf, heading, headers, &widths, &titles);
+    for (rect, row) in rows(below).zip(body) {
+        draw_cells(style, buf, rect, headers, &widths, &row.cells);
+        let cursor = if row.selected { style.glyphs.selected } else { " " };
+        let mark = if row.marked { style.glyphs.marked } else { " " };
+        let gutter = Line::from(vec![style.span(Tone::Accent, cursor), style.span(Tone::Warn, mark)]);
+        style.draw_line(buf, Rect { width: GUTTER_WIDTH.min(rect.width), ..rect }, gutter);
         if row.selected {
-            look.select(buf, place, focused);
+            style.highlight_row(buf, rect, focused);
         }
     }
 }
 
 fn draw_cells(
-    look: &FrameStyle,
+    style: &FrameStyle,
     buf: &mut Buffer,
-    place: Rect,
-    all: &[Head],
+    rect: Rect,
+    headers: &[ColumnHeader],
     widths: &[Option<u16>],
     cells: &[Line<'_>],
 ) {
-    let mut x = place.x.saturating_add(GUTTER);
-    for (((_, fit), wide), cell) in all.iter().zip(widths).zip(cells) {
-        let Some(wide) = *wide else { continue };
-        let spot = Rect { x, width: wide, ..place }.intersection(place);
+    let mut x = rect.x.saturating_add(GUTTER_WIDTH);
+    for (((_, fit), column_width), cell) in headers.iter().zip(widths).zip(cells) {
+        let Some(column_width) = *column_width else { continue };
+        let cell_area = Rect { x, width: column_width, ..rect }.intersection(rect);
         let mut cell = cell.clone();
-        if fit.middle {
+        if fit.truncate_middle {
             for span in &mut cell.spans {
-                let cut = cut_middle(&span.content, usize::from(wide), look.glyphs.ellipsis).into_owned();
+                let cut = truncate_middle(&span.content, usize::from(column_width), style.glyphs.ellipsis)
+                    .into_owned();
                 span.content = cut.into();
             }
         }
-        if fit.right {
-            look.put_right(buf, spot, cell);
+        if fit.align_right {
+            style.draw_line_right(buf, cell_area, cell);
         } else {
-            look.put(buf, spot, cell);
+            style.draw_line(buf, cell_area, cell);
         }
-        x = x.saturating_add(wide + GAP);
+        x = x.saturating_add(column_width + GAP);
     }
 }
 
@@ -128,30 +129,30 @@ fn draw_cells(
 mod tests {
     use super::*;
 
-    const COLUMNS: [Head; 4] = [
-        ("NAME", Fit::cut(0, 8, 40)),
-        ("STATE", Fit::whole(0)),
-        ("VERSION", Fit::cut(2, 7, 12)),
-        ("KERNEL", Fit::cut(3, 10, 30)),
+    const COLUMNS: [ColumnHeader; 4] = [
+        ("NAME", ColumnWidth::flexible(0, 8, 40)),
+        ("STATE", ColumnWidth::fit_content(0)),
+        ("VERSION", ColumnWidth::flexible(2, 7, 12)),
+        ("KERNEL", ColumnWidth::flexible(3, 10, 30)),
     ];
 
     #[test]
-    fn columns_go_by_rank_and_name_and_state_stay() {
+    fn drops_columns_by_rank() {
         let natural = [20, 15, 8, 30];
-        assert_eq!(fit(&COLUMNS, &natural, 100), [Some(20), Some(15), Some(8), Some(30)]);
-        assert_eq!(fit(&COLUMNS, &natural, 50), [Some(12), Some(15), Some(7), Some(10)]);
-        assert_eq!(fit(&COLUMNS, &natural, 45), [Some(19), Some(15), Some(7), None]);
-        assert_eq!(fit(&COLUMNS, &natural, 30), [Some(13), Some(15), None, None]);
-        assert_eq!(fit(&COLUMNS, &natural, 12), [Some(8), Some(2), None, None]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 100), [Some(20), Some(15), Some(8), Some(30)]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 50), [Some(12), Some(15), Some(7), Some(10)]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 45), [Some(19), Some(15), Some(7), None]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 30), [Some(13), Some(15), None, None]);
+        assert_eq!(fit_columns(&COLUMNS, &natural, 12), [Some(8), Some(2), None, None]);
     }
 
     #[test]
-    fn widths_never_exceed_the_room() {
-        for room in 0..120 {
-            let widths = fit(&COLUMNS, &[33, 15, 8, 30], room);
-            let shown = widths.iter().flatten().count();
-            let gaps = GAP * columns(shown.saturating_sub(1));
-            assert!(widths.iter().flatten().sum::<u16>() + gaps <= room, "{room}: {widths:?}");
+    fn widths_never_exceed_available_space() {
+        for max_width in 0..120 {
+            let widths = fit_columns(&COLUMNS, &[33, 15, 8, 30], max_width);
+            let visible = widths.iter().flatten().count();
+            let gaps = GAP * saturating_u16(visible.saturating_sub(1));
+            assert!(widths.iter().flatten().sum::<u16>() + gaps <= max_width, "{max_width}: {widths:?}");
         }
     }
 }

@@ -23,12 +23,12 @@ pub struct Palette {
     unknown: Style,
     call: Style,
     selected: Style,
-    selected_away: Style,
+    selected_unfocused: Style,
     stale: Style,
     field: Style,
 }
 
-const fn ink(index: u8) -> Style {
+const fn indexed_fg(index: u8) -> Style {
     Style::new().fg(Color::Indexed(index))
 }
 
@@ -38,19 +38,19 @@ impl Palette {
         Self {
             text: Style::new(),
             strong: Style::new().add_modifier(Modifier::BOLD),
-            muted: ink(245),
-            faint: ink(239),
-            accent: ink(75),
-            good: ink(79),
-            busy: ink(117),
-            warn: ink(221),
-            bad: ink(209).add_modifier(Modifier::BOLD),
-            unknown: ink(183),
+            muted: indexed_fg(245),
+            faint: indexed_fg(239),
+            accent: indexed_fg(75),
+            good: indexed_fg(79),
+            busy: indexed_fg(117),
+            warn: indexed_fg(221),
+            bad: indexed_fg(209).add_modifier(Modifier::BOLD),
+            unknown: indexed_fg(183),
             call: Style::new().fg(Color::Indexed(16)).bg(Color::Indexed(221)).add_modifier(Modifier::BOLD),
-            selected: ink(255).bg(Color::Indexed(237)),
-            selected_away: ink(255).bg(Color::Indexed(235)),
-            stale: ink(245),
-            field: ink(255).bg(Color::Indexed(237)),
+            selected: indexed_fg(255).bg(Color::Indexed(237)),
+            selected_unfocused: indexed_fg(255).bg(Color::Indexed(235)),
+            stale: indexed_fg(245),
+            field: indexed_fg(255).bg(Color::Indexed(237)),
         }
     }
 
@@ -59,19 +59,19 @@ impl Palette {
         Self {
             text: Style::new(),
             strong: Style::new().add_modifier(Modifier::BOLD),
-            muted: ink(242),
-            faint: ink(250),
-            accent: ink(25),
-            good: ink(30),
-            busy: ink(26),
-            warn: ink(130),
-            bad: ink(124).add_modifier(Modifier::BOLD),
-            unknown: ink(90),
+            muted: indexed_fg(242),
+            faint: indexed_fg(250),
+            accent: indexed_fg(25),
+            good: indexed_fg(30),
+            busy: indexed_fg(26),
+            warn: indexed_fg(130),
+            bad: indexed_fg(124).add_modifier(Modifier::BOLD),
+            unknown: indexed_fg(90),
             call: Style::new().fg(Color::Indexed(16)).bg(Color::Indexed(215)).add_modifier(Modifier::BOLD),
-            selected: ink(232).bg(Color::Indexed(253)),
-            selected_away: ink(232).bg(Color::Indexed(255)),
-            stale: ink(242),
-            field: ink(232).bg(Color::Indexed(253)),
+            selected: indexed_fg(232).bg(Color::Indexed(253)),
+            selected_unfocused: indexed_fg(232).bg(Color::Indexed(255)),
+            stale: indexed_fg(242),
+            field: indexed_fg(232).bg(Color::Indexed(253)),
         }
     }
 
@@ -93,14 +93,14 @@ impl Palette {
             unknown: plain.add_modifier(Modifier::ITALIC),
             call: bold.add_modifier(Modifier::REVERSED),
             selected: plain.add_modifier(Modifier::REVERSED),
-            selected_away: plain.add_modifier(Modifier::UNDERLINED),
+            selected_unfocused: plain.add_modifier(Modifier::UNDERLINED),
             stale: dim,
             field: plain.add_modifier(Modifier::UNDERLINED),
         }
     }
 
     /// Returns the style for `tone`.
-    pub const fn of(&self, tone: Tone) -> Style {
+    pub const fn style(&self, tone: Tone) -> Style {
         match tone {
             Tone::Text => self.text,
             Tone::Strong => self.strong,
@@ -118,7 +118,7 @@ impl Palette {
 
     /// Returns the style of the selected row in a focused or unfocused pane.
     pub const fn selection(&self, focused: bool) -> Style {
-        if focused { self.selected } else { self.selected_away }
+        if focused { self.selected } else { self.selected_unfocused }
     }
 
     /// Returns the style for content that is stale or covered by a dialog.
@@ -151,9 +151,9 @@ mod tests {
     ];
 
     #[test]
-    fn mono_has_no_colour() {
+    fn mono_has_no_color() {
         let theme = Palette::mono();
-        for style in TONES.map(|tone| theme.of(tone)).into_iter().chain([
+        for style in TONES.map(|tone| theme.style(tone)).into_iter().chain([
             theme.selection(true),
             theme.selection(false),
             theme.stale(),
@@ -164,12 +164,12 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_the_person_has_a_style_of_its_own() {
+    fn attention_style_is_unique() {
         for theme in [Palette::dark(), Palette::light(), Palette::mono()] {
             for tone in TONES.into_iter().filter(|tone| *tone != Tone::Call) {
-                assert_ne!(theme.of(tone), theme.of(Tone::Call), "{tone:?}");
+                assert_ne!(theme.style(tone), theme.style(Tone::Call), "{tone:?}");
             }
-            assert_ne!(theme.selection(true), theme.of(Tone::Call));
+            assert_ne!(theme.selection(true), theme.style(Tone::Call));
         }
     }
 }

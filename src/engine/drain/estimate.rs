@@ -6,7 +6,7 @@ use super::pod_drain::EvictionState;
 use crate::backend::clock::now as wall;
 use crate::domain::ids::BudgetKey;
 use crate::domain::remedy::Waiting;
-use crate::domain::time::brief;
+use crate::domain::time::format_duration;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,48 +16,48 @@ use tokio::time::Instant;
 pub(super) enum TimeLeft {
     Unknown,
     /// This many pods will not leave the node without intervention.
-    Never(usize),
+    Stuck(usize),
     About(Duration),
 }
 
 impl TimeLeft {
     /// Combines the estimates of two drains that run in parallel.
-    pub(super) fn with(self, other: Self) -> Self {
+    pub(super) fn merge(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Never(a), Self::Never(b)) => Self::Never(a + b),
-            (Self::Never(count), _) | (_, Self::Never(count)) => Self::Never(count),
+            (Self::Stuck(a), Self::Stuck(b)) => Self::Stuck(a + b),
+            (Self::Stuck(count), _) | (_, Self::Stuck(count)) => Self::Stuck(count),
             (Self::Unknown, _) | (_, Self::Unknown) => Self::Unknown,
             (Self::About(a), Self::About(b)) => Self::About(a.max(b)),
         }
     }
 
     /// Returns a suffix for the progress line, which is empty if the estimate is unknown.
-    pub(super) fn words(self) -> String {
+    pub(super) fn describe(self) -> String {
         match self {
             Self::Unknown => String::new(),
-            Self::Never(1) => "; 1 pod is stuck".to_owned(),
-            Self::Never(count) => format!("; {count} pods are stuck"),
-            Self::About(rest) => {
-                format!("; about {} left", brief(Duration::from_secs(rest.as_secs().max(1))))
+            Self::Stuck(1) => "; 1 pod is stuck".to_owned(),
+            Self::Stuck(count) => format!("; {count} pods are stuck"),
+            Self::About(remaining) => {
+                format!("; about {} left", format_duration(Duration::from_secs(remaining.as_secs().max(1))))
             }
         }
     }
 }
 
 /// Estimates the time that one node's drain still needs.
-pub(super) fn rest(drain: &NodeDrain, ledger: &Ledger, now: Instant) -> TimeLeft {
-    let at = wall();
-    let (mut never, mut longest) = (0, Duration::ZERO);
+pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instant) -> TimeLeft {
+    let wall_now = wall();
+    let (mut stuck, mut longest) = (0, Duration::ZERO);
     let mut is_known = drain.host.unknown_since.is_none();
-    let stop = typical(&drain.stops.all);
+    let median_stop = median(&drain.stop_times.all);
     let mut queues: BTreeMap<&BudgetKey, u32> = BTreeMap::new();
     for (_, entry) in drain.targets() {
         let grace = Duration::from_secs(u64::try_from(entry.row.grace_secs).unwrap_or(0));
-        let own = stop.unwrap_or(grace);
+        let expected_stop = median_stop.unwrap_or(grace);
         match &entry.state {
-            _ if entry.stuck(&drain.host, at).is_some() => never += 1,
-            EvictionState::Waiting(wait) | EvictionState::Held(_, wait) if wait.is_blocked() => never += 1,
-            EvictionState::Waiting(wait) | EvictionState::Held(_, wait)
+            _ if entry.stuck_reason(&drain.host, wall_now).is_some() => stuck += 1,
+            EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait) if wait.is_blocked() => stuck += 1,
+            EvictionState::Waiting(wait) | EvictionState::Backoff(_, wait)
                 if wait.waiting == Waiting::MayHelp =>
             {
                 is_known = false;
@@ -67,26 +67,28 @@ pub(super) fn rest(drain: &NodeDrain, ledger: &Ledger, now: Instant) -> TimeLeft
                     *queues.entry(budget).or_default() += 1;
                 }
             }
-            EvictionState::Waiting(_) | EvictionState::Held(..) | EvictionState::Sent => {
-                longest = longest.max(own);
+            EvictionState::Waiting(_) | EvictionState::Backoff(..) | EvictionState::Sent => {
+                longest = longest.max(expected_stop);
             }
-            EvictionState::Going(since) => longest = longest.max(own.saturating_sub(now - *since)),
+            EvictionState::Terminating(since) => {
+                longest = longest.max(expected_stop.saturating_sub(now - *since))
+            }
         }
     }
     for (budget, count) in queues {
-        match ledger.pace(budget) {
-            Some(pace) => longest = longest.max(pace * count + stop.unwrap_or_default()),
+        match ledger.eviction_interval(budget) {
+            Some(interval) => longest = longest.max(interval * count + median_stop.unwrap_or_default()),
             None => is_known = false,
         }
     }
-    match (never, is_known) {
+    match (stuck, is_known) {
         (0, true) => TimeLeft::About(longest),
         (0, false) => TimeLeft::Unknown,
-        (count, _) => TimeLeft::Never(count),
+        (count, _) => TimeLeft::Stuck(count),
     }
 }
 
-fn typical(stops: &[Duration]) -> Option<Duration> {
+fn median(stops: &[Duration]) -> Option<Duration> {
     let mut stops = stops.to_vec();
     stops.sort_unstable();
     stops.get(stops.len() / 2).copied()

@@ -62,7 +62,7 @@ impl PodFreshness {
         let due = drains.iter().enumerate().filter(|(_, drain)| self.has_failed || needs_list(drain, at));
         if let Some((index, drain)) = due.min_by_key(|(_, drain)| drain.host.listed_at) {
             let (cluster, node) = (cluster.clone(), drain.node.clone());
-            self.request = Some(async move { (index, cluster.pods_on(&node).await) }.boxed());
+            self.request = Some(async move { (index, cluster.list_pods_on_node(&node).await) }.boxed());
             self.requested_at = at;
         }
     }
@@ -91,5 +91,5 @@ fn needs_list(drain: &NodeDrain, at: Stamp) -> bool {
     let is_old = at.since(host.listed_at) >= MAX_AGE;
     drain
         .targets()
-        .any(|(_, pod)| pod.overdue(host, at).is_some() && (is_old || pod.stuck(host, at).is_none()))
+        .any(|(_, pod)| pod.overdue(host, at).is_some() && (is_old || pod.stuck_reason(host, at).is_none()))
 }

@@ -1,10 +1,10 @@
 //! Saves the manifest of an unmanaged pod before it is evicted, so that a user can recreate it.
 
 use crate::backend::error::Error;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::PodKey;
-use crate::domain::report::{FailureKind, Report};
 
-use crate::engine::job::Job;
+use crate::engine::context::StepContext;
 use std::fs::{OpenOptions, create_dir_all};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -13,42 +13,44 @@ use std::path::{Path, PathBuf};
 /// Saves a pod's manifest in the state directory and logs how to recreate the pod.
 ///
 /// A failure only logs a warning, because the user accepted losing the pod with `--force`.
-pub(super) async fn keep(job: &Job, key: &PodKey) {
-    let place = place(job, key);
-    if place.exists() {
+pub(super) async fn save(ctx: &StepContext, key: &PodKey) {
+    let file = manifest_path(ctx, key);
+    if file.exists() {
         return;
     }
-    let kept = match job.backends().cluster.manifest(key).await {
-        Ok(manifest) => write(&place, &manifest.text).map(|()| manifest.missing).map_err(|error| {
-            Error::new(FailureKind::Local, "write", place.display().to_string(), error.to_string())
-        }),
+    let saved = match ctx.backends().cluster.fetch_manifest(key).await {
+        Ok(manifest) => {
+            write_private_file(&file, &manifest.text).map(|()| manifest.redacted).map_err(|error| {
+                Error::new(FailureKind::Local, "write", file.display().to_string(), error.to_string())
+            })
+        }
         Err(error) => Err(error),
     };
-    let create = crate::cmd!("kubectl create -f {}", place.display());
-    match kept {
+    let create = crate::cmd!("kubectl create -f {}", file.display());
+    match saved {
         Ok(missing) if missing.is_empty() => {
-            job.note(format!("{key} will not come back; to create it again: {create}")).await;
+            ctx.note(format!("{key} will not come back; to create it again: {create}")).await;
         }
         Ok(missing) => {
             let missing = missing.join(", ");
-            let words = format!(
+            let message = format!(
                 "nothing creates {key} again; its manifest is kept without what may be secret ({missing})"
             );
-            job.warn(format!("{words}: put that in first, then {create}")).await;
+            ctx.warn(format!("{message}: put that in first, then {create}")).await;
         }
         Err(error) => {
-            job.warn(format!("the manifest of {key} is not kept: {}", Report::from(error).line())).await;
+            ctx.warn(format!("the manifest of {key} is not kept: {}", Failure::from(error).to_line())).await;
         }
     }
 }
 
-fn place(job: &Job, key: &PodKey) -> PathBuf {
-    let run = job.shared.run.as_str();
+fn manifest_path(ctx: &StepContext, key: &PodKey) -> PathBuf {
+    let run = ctx.shared.run.as_str();
     let name = format!("{}.{}.json", key.namespace, key.name);
-    job.backends().settings.state_dir.join("manifests").join(run).join(name)
+    ctx.backends().settings.state_dir.join("manifests").join(run).join(name)
 }
 
-fn write(path: &Path, text: &str) -> std::io::Result<()> {
+fn write_private_file(path: &Path, text: &str) -> std::io::Result<()> {
     create_dir_all(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(text.as_bytes())

@@ -10,7 +10,6 @@
 //! tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace evicted ones.
 //! `estimate` and `progress` report progress.
 
-mod answer;
 mod estimate;
 mod feeds;
 mod freshness;
@@ -19,21 +18,22 @@ mod manifest;
 mod node_drain;
 mod nodes;
 mod pod_drain;
+mod progress;
+mod replacement;
+mod response;
 mod services;
-mod show;
-mod stops;
-mod successor;
+mod stop_times;
 #[cfg(test)]
 mod tests;
 
-use super::job::{Job, StepEnding};
+use super::context::{StepContext, StepResult};
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.
-pub const IN_FLIGHT: usize = 16;
+pub const MAX_IN_FLIGHT: usize = 16;
 
 /// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
-pub const WAYS_OUT: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
+pub const REMEDY_HINT: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
     format!(
         "does a budget hold a pod: {} shows the ways out",
         crate::cmd!("pitstop plan resolve NAMESPACE/BUDGET")
@@ -43,18 +43,18 @@ pub const WAYS_OUT: crate::domain::command::LazyText = crate::domain::command::L
 const TICK: Duration = Duration::from_secs(1);
 
 /// Drains the step's node, or all nodes of the plan if the step has none. The caller enforces the step's timeout.
-pub async fn run(job: &Job) -> StepEnding {
-    let nodes = match &job.step.node {
+pub async fn run(ctx: &StepContext) -> StepResult {
+    let nodes = match &ctx.step.node {
         Some(node) => vec![node.clone()],
-        None => job.shared.plan.nodes.clone(),
+        None => ctx.shared.plan.nodes.clone(),
     };
-    let before = services::look(&job.backends().cluster, &nodes).await;
-    if let Ok(ready) = &before {
-        services::remember(job, &nodes, ready)?;
+    let endpoints_before = services::fetch_affected_endpoints(&ctx.backends().cluster, &nodes).await;
+    if let Ok(ready) = &endpoints_before {
+        services::save_endpoint_counts(ctx, &nodes, ready)?;
     }
-    let ending = nodes::Drain::new(job, nodes).drive().await;
-    if ending.is_ok() {
-        services::compare(job, before).await;
+    let result = nodes::Drain::new(ctx, nodes).run().await;
+    if result.is_ok() {
+        services::warn_about_lost_endpoints(ctx, endpoints_before).await;
     }
-    ending
+    result
 }

@@ -1,43 +1,46 @@
 //! The state machine for draining one node: which pods must leave, what each is waiting for, and how responses affect
 //! them. It does no I/O.
 
-use super::answer::{AfterRefusal, ask, at_budget, clear, complaint, is_final, next, settle};
-use super::ledger::{EvictionTurn, Ledger, Wait};
+use super::ledger::{EvictionDecision, Ledger, Wait};
 use super::pod_drain::{EvictionState, PodDrain, PodHost};
-use super::stops::Stops;
-use super::successor::{RemovedPod, Successors};
+use super::replacement::{RemovedPod, Replacements};
+use super::response::{
+    RefusalAction, decide_eviction, format_refusal, handle_budget_refusal, is_fatal, refusal_action,
+    release_budget, settle_budget,
+};
+use super::stop_times::StopTimes;
 use crate::backend::clock::now as wall;
 use crate::backend::error::Error;
 use crate::backend::kube::Eviction;
 use crate::domain::config::DrainOptions;
 use crate::domain::drain::{PodClass, classify};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::feed::Delta;
 use crate::domain::ids::{BudgetKey, NodeName, PodKey, Text};
 use crate::domain::pod::PodRow;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::text::count;
-use crate::domain::wave::{Admission, Wave};
-use crate::engine::reserved::Reserved;
+use crate::domain::text::pluralize;
+use crate::domain::wave::{Wave, WebhookBackends};
+use crate::engine::reservations::Reservations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long pods that are merely waiting may delay the next wave.
-const PATIENCE: Duration = Duration::from_mins(1);
+const WAVE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether each DaemonSet exists, keyed by namespace and name.
 pub(super) type Daemonsets = BTreeMap<(Text, Text), bool>;
 
 /// The action that the drain takes after an eviction response.
 #[derive(Debug)]
-pub(super) enum AfterEviction {
-    GoOn,
-    Quiet(Instant),
-    Stop(Report),
+pub(super) enum DrainAction {
+    Continue,
+    PauseUntil(Instant),
+    Stop(Failure),
 }
 
 /// A log message and whether it is a warning.
-pub(super) type LogNews = (String, bool);
+pub(super) type LogMessage = (String, bool);
 
 /// The drain state of one node.
 #[derive(Debug)]
@@ -52,36 +55,36 @@ pub(super) struct NodeDrain {
     owners: BTreeSet<Text>,
     /// Pods that arrived after the drain began and are left alone, each with the reason and whether its arrival is
     /// expected.
-    strangers: BTreeMap<PodKey, (String, bool)>,
-    excused: BTreeSet<PodKey>,
+    late_arrivals: BTreeMap<PodKey, (String, bool)>,
+    skipped: BTreeSet<PodKey>,
     /// In-flight evictions and the PDB that each counts against. The response settles the entry even if the pod has
     /// already disappeared.
-    sent: BTreeMap<PodKey, BudgetKey>,
+    in_flight: BTreeMap<PodKey, BudgetKey>,
     /// UIDs of pods that an earlier attempt evicted and that are no longer on the node.
-    earlier: BTreeSet<String>,
+    previously_moved: BTreeSet<String>,
     /// UIDs of pods that were evicted or disappeared since the last call to `take_moved`.
-    fresh: Vec<String>,
+    newly_moved: Vec<String>,
     lost: Vec<PodKey>,
-    pub(super) gone: Vec<RemovedPod>,
-    pub(super) stops: Stops,
+    pub(super) removed: Vec<RemovedPod>,
+    pub(super) stop_times: StopTimes,
     wave: Option<(Wave, Instant)>,
     /// Identifies pods that serve admission webhooks. Must be set before the first pod is observed.
-    pub(super) admission: Admission,
-    news: Vec<LogNews>,
+    pub(super) admission: WebhookBackends,
+    log: Vec<LogMessage>,
 }
 
-fn exists(row: &PodRow, daemonsets: &Daemonsets) -> bool {
+fn daemonset_exists(row: &PodRow, daemonsets: &Daemonsets) -> bool {
     let Some(owner) = row.owner.as_ref().filter(|_| row.is_daemon()) else { return true };
     daemonsets.get(&(row.key.namespace.clone(), owner.name.clone())).copied().unwrap_or(true)
 }
 
-fn excused() -> PodClass {
+fn skipped_class() -> PodClass {
     PodClass::Skip(vec!["skipped, as you chose".to_owned()])
 }
 
 impl NodeDrain {
     /// Creates an empty drain. `previously_moved` holds the UIDs of pods that an earlier attempt evicted.
-    pub(super) fn new(node: NodeName, options: DrainOptions, earlier: BTreeSet<String>) -> Self {
+    pub(super) fn new(node: NodeName, options: DrainOptions, previously_moved: BTreeSet<String>) -> Self {
         Self {
             host: PodHost { name: node.0.clone().into(), ..PodHost::default() },
             node,
@@ -90,17 +93,17 @@ impl NodeDrain {
             is_listed: false,
             names: BTreeSet::new(),
             owners: BTreeSet::new(),
-            strangers: BTreeMap::new(),
-            excused: BTreeSet::new(),
-            sent: BTreeMap::new(),
-            earlier,
-            fresh: Vec::new(),
+            late_arrivals: BTreeMap::new(),
+            skipped: BTreeSet::new(),
+            in_flight: BTreeMap::new(),
+            previously_moved,
+            newly_moved: Vec::new(),
             lost: Vec::new(),
-            gone: Vec::new(),
-            stops: Stops::default(),
+            removed: Vec::new(),
+            stop_times: StopTimes::default(),
             wave: None,
-            admission: Admission::default(),
-            news: Vec::new(),
+            admission: WebhookBackends::default(),
+            log: Vec::new(),
         }
     }
 
@@ -110,61 +113,65 @@ impl NodeDrain {
     }
 
     /// Returns whether pods are deleted, bypassing their PDBs, instead of evicted.
-    pub(super) fn deletes(&self) -> bool {
+    pub(super) fn is_eviction_disabled(&self) -> bool {
         self.options.disable_eviction
     }
 
     /// Applies a pod watch event, ignoring pods on other nodes.
-    pub(super) fn pods_changed(&mut self, delta: &Delta<PodRow>, daemonsets: &Daemonsets, now: Instant) {
+    pub(super) fn apply_pod_delta(&mut self, delta: &Delta<PodRow>, daemonsets: &Daemonsets, now: Instant) {
         match delta {
             Delta::Reset(rows) => {
-                let here: BTreeMap<&PodKey, &PodRow> = rows
+                let on_node: BTreeMap<&PodKey, &PodRow> = rows
                     .iter()
                     .filter(|row| row.node.as_ref() == Some(&self.node))
                     .map(|row| (&row.key, row))
                     .collect();
-                let known = self.pods.keys().chain(self.strangers.keys());
-                let missing: Vec<PodKey> = known.filter(|key| !here.contains_key(key)).cloned().collect();
+                let tracked = self.pods.keys().chain(self.late_arrivals.keys());
+                let missing: Vec<PodKey> =
+                    tracked.filter(|key| !on_node.contains_key(key)).cloned().collect();
                 for key in &missing {
-                    self.vanished(key, now);
+                    self.remove_pod(key, now);
                 }
-                for row in here.into_values() {
-                    self.seen(row, daemonsets, now);
+                for row in on_node.into_values() {
+                    self.observe_pod(row, daemonsets, now);
                 }
                 self.is_listed = true;
                 self.host.listed_at = wall();
             }
-            Delta::Upsert(row) if row.node.as_ref() == Some(&self.node) => self.seen(row, daemonsets, now),
+            Delta::Upsert(row) if row.node.as_ref() == Some(&self.node) => {
+                self.observe_pod(row, daemonsets, now)
+            }
             Delta::Upsert(_) => {}
-            Delta::Remove(row) => self.vanished(&row.key, now),
+            Delta::Remove(row) => self.remove_pod(&row.key, now),
         }
     }
 
-    fn seen(&mut self, row: &PodRow, daemonsets: &Daemonsets, now: Instant) {
-        let class = if self.excused.contains(&row.key) && row.deleting.is_none() {
-            excused()
+    fn observe_pod(&mut self, row: &PodRow, daemonsets: &Daemonsets, now: Instant) {
+        let class = if self.skipped.contains(&row.key) && row.deleting.is_none() {
+            skipped_class()
         } else {
-            classify(row, &self.options, exists(row, daemonsets), wall())
+            classify(row, &self.options, daemonset_exists(row, daemonsets), wall())
         };
         if let Some(entry) = self.pods.get_mut(&row.key) {
-            if row.deleting.is_some() && !matches!(entry.state, EvictionState::Sent | EvictionState::Going(_))
+            if row.deleting.is_some()
+                && !matches!(entry.state, EvictionState::Sent | EvictionState::Terminating(_))
             {
-                entry.state = EvictionState::Going(now);
+                entry.state = EvictionState::Terminating(now);
             }
             entry.row = row.clone();
             entry.class = class;
             return;
         }
-        if self.strangers.contains_key(&row.key) {
+        if self.late_arrivals.contains_key(&row.key) {
             return;
         }
         if self.is_listed && !matches!(class, PodClass::Skip(_)) {
-            if let Some((why, is_usual)) = self.stranger(row, &class) {
-                self.news.push((format!("{} {why}", row.key), !is_usual));
-                self.strangers.insert(row.key.clone(), (why, is_usual));
+            if let Some((reason, is_expected)) = self.late_arrival_reason(row, &class) {
+                self.log.push((format!("{} {reason}", row.key), !is_expected));
+                self.late_arrivals.insert(row.key.clone(), (reason, is_expected));
                 return;
             }
-            self.news.push((format!("{} came to {} after the drain began", row.key, self.node), false));
+            self.log.push((format!("{} came to {} after the drain began", row.key, self.node), false));
         }
         if !matches!(class, PodClass::Skip(_)) {
             self.names.insert((row.key.namespace.clone(), row.key.name.clone()));
@@ -178,57 +185,58 @@ impl NodeDrain {
     ///
     /// A pod that keeps coming back would be evicted forever, and one with a new UID is a different pod whose eviction
     /// was never confirmed.
-    fn stranger(&self, row: &PodRow, class: &PodClass) -> Option<(String, bool)> {
+    fn late_arrival_reason(&self, row: &PodRow, class: &PodClass) -> Option<(String, bool)> {
         let node = &self.node;
         if row.tolerates_cordon && row.owner.as_ref().is_some_and(|owner| self.owners.contains(&owner.uid)) {
-            let why =
+            let reason =
                 format!("came back on {node}, as its owner's pods tolerate the cordon: it is not touched");
-            return Some((why, true));
+            return Some((reason, true));
         }
         if self.names.contains(&(row.key.namespace.clone(), row.key.name.clone())) {
-            let why = format!("came back on {node} as another pod (new uid): it is not touched");
-            return Some((why, false));
+            let reason = format!("came back on {node} as another pod (new uid): it is not touched");
+            return Some((reason, false));
         }
-        let PodClass::Refuse(why) = class else { return None };
-        let why = format!("came to {node} after the drain began and is not touched: {}", why.join("; "));
-        Some((why, false))
+        let PodClass::Refuse(reason) = class else { return None };
+        let reason =
+            format!("came to {node} after the drain began and is not touched: {}", reason.join("; "));
+        Some((reason, false))
     }
 
-    fn vanished(&mut self, key: &PodKey, now: Instant) {
-        self.strangers.remove(key);
+    fn remove_pod(&mut self, key: &PodKey, now: Instant) {
+        self.late_arrivals.remove(key);
         let Some(entry) = self.pods.remove(key) else { return };
         if !entry.is_target() {
             return;
         }
-        if let EvictionState::Going(since) = entry.state {
-            self.stops.add(&entry.row, now.saturating_duration_since(since));
+        if let EvictionState::Terminating(since) = entry.state {
+            self.stop_times.record(&entry.row, now.saturating_duration_since(since));
         }
-        let done = if self.options.disable_eviction { "deleted" } else { "evicted" };
-        self.news.push((format!("pod/{} {done} (namespace {})", key.name, key.namespace), false));
-        self.moved_on(now);
-        self.fresh.push(key.uid.clone().into());
-        self.lost.extend(entry.is_last().then(|| key.clone()));
-        let is_for_good = entry.class == PodClass::Finished;
-        self.gone.push(RemovedPod { key: key.clone(), owner: entry.row.owner, is_for_good });
+        let verb = if self.options.disable_eviction { "deleted" } else { "evicted" };
+        self.log.push((format!("pod/{} {verb} (namespace {})", key.name, key.namespace), false));
+        self.reset_wave_timer(now);
+        self.newly_moved.push(key.uid.clone().into());
+        self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
+        let is_permanent = entry.class == PodClass::Finished;
+        self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, is_permanent });
     }
 
     /// Returns the pods that the user has just chosen to skip, except those whose eviction is already in progress.
-    pub(super) fn asked_to_leave(&self, reserved: &Reserved) -> Vec<PodKey> {
+    pub(super) fn pending_skips(&self, reserved: &Reservations) -> Vec<PodKey> {
         let waiting = self.targets().filter(|(_, entry)| entry.wait().is_some());
-        waiting.map(|(key, _)| key).filter(|key| reserved.is_excused(key)).cloned().collect()
+        waiting.map(|(key, _)| key).filter(|key| reserved.is_skip_requested(key)).cloned().collect()
     }
 
     /// Leaves the pod on the node at the user's request.
-    pub(super) fn leave(&mut self, key: &PodKey) {
+    pub(super) fn skip_pod(&mut self, key: &PodKey) {
         if let Some(entry) = self.pods.get_mut(key) {
-            entry.class = excused();
-            self.news.push((format!("{key} is skipped, as you chose"), true));
+            entry.class = skipped_class();
+            self.log.push((format!("{key} is skipped, as you chose"), true));
         }
-        self.excused.insert(key.clone());
+        self.skipped.insert(key.clone());
     }
 
     /// Restarts the current wave's timeout after it made progress.
-    fn moved_on(&mut self, now: Instant) {
+    fn reset_wave_timer(&mut self, now: Instant) {
         if let Some((_, since)) = &mut self.wave {
             *since = now;
         }
@@ -238,34 +246,38 @@ impl NodeDrain {
     /// stuck.
     pub(super) fn reclassify(&mut self, daemonsets: &Daemonsets) {
         let now = wall();
-        for (key, entry) in self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && entry.is_going()) {
+        for (key, entry) in
+            self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && entry.is_terminating())
+        {
             if !self.options.skip_wait_for_delete.is_zero() {
-                entry.class = classify(&entry.row, &self.options, exists(&entry.row, daemonsets), now);
+                entry.class =
+                    classify(&entry.row, &self.options, daemonset_exists(&entry.row, daemonsets), now);
             }
-            if !entry.is_told
-                && let Some(why) = entry.stuck(&self.host, now)
+            if !entry.is_stuck_reported
+                && let Some(reason) = entry.stuck_reason(&self.host, now)
             {
-                entry.is_told = true;
-                self.news.push((format!("{key} is stuck: {why}"), true));
+                entry.is_stuck_reported = true;
+                self.log.push((format!("{key} is stuck: {reason}"), true));
             }
         }
     }
 
     /// Returns a failure that lists the pods that may not be evicted, each with the flag that would allow it.
-    pub(super) fn refusal(&self) -> Option<Report> {
+    pub(super) fn refusal(&self) -> Option<Failure> {
         let refused: Vec<String> = self
             .pods
             .iter()
             .filter_map(|(key, entry)| match &entry.class {
-                PodClass::Refuse(why) => Some(format!("{key} {}", why.join("; "))),
+                PodClass::Refuse(reason) => Some(format!("{key} {}", reason.join("; "))),
                 _ => None,
             })
             .collect();
-        let few = if refused.len() == 1 { "stands" } else { "stand" };
-        let words = format!("{} {few} in the way of the drain of {}", count(refused.len(), "pod"), self.node);
-        let report = Report::new(FailureKind::Denied, words);
+        let verb = if refused.len() == 1 { "stands" } else { "stand" };
+        let message =
+            format!("{} {verb} in the way of the drain of {}", pluralize(refused.len(), "pod"), self.node);
+        let failure = Failure::new(FailureKind::Denied, message);
         (!refused.is_empty()).then(|| {
-            refused.into_iter().fold(report, Report::because).hint(
+            refused.into_iter().fold(failure, Failure::with_cause).with_hint(
                 "nothing was sent; start again with the flags that are named, or move these pods yourself",
             )
         })
@@ -281,18 +293,18 @@ impl NodeDrain {
     }
 
     /// Returns how many pods have left the node, including in earlier attempts.
-    pub(super) fn gone(&self) -> usize {
-        self.earlier.len() + self.gone.len()
+    pub(super) fn removed_count(&self) -> usize {
+        self.previously_moved.len() + self.removed.len()
     }
 
     /// Records that a pod is still on the node, even if an earlier attempt evicted it.
-    pub(super) fn is_here(&mut self, uid: &str) {
-        self.earlier.remove(uid);
+    pub(super) fn mark_present(&mut self, uid: &str) {
+        self.previously_moved.remove(uid);
     }
 
     /// Takes the UIDs of pods that were evicted or disappeared since the last call.
     pub(super) fn take_moved(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.fresh)
+        std::mem::take(&mut self.newly_moved)
     }
 
     /// Takes the unmanaged pods removed since the last call. Nothing will recreate them.
@@ -301,75 +313,78 @@ impl NodeDrain {
     }
 
     /// Returns how many pods stay on the node, not counting those that the user skipped.
-    pub(super) fn staying(&self) -> usize {
-        self.pods.len() - self.targets().count() - self.left().count()
+    pub(super) fn staying_count(&self) -> usize {
+        self.pods.len() - self.targets().count() - self.skipped_pods().count()
     }
 
     /// Returns the pods that the user chose to skip.
-    pub(super) fn left(&self) -> impl Iterator<Item = &PodKey> {
+    pub(super) fn skipped_pods(&self) -> impl Iterator<Item = &PodKey> {
         self.pods
             .iter()
-            .filter(|(key, entry)| !entry.is_target() && self.excused.contains(key))
+            .filter(|(key, entry)| !entry.is_target() && self.skipped.contains(key))
             .map(|(key, _)| key)
     }
 
     /// Returns the pods whose eviction request has had no response yet.
-    pub(super) fn unanswered(&self) -> impl Iterator<Item = &PodKey> {
+    pub(super) fn in_flight_pods(&self) -> impl Iterator<Item = &PodKey> {
         self.pods.iter().filter(|(_, entry)| matches!(entry.state, EvictionState::Sent)).map(|(key, _)| key)
     }
 
     /// Describes either the expected or the unexpected late arrivals.
-    pub(super) fn strangers(&self, is_usual: bool) -> impl Iterator<Item = String> {
-        let chosen = self.strangers.iter().filter(move |(_, (_, usual))| *usual == is_usual);
-        chosen.map(|(key, (why, _))| format!("{key} {why}"))
+    pub(super) fn describe_late_arrivals(&self, is_expected: bool) -> impl Iterator<Item = String> {
+        let matching = self.late_arrivals.iter().filter(move |(_, (_, expected))| *expected == is_expected);
+        matching.map(|(key, (reason, _))| format!("{key} {reason}"))
     }
 
     /// Selects up to `limit` pods that can be evicted now, by wave and then by name, and marks them as sent.
     pub(super) fn take_ready(
         &mut self,
-        room: usize,
+        limit: usize,
         ledger: &mut Ledger,
-        elsewhere: &Successors,
+        replacements: &Replacements,
         now: Instant,
     ) -> Vec<PodKey> {
-        ledger.settle(now);
-        self.ask_turns(ledger, now);
-        self.open_wave(now);
-        let open = self.wave.map(|(wave, _)| wave);
+        ledger.expire_backoffs(now);
+        self.refresh_waits(ledger, now);
+        self.advance_wave(now);
+        let current_wave = self.wave.map(|(wave, _)| wave);
         // Webhook and DNS pods that also run elsewhere need not wait for earlier waves to terminate.
-        let unsent = self.targets().filter(|(_, entry)| !entry.is_passed && !entry.is_going());
+        let unsent = self.targets().filter(|(_, entry)| !entry.is_bypassed && !entry.is_terminating());
         let first_unsent = unsent.map(|(_, entry)| entry.wave).min();
         let mut ready = Vec::new();
         for (key, entry) in &mut self.pods {
-            if !entry.is_sendable()
-                || !matches!(&entry.state, EvictionState::Waiting(wait) if wait.why.is_empty())
+            if !entry.is_evictable()
+                || !matches!(&entry.state, EvictionState::Waiting(wait) if wait.reason.is_empty())
             {
                 continue;
             }
-            let is_spare = entry.wave.may_be_spared()
+            let is_redundant = entry.wave.can_evict_early()
                 && first_unsent.is_none_or(|first| first >= entry.wave)
-                && elsewhere.has_ready_sibling(&ledger.cluster, &entry.row);
-            if let Some(open) = open.filter(|open| entry.wave > *open && !is_spare) {
-                entry.state = EvictionState::Waiting(Wait::new(format!("waits for {}", open.words())));
+                && replacements.has_ready_sibling(&ledger.cluster, &entry.row);
+            if let Some(current_wave) =
+                current_wave.filter(|current_wave| entry.wave > *current_wave && !is_redundant)
+            {
+                entry.state =
+                    EvictionState::Waiting(Wait::new(format!("waits for {}", current_wave.describe())));
                 continue;
             }
-            if ready.len() >= room {
+            if ready.len() >= limit {
                 entry.state = EvictionState::Waiting(Wait::new("next in turn"));
                 continue;
             }
-            let budget = match ask(&self.options, ledger, &entry.row, now) {
-                EvictionTurn::Now(budget) => budget,
-                EvictionTurn::Wait(wait) => {
+            let budget = match decide_eviction(&self.options, ledger, &entry.row, now) {
+                EvictionDecision::Now(budget) => budget,
+                EvictionDecision::Wait(wait) => {
                     entry.state = EvictionState::Waiting(wait);
                     continue;
                 }
             };
             if let Some(budget) = budget {
-                if !ledger.sent(&budget, &key.name, now) {
+                if !ledger.try_reserve(&budget, &key.name, now) {
                     entry.state = EvictionState::Waiting(Wait::new("next in turn"));
                     continue;
                 }
-                self.sent.insert(key.clone(), budget);
+                self.in_flight.insert(key.clone(), budget);
             }
             entry.state = EvictionState::Sent;
             ready.push(key.clone());
@@ -377,126 +392,130 @@ impl NodeDrain {
         let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
         // Refused pods are retried repeatedly, so log only the first attempt.
         let first = ready.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| entry.tries == 0));
-        self.news.extend(first.map(|key| (format!("{verb} pod {key}"), false)));
+        self.log.extend(first.map(|key| (format!("{verb} pod {key}"), false)));
         ready
     }
 
     /// Re-evaluates every unsent pod against the ledger. A pod that could be evicted now gets an empty wait reason.
-    fn ask_turns(&mut self, ledger: &Ledger, now: Instant) {
-        for entry in self.pods.values_mut().filter(|entry| entry.is_sendable()) {
+    fn refresh_waits(&mut self, ledger: &Ledger, now: Instant) {
+        for entry in self.pods.values_mut().filter(|entry| entry.is_evictable()) {
             match &entry.state {
                 EvictionState::Waiting(_) => {}
-                EvictionState::Held(until, _) if *until <= now => {}
-                EvictionState::Held(..) | EvictionState::Sent | EvictionState::Going(_) => continue,
+                EvictionState::Backoff(until, _) if *until <= now => {}
+                EvictionState::Backoff(..) | EvictionState::Sent | EvictionState::Terminating(_) => continue,
             }
-            entry.state = EvictionState::Waiting(match ask(&self.options, ledger, &entry.row, now) {
-                EvictionTurn::Now(_) => Wait::default(),
-                EvictionTurn::Wait(wait) => wait,
-            });
+            entry.state =
+                EvictionState::Waiting(match decide_eviction(&self.options, ledger, &entry.row, now) {
+                    EvictionDecision::Now(_) => Wait::default(),
+                    EvictionDecision::Wait(wait) => wait,
+                });
         }
     }
 
     /// Advances to the first wave that still has a pod to wait for.
     ///
     /// Pods that are blocked, stuck or waiting for too long stop delaying later waves, which is logged as a warning.
-    fn open_wave(&mut self, now: Instant) {
-        let began = self.wave.map_or(now, |(_, at)| at);
-        let is_late = now.saturating_duration_since(began) > PATIENCE;
+    fn advance_wave(&mut self, now: Instant) {
+        let began = self.wave.map_or(now, |(_, timestamp)| timestamp);
+        let timed_out = now.saturating_duration_since(began) > WAVE_TIMEOUT;
         let last = self.targets().map(|(_, entry)| entry.wave).max();
-        let open = self.wave.map(|(wave, _)| wave);
-        let at = wall();
-        let mut passed = Vec::new();
-        for (key, entry) in self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && !entry.is_passed) {
-            let is_open = open.is_some_and(|open| entry.wave <= open);
-            let why = match entry.wait() {
-                Some(wait) if wait.is_blocked() => wait.why.clone(),
-                Some(wait) if is_late && is_open => wait.why.clone(),
+        let current_wave = self.wave.map(|(wave, _)| wave);
+        let timestamp = wall();
+        let mut bypassed = Vec::new();
+        for (key, entry) in self.pods.iter_mut().filter(|(_, entry)| entry.is_target() && !entry.is_bypassed)
+        {
+            let is_active = current_wave.is_some_and(|current_wave| entry.wave <= current_wave);
+            let reason = match entry.wait() {
+                Some(wait) if wait.is_blocked() => wait.reason.clone(),
+                Some(wait) if timed_out && is_active => wait.reason.clone(),
                 Some(_) => continue,
-                None => match entry.stuck(&self.host, at) {
-                    Some(why) => why,
+                None => match entry.stuck_reason(&self.host, timestamp) {
+                    Some(reason) => reason,
                     None => continue,
                 },
             };
-            entry.is_passed = true;
+            entry.is_bypassed = true;
             if Some(entry.wave) < last {
-                passed.push(format!("{key} ({why})"));
+                bypassed.push(format!("{key} ({reason})"));
             }
         }
-        let next = self.targets().filter(|(_, entry)| !entry.is_passed).map(|(_, entry)| entry.wave).min();
-        if next != open {
+        let next = self.targets().filter(|(_, entry)| !entry.is_bypassed).map(|(_, entry)| entry.wave).min();
+        if next != current_wave {
             self.wave = next.map(|wave| (wave, now));
         }
-        for words in passed {
-            self.news.push((format!("the pods after it do not wait for {words}"), true));
+        for description in bypassed {
+            self.log.push((format!("the pods after it do not wait for {description}"), true));
         }
     }
 
     /// Updates the pod and the ledger with an eviction response, and returns how the drain should proceed.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
         key: &PodKey,
-        answer: &Result<Eviction, Error>,
+        response: &Result<Eviction, Error>,
         ledger: &mut Ledger,
         now: Instant,
-    ) -> AfterEviction {
-        let budget = self.sent.remove(key);
+    ) -> DrainAction {
+        let budget = self.in_flight.remove(key);
         let Some(entry) = self.pods.get_mut(key) else {
             // The pod disappeared before the response arrived, but its PDB reservation must still be settled.
-            settle(ledger, budget.as_ref(), answer, now);
-            return AfterEviction::GoOn;
+            settle_budget(ledger, budget.as_ref(), response, now);
+            return DrainAction::Continue;
         };
-        let Err(error) = answer else {
-            entry.state = EvictionState::Going(now);
-            self.fresh.push(key.uid.clone().into());
-            self.lost.extend(entry.is_last().then(|| key.clone()));
+        let Err(error) = response else {
+            entry.state = EvictionState::Terminating(now);
+            self.newly_moved.push(key.uid.clone().into());
+            self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
             self.wave = self.wave.map(|(wave, _)| (wave, now));
-            settle(ledger, budget.as_ref(), answer, now);
-            return AfterEviction::GoOn;
+            settle_budget(ledger, budget.as_ref(), response, now);
+            return DrainAction::Continue;
         };
-        if is_final(error) {
-            return AfterEviction::Stop(error.report());
+        if is_fatal(error) {
+            return DrainAction::Stop(error.to_failure());
         }
         if entry.row.deleting.is_some() {
             // The pod is terminating, whatever happened to the request.
-            entry.state = EvictionState::Going(now);
-            clear(ledger, budget.as_ref());
-            return AfterEviction::GoOn;
+            entry.state = EvictionState::Terminating(now);
+            release_budget(ledger, budget.as_ref());
+            return DrainAction::Continue;
         }
         let tries = entry.tries;
         entry.tries += 1;
-        let mut answer = AfterEviction::GoOn;
-        entry.state = match next(error, tries, now) {
-            AfterRefusal::AtBudget => at_budget(&entry.row, error, budget.as_ref(), ledger, now),
-            AfterRefusal::Going => {
-                clear(ledger, budget.as_ref());
-                EvictionState::Going(now)
+        let mut response = DrainAction::Continue;
+        entry.state = match refusal_action(error, tries, now) {
+            RefusalAction::WaitForBudget => {
+                handle_budget_refusal(&entry.row, error, budget.as_ref(), ledger, now)
             }
-            AfterRefusal::Later(until, wait) => {
-                clear(ledger, budget.as_ref());
-                EvictionState::Held(until, wait)
+            RefusalAction::AwaitRemoval => {
+                release_budget(ledger, budget.as_ref());
+                EvictionState::Terminating(now)
             }
-            AfterRefusal::Quiet(until, wait) => {
-                clear(ledger, budget.as_ref());
-                answer = AfterEviction::Quiet(until);
-                EvictionState::Held(until, wait)
+            RefusalAction::RetryAt(until, wait) => {
+                release_budget(ledger, budget.as_ref());
+                EvictionState::Backoff(until, wait)
+            }
+            RefusalAction::PauseAll(until, wait) => {
+                release_budget(ledger, budget.as_ref());
+                response = DrainAction::PauseUntil(until);
+                EvictionState::Backoff(until, wait)
             }
         };
         if tries == 0 {
             let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
-            self.news.push((complaint(verb, key, error, &entry.state, now), true));
+            self.log.push((format_refusal(verb, key, error, &entry.state, now), true));
         }
-        answer
+        response
     }
 
     /// Takes the log messages produced since the last call.
-    pub(super) fn take_news(&mut self) -> Vec<LogNews> {
-        std::mem::take(&mut self.news)
+    pub(super) fn take_log(&mut self) -> Vec<LogMessage> {
+        std::mem::take(&mut self.log)
     }
 
     /// Returns the earliest time at which a refused pod is due for a retry.
     pub(super) fn next_wake(&self) -> Option<Instant> {
         let held = self.pods.values().filter_map(|entry| match &entry.state {
-            EvictionState::Held(until, _) if entry.is_sendable() => Some(*until),
+            EvictionState::Backoff(until, _) if entry.is_evictable() => Some(*until),
             _ => None,
         });
         held.min()

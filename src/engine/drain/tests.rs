@@ -1,24 +1,24 @@
 //! Tests for the ledger and the per-node drain, using hand-written API responses.
 
 mod late;
-mod never;
+mod unsatisfiable;
 
-use super::ledger::{EvictionTurn, Ledger};
-use super::node_drain::{AfterEviction, NodeDrain};
-use super::show::{DrainSummary, progress};
-use super::successor::Successors;
+use super::ledger::{EvictionDecision, Ledger};
+use super::node_drain::{DrainAction, NodeDrain};
+use super::progress::{DrainSummary, build_progress};
+use super::replacement::Replacements;
 use crate::backend::error::{Error, RefusalClass};
 use crate::backend::kube::Eviction;
-use crate::domain::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
+use crate::domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use crate::domain::config::DrainOptions;
+use crate::domain::failure::FailureKind;
 use crate::domain::feed::Delta;
 use crate::domain::ids::{BudgetKey, PodKey};
 use crate::domain::pod::{PodPhase, PodRow};
-use crate::domain::report::FailureKind;
 use crate::domain::run::Progress;
 use crate::domain::selector::Selector;
 use crate::domain::shared::Shared;
-use crate::engine::reserved::{ReservationPurpose, Reserved};
+use crate::engine::reservations::{ReservationPurpose, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,50 +35,55 @@ fn budget(name: &str, allowed: i32) -> BudgetRow {
     BudgetRow {
         key: BudgetKey { namespace: "shop".into(), name: name.into() },
         selector: Selector::default().into(),
-        ..crate::domain::budget::sample(Demand::MinAvailable(Amount::Pods(2)), 2 + allowed, 2, 4)
+        ..crate::domain::budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(2)), 2 + allowed, 2, 4)
     }
 }
 
-struct Bench {
+struct Fixture {
     drain: NodeDrain,
     ledger: Ledger,
-    elsewhere: Successors,
+    replacements: Replacements,
 }
 
-impl Bench {
+impl Fixture {
     fn new(pods: Vec<PodRow>, budgets: Vec<BudgetRow>) -> Self {
-        Self::with(DrainOptions::default(), pods, budgets, Reserved::default())
+        Self::with_options(DrainOptions::default(), pods, budgets, Reservations::default())
     }
 
-    fn with(options: DrainOptions, pods: Vec<PodRow>, budgets: Vec<BudgetRow>, reserved: Reserved) -> Self {
+    fn with_options(
+        options: DrainOptions,
+        pods: Vec<PodRow>,
+        budgets: Vec<BudgetRow>,
+        reserved: Reservations,
+    ) -> Self {
         let drain = NodeDrain::new("w1".into(), options, BTreeSet::new());
-        let mut bench =
-            Self { drain, ledger: Ledger::new(reserved), elsewhere: Successors::new(vec!["w1".into()]) };
-        bench.ledger.apply(Delta::Reset(budgets));
-        bench.see(Delta::Reset(pods));
-        bench
+        let mut fixture =
+            Self { drain, ledger: Ledger::new(reserved), replacements: Replacements::new(vec!["w1".into()]) };
+        fixture.ledger.apply(Delta::Reset(budgets));
+        fixture.apply(Delta::Reset(pods));
+        fixture
     }
 
-    fn see(&mut self, delta: Delta<PodRow>) {
-        self.drain.pods_changed(&delta, &BTreeMap::new(), Instant::now());
-        self.elsewhere.changed(&mut self.ledger.cluster, delta);
+    fn apply(&mut self, delta: Delta<PodRow>) {
+        self.drain.apply_pod_delta(&delta, &BTreeMap::new(), Instant::now());
+        self.replacements.apply(&mut self.ledger.cluster, delta);
     }
 
-    fn take(&mut self, room: usize, now: Instant) -> Vec<PodKey> {
-        self.drain.take_ready(room, &mut self.ledger, &self.elsewhere, now)
+    fn take_ready(&mut self, limit: usize, now: Instant) -> Vec<PodKey> {
+        self.drain.take_ready(limit, &mut self.ledger, &self.replacements, now)
     }
 
-    fn answer(&mut self, key: &PodKey, answer: Result<Eviction, Error>, now: Instant) -> AfterEviction {
-        self.drain.answered(key, &answer, &mut self.ledger, now)
+    fn respond(&mut self, key: &PodKey, response: Result<Eviction, Error>, now: Instant) -> DrainAction {
+        self.drain.handle_response(key, &response, &mut self.ledger, now)
     }
 
-    fn shown(&self) -> Progress {
+    fn progress(&self) -> Progress {
         let drains = std::slice::from_ref(&self.drain);
-        progress(drains, &self.ledger, &self.elsewhere, &DrainSummary::default(), Instant::now())
+        build_progress(drains, &self.ledger, &self.replacements, &DrainSummary::default(), Instant::now())
     }
 
-    fn news(&mut self) -> String {
-        self.drain.take_news().into_iter().map(|(text, _)| text).collect::<Vec<_>>().join("\n")
+    fn take_log(&mut self) -> String {
+        self.drain.take_log().into_iter().map(|(text, _)| text).collect::<Vec<_>>().join("\n")
     }
 }
 
@@ -92,218 +97,238 @@ fn refused(refusal: RefusalClass) -> Error {
     error
 }
 
-fn full() -> Error {
-    refused(RefusalClass::BudgetFull { budget: None, needs: Some(2), has: Some(2) })
+fn budget_full_error() -> Error {
+    refused(RefusalClass::BudgetExhausted {
+        budget: None,
+        desired_healthy: Some(2),
+        current_healthy: Some(2),
+    })
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_at_a_time_per_budget_and_the_next_when_its_status_shows_room() {
-    let mut bench = Bench::new(vec![pod("a"), pod("b"), pod("c")], vec![budget("web", 1)]);
+async fn waits_for_pdb_status_between_evictions() {
+    let mut fixture = Fixture::new(vec![pod("a"), pod("b"), pod("c")], vec![budget("web", 1)]);
     let now = Instant::now();
-    let first = bench.take(16, now);
+    let first = fixture.take_ready(16, now);
     assert_eq!(names(&first), ["a"]);
-    assert!(bench.take(16, now).is_empty(), "one is on its way");
-    assert!(matches!(bench.answer(&first[0], Ok(Eviction::Accepted), now), AfterEviction::GoOn));
-    assert!(bench.take(16, now).is_empty(), "spent, and the status has not caught up");
-    bench.ledger.apply(Delta::Upsert(budget("web", 0)));
-    assert!(bench.take(16, now).is_empty());
-    let text = bench.shown().items.join("\n");
+    assert!(fixture.take_ready(16, now).is_empty(), "one is on its way");
+    assert!(matches!(fixture.respond(&first[0], Ok(Eviction::Accepted), now), DrainAction::Continue));
+    assert!(fixture.take_ready(16, now).is_empty(), "spent, and the status has not caught up");
+    fixture.ledger.apply(Delta::Upsert(budget("web", 0)));
+    assert!(fixture.take_ready(16, now).is_empty());
+    let text = fixture.progress().items.join("\n");
     assert!(text.contains("shop/b: waiting for budget shop/web (needs 2, has 2)"), "{text}");
-    bench.ledger.apply(Delta::Upsert(budget("web", 1)));
-    assert_eq!(names(&bench.take(16, now)), ["b"]);
+    fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
+    assert_eq!(names(&fixture.take_ready(16, now)), ["b"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_room_of_a_budget_that_a_resolution_holds_is_not_spent() {
-    let reserved = Reserved::default();
+async fn does_not_evict_while_resolution_holds_pdb() {
+    let reserved = Reservations::default();
     let key = budget("web", 1).key;
-    let mut bench =
-        Bench::with(DrainOptions::default(), vec![pod("a")], vec![budget("web", 1)], reserved.clone());
+    let mut fixture = Fixture::with_options(
+        DrainOptions::default(),
+        vec![pod("a")],
+        vec![budget("web", 1)],
+        reserved.clone(),
+    );
     let now = Instant::now();
-    let hold = reserved.try_hold(&key, ReservationPurpose::Resolution);
-    assert!(bench.take(16, now).is_empty());
-    assert!(bench.shown().items[0].contains("held for a resolution"), "{:?}", bench.shown());
+    let hold = reserved.try_reserve(&key, ReservationPurpose::Resolution);
+    assert!(fixture.take_ready(16, now).is_empty());
+    assert!(fixture.progress().items[0].contains("held for a resolution"), "{:?}", fixture.progress());
     drop(hold);
-    assert_eq!(names(&bench.take(16, now)), ["a"]);
+    assert_eq!(names(&fixture.take_ready(16, now)), ["a"]);
     assert_eq!(reserved.purpose(&key), Some(ReservationPurpose::Eviction));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_status_from_before_the_eviction_does_not_give_its_room_back() {
-    let mut bench = Bench::new(vec![pod("a"), pod("b"), pod("c")], vec![budget("web", 2)]);
+async fn stale_status_does_not_restore_disruptions() {
+    let mut fixture = Fixture::new(vec![pod("a"), pod("b"), pod("c")], vec![budget("web", 2)]);
     let now = Instant::now();
-    let first = bench.take(16, now);
-    bench.answer(&first[0], Ok(Eviction::Accepted), now);
+    let first = fixture.take_ready(16, now);
+    fixture.respond(&first[0], Ok(Eviction::Accepted), now);
     // This status was written before the server decremented the PDB, but arrives after the response.
-    bench.ledger.apply(Delta::Upsert(budget("web", 2)));
-    let second = bench.take(16, now);
+    fixture.ledger.apply(Delta::Upsert(budget("web", 2)));
+    let second = fixture.take_ready(16, now);
     assert_eq!(names(&second), ["b"]);
-    bench.answer(&second[0], Ok(Eviction::Accepted), now);
-    bench.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
-    assert!(bench.take(16, now).is_empty(), "the room of b is spent, though not shown yet");
-    bench.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["b".into()], ..budget("web", 1) }));
-    assert_eq!(names(&bench.take(16, now)), ["c"]);
+    fixture.respond(&second[0], Ok(Eviction::Accepted), now);
+    fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["a".into()], ..budget("web", 1) }));
+    assert!(fixture.take_ready(16, now).is_empty(), "the room of b is spent, though not shown yet");
+    fixture.ledger.apply(Delta::Upsert(BudgetRow { disrupted: vec!["b".into()], ..budget("web", 1) }));
+    assert_eq!(names(&fixture.take_ready(16, now)), ["c"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn room_for_three_is_still_one_request_at_a_time() {
-    let mut bench = Bench::new(vec![pod("a"), pod("b"), pod("c")], vec![budget("web", 3)]);
+async fn sends_one_eviction_per_pdb_at_a_time() {
+    let mut fixture = Fixture::new(vec![pod("a"), pod("b"), pod("c")], vec![budget("web", 3)]);
     let now = Instant::now();
     for name in ["a", "b", "c"] {
-        let next = bench.take(16, now);
+        let next = fixture.take_ready(16, now);
         assert_eq!(names(&next), [name]);
-        bench.answer(&next[0], Ok(Eviction::Accepted), now);
+        fixture.respond(&next[0], Ok(Eviction::Accepted), now);
     }
-    assert!(bench.take(16, now).is_empty());
+    assert!(fixture.take_ready(16, now).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_without_a_budget_go_together_up_to_the_limit() {
+async fn evicts_pods_without_pdb_concurrently_up_to_limit() {
     let pods = (0..20).map(|index| pod(&format!("p{index:02}"))).collect();
-    let mut bench = Bench::new(pods, Vec::new());
+    let mut fixture = Fixture::new(pods, Vec::new());
     let now = Instant::now();
-    assert_eq!(bench.take(16, now).len(), 16);
-    assert_eq!(bench.take(0, now).len(), 0);
-    assert_eq!(bench.take(16, now).len(), 4);
+    assert_eq!(fixture.take_ready(16, now).len(), 16);
+    assert_eq!(fixture.take_ready(0, now).len(), 0);
+    assert_eq!(fixture.take_ready(16, now).len(), 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_budget_is_asked_again_when_it_changes_or_after_a_while() {
-    let mut bench = Bench::new(vec![pod("a")], vec![budget("web", 1)]);
+async fn retries_refusal_after_status_change_or_delay() {
+    let mut fixture = Fixture::new(vec![pod("a")], vec![budget("web", 1)]);
     let now = Instant::now();
-    let sent = bench.take(16, now);
-    bench.answer(&sent[0], Err(full()), now);
-    assert!(bench.take(16, now + Duration::from_secs(4)).is_empty());
-    let due = bench.ledger.next_wake().expect("a moment");
-    assert!(bench.shown().items[0].contains("(needs 2, has 2); asked again in"), "{:?}", bench.shown());
-    assert_eq!(names(&bench.take(16, due)), ["a"]);
-    bench.answer(&sent[0], Err(full()), now);
-    bench.ledger.apply(Delta::Upsert(budget("web", 1)));
-    assert_eq!(names(&bench.take(16, now)), ["a"]);
+    let sent = fixture.take_ready(16, now);
+    fixture.respond(&sent[0], Err(budget_full_error()), now);
+    assert!(fixture.take_ready(16, now + Duration::from_secs(4)).is_empty());
+    let due = fixture.ledger.next_wake().expect("a moment");
+    assert!(
+        fixture.progress().items[0].contains("(needs 2, has 2); asked again in"),
+        "{:?}",
+        fixture.progress()
+    );
+    assert_eq!(names(&fixture.take_ready(16, due)), ["a"]);
+    fixture.respond(&sent[0], Err(budget_full_error()), now);
+    fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
+    assert_eq!(names(&fixture.take_ready(16, now)), ["a"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_server_asks_for_is_waited_for() {
-    let mut bench = Bench::new(vec![pod("a")], Vec::new());
+async fn honors_retry_after() {
+    let mut fixture = Fixture::new(vec![pod("a")], Vec::new());
     let now = Instant::now();
-    let sent = bench.take(16, now);
+    let sent = fixture.take_ready(16, now);
     let mut error = refused(RefusalClass::Throttled);
     error.retry_after = Some(Duration::from_secs(7));
-    bench.answer(&sent[0], Err(error), now);
-    assert!(bench.take(16, now + Duration::from_millis(6900)).is_empty());
-    assert_eq!(bench.take(16, now + Duration::from_secs(7)).len(), 1);
+    fixture.respond(&sent[0], Err(error), now);
+    assert!(fixture.take_ready(16, now + Duration::from_millis(6900)).is_empty());
+    assert_eq!(fixture.take_ready(16, now + Duration::from_secs(7)).len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_right_stops_the_drain_and_the_api_going_away_does_not() {
-    let mut bench = Bench::new(vec![pod("a")], Vec::new());
+async fn stops_on_forbidden_but_not_on_unreachable() {
+    let mut fixture = Fixture::new(vec![pod("a")], Vec::new());
     let now = Instant::now();
-    let sent = bench.take(16, now);
-    let away = Error::new(FailureKind::Unreachable, "evict", "shop/a", "connection refused");
-    assert!(matches!(bench.answer(&sent[0], Err(away), now), AfterEviction::GoOn));
-    assert_eq!(bench.take(16, now + Duration::from_secs(2)).len(), 1);
+    let sent = fixture.take_ready(16, now);
+    let unavailable = Error::new(FailureKind::Unreachable, "evict", "shop/a", "connection refused");
+    assert!(matches!(fixture.respond(&sent[0], Err(unavailable), now), DrainAction::Continue));
+    assert_eq!(fixture.take_ready(16, now + Duration::from_secs(2)).len(), 1);
     let forbidden = Error {
         kind: FailureKind::Forbidden,
         ..refused(RefusalClass::Forbidden("create pods/eviction".into()))
     };
-    assert!(matches!(bench.answer(&sent[0], Err(forbidden), now), AfterEviction::Stop(_)));
+    assert!(matches!(fixture.respond(&sent[0], Err(forbidden), now), DrainAction::Stop(_)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_is_done_when_its_uid_is_gone() {
-    let mut bench = Bench::new(vec![pod("db-0")], Vec::new());
+async fn pod_is_done_when_its_uid_is_gone() {
+    let mut fixture = Fixture::new(vec![pod("db-0")], Vec::new());
     let now = Instant::now();
-    let sent = bench.take(16, now);
-    bench.answer(&sent[0], Ok(Eviction::Accepted), now);
-    assert!(!bench.drain.is_done());
-    bench.see(Delta::Remove(pod("db-0")));
-    assert!(bench.drain.is_done());
-    assert_eq!(bench.drain.gone(), 1);
+    let sent = fixture.take_ready(16, now);
+    fixture.respond(&sent[0], Ok(Eviction::Accepted), now);
+    assert!(!fixture.drain.is_done());
+    fixture.apply(Delta::Remove(pod("db-0")));
+    assert!(fixture.drain.is_done());
+    assert_eq!(fixture.drain.removed_count(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_anew_tells_what_vanished_while_nobody_looked() {
-    let mut bench = Bench::new(vec![pod("a"), pod("b")], Vec::new());
-    bench.see(Delta::Reset(vec![pod("b")]));
-    assert_eq!((bench.drain.gone(), bench.drain.is_done()), (1, false));
+async fn relist_detects_removed_pods() {
+    let mut fixture = Fixture::new(vec![pod("a"), pod("b")], Vec::new());
+    fixture.apply(Delta::Reset(vec![pod("b")]));
+    assert_eq!((fixture.drain.removed_count(), fixture.drain.is_done()), (1, false));
 }
 
 #[test]
-fn refused_pods_are_named_with_their_option() {
+fn refusal_names_pod_and_required_flag() {
     let mut bare = pod("bare");
     bare.owner = None;
-    let refusal = Bench::new(vec![bare, pod("a")], Vec::new()).drain.refusal().expect("a refusal");
+    let refusal = Fixture::new(vec![bare, pod("a")], Vec::new()).drain.refusal().expect("a refusal");
     assert_eq!(refusal.kind, FailureKind::Denied);
-    assert!(refusal.line().contains("shop/bare") && refusal.line().contains("--force"), "{refusal}");
+    assert!(refusal.to_line().contains("shop/bare") && refusal.to_line().contains("--force"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_ledger_knows_what_the_server_would_say() {
-    let turn = |pod: &PodRow, budgets: Vec<BudgetRow>| {
+async fn ledger_predicts_api_server_decision() {
+    let decide = |pod: &PodRow, budgets: Vec<BudgetRow>| {
         let mut ledger = Ledger::default();
         ledger.apply(Delta::Reset(budgets));
-        ledger.turn(pod, Instant::now())
+        ledger.decide(pod, Instant::now())
     };
-    let waits = |turn: EvictionTurn, words: &str| match turn {
-        EvictionTurn::Wait(wait) => assert!(wait.why.contains(words), "{wait:?}"),
-        EvictionTurn::Now(_) => panic!("sent, although {words}"),
+    let assert_waits = |decide: EvictionDecision, expected: &str| match decide {
+        EvictionDecision::Wait(wait) => assert!(wait.reason.contains(expected), "{wait:?}"),
+        EvictionDecision::Now(_) => panic!("sent, although {expected}"),
     };
     let web = pod("a");
     let unready = PodRow { ready: false, ..pod("a") };
     assert_eq!(
-        turn(&web, vec![budget("one", 1), budget("two", 1)]),
-        EvictionTurn::Now(None),
+        decide(&web, vec![budget("one", 1), budget("two", 1)]),
+        EvictionDecision::Now(None),
         "webhooks answer first"
     );
-    waits(turn(&web, vec![BudgetRow { observed: 0, ..budget("web", 1) }]), "older than its spec");
-    let never = BudgetRow { demand: Demand::Nothing, ..budget("web", 0) };
-    assert_eq!(turn(&web, vec![never.clone()]), EvictionTurn::Now(Some(never.key)), "here too");
+    assert_waits(decide(&web, vec![BudgetRow { observed: 0, ..budget("web", 1) }]), "older than its spec");
+    let unsatisfiable = BudgetRow { demand: BudgetConstraint::Nothing, ..budget("web", 0) };
     assert_eq!(
-        turn(&unready, vec![budget("web", 0)]),
-        EvictionTurn::Now(None),
+        decide(&web, vec![unsatisfiable.clone()]),
+        EvictionDecision::Now(Some(unsatisfiable.key)),
+        "here too"
+    );
+    assert_eq!(
+        decide(&unready, vec![budget("web", 0)]),
+        EvictionDecision::Now(None),
         "the budget is met without it"
     );
     let unmet = BudgetRow { healthy: 1, ..budget("web", 0) };
-    waits(turn(&unready, vec![unmet.clone()]), "needs 2, has 1");
+    assert_waits(decide(&unready, vec![unmet.clone()]), "needs 2, has 1");
     let lenient = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
-    assert_eq!(turn(&unready, vec![lenient]), EvictionTurn::Now(None));
+    assert_eq!(decide(&unready, vec![lenient]), EvictionDecision::Now(None));
     assert_eq!(
-        turn(&PodRow { phase: PodPhase::Pending, ..pod("a") }, vec![budget("web", 0)]),
-        EvictionTurn::Now(None)
+        decide(&PodRow { phase: PodPhase::Pending, ..pod("a") }, vec![budget("web", 0)]),
+        EvictionDecision::Now(None)
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_failed_after_the_pod_was_seen_going_keeps_nobody_busy() {
-    let mut bench = Bench::new(vec![pod("a")], vec![budget("web", 1)]);
+async fn does_not_retry_failed_eviction_of_terminating_pod() {
+    let mut fixture = Fixture::new(vec![pod("a")], vec![budget("web", 1)]);
     let now = Instant::now();
-    let sent = bench.take(16, now);
-    let going = PodRow { deleting: Some(crate::backend::clock::now()), ..pod("a") };
-    bench.see(Delta::Upsert(going));
-    let away = Error::new(FailureKind::Timeout, "evict", "shop/a", "no answer");
-    assert!(matches!(bench.answer(&sent[0], Err(away), now), AfterEviction::GoOn));
+    let sent = fixture.take_ready(16, now);
+    let terminating = PodRow { deleting: Some(crate::backend::clock::now()), ..pod("a") };
+    fixture.apply(Delta::Upsert(terminating));
+    let unavailable = Error::new(FailureKind::Timeout, "evict", "shop/a", "no answer");
+    assert!(matches!(fixture.respond(&sent[0], Err(unavailable), now), DrainAction::Continue));
     let later = now + Duration::from_secs(30);
-    assert!(bench.take(16, later).is_empty());
-    assert_eq!(bench.drain.next_wake(), None, "nothing is to be done");
-    assert!(bench.shown().items[0].contains("terminating"), "{:?}", bench.shown());
+    assert!(fixture.take_ready(16, later).is_empty());
+    assert_eq!(fixture.drain.next_wake(), None, "nothing is to be done");
+    assert!(fixture.progress().items[0].contains("terminating"), "{:?}", fixture.progress());
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_server_makes_the_drain_wait_for_hours() {
-    let mut bench = Bench::new(vec![pod("a")], Vec::new());
+async fn caps_retry_after() {
+    let mut fixture = Fixture::new(vec![pod("a")], Vec::new());
     let now = Instant::now();
-    let sent = bench.take(16, now);
+    let sent = fixture.take_ready(16, now);
     let error = Error { retry_after: Some(Duration::from_hours(5)), ..refused(RefusalClass::Throttled) };
-    bench.answer(&sent[0], Err(error), now);
-    assert_eq!(bench.take(16, now + Duration::from_mins(1)).len(), 1);
+    fixture.respond(&sent[0], Err(error), now);
+    assert_eq!(fixture.take_ready(16, now + Duration::from_mins(1)).len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_that_cannot_list_says_so() {
-    let over =
-        DrainSummary { trouble: Some("connection refused"), is_listing: true, ..DrainSummary::default() };
+async fn progress_shows_list_error() {
+    let summary = DrainSummary {
+        source_error: Some("connection refused"),
+        is_listing: true,
+        ..DrainSummary::default()
+    };
     let drains = [NodeDrain::new("w1".into(), DrainOptions::default(), BTreeSet::new())];
-    let text = progress(&drains, &Ledger::default(), &Successors::default(), &over, Instant::now()).text;
+    let text =
+        build_progress(&drains, &Ledger::default(), &Replacements::default(), &summary, Instant::now()).text;
     assert!(text.starts_with("listing the pods") && text.ends_with("connection refused"), "{text}");
 }
 
@@ -315,42 +340,43 @@ fn with_priority(name: &str, priority: i32) -> PodRow {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wave_begins_when_the_one_before_it_is_gone() {
-    let mut bench = Bench::new(vec![with_priority("csi", 1000), with_priority("web", 0)], Vec::new());
+async fn starts_next_wave_after_previous_is_gone() {
+    let mut fixture = Fixture::new(vec![with_priority("csi", 1000), with_priority("web", 0)], Vec::new());
     let now = Instant::now();
-    let first = bench.take(16, now);
+    let first = fixture.take_ready(16, now);
     assert_eq!(names(&first), ["web"]);
-    bench.answer(&first[0], Ok(Eviction::Accepted), now);
-    assert!(bench.take(16, now).is_empty(), "it still terminates");
-    assert!(bench.shown().items.iter().any(|item| item.contains("waits for the ordinary pods")));
-    bench.see(Delta::Remove(with_priority("web", 0)));
-    assert_eq!(names(&bench.take(16, now)), ["csi"]);
+    fixture.respond(&first[0], Ok(Eviction::Accepted), now);
+    assert!(fixture.take_ready(16, now).is_empty(), "it still terminates");
+    assert!(fixture.progress().items.iter().any(|item| item.contains("waits for the ordinary pods")));
+    fixture.apply(Delta::Remove(with_priority("web", 0)));
+    assert_eq!(names(&fixture.take_ready(16, now)), ["csi"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_never_goes_holds_no_wave_back_and_that_is_said() {
-    let never = BudgetRow { demand: Demand::MaxUnavailable(Amount::Pods(0)), ..budget("web", 0) };
-    let mut bench = Bench::new(vec![with_priority("csi", 1000), pod("web")], vec![never]);
+async fn blocked_pod_does_not_delay_next_wave() {
+    let unsatisfiable =
+        BudgetRow { demand: BudgetConstraint::MaxUnavailable(Amount::Pods(0)), ..budget("web", 0) };
+    let mut fixture = Fixture::new(vec![with_priority("csi", 1000), pod("web")], vec![unsatisfiable]);
     let now = Instant::now();
-    let asked = bench.take(16, now);
-    assert_eq!(names(&asked), ["web"], "a webhook may move it: the server is asked once");
-    bench.answer(&asked[0], Err(full()), now);
-    assert_eq!(names(&bench.take(16, now)), ["csi"]);
-    assert!(bench.news().contains("do not wait for shop/web (blocked by budget shop/web"));
-    assert!(bench.shown().text.contains("1 pod is stuck"), "{}", bench.shown().text);
+    let sent = fixture.take_ready(16, now);
+    assert_eq!(names(&sent), ["web"], "a webhook may move it: the server is asked once");
+    fixture.respond(&sent[0], Err(budget_full_error()), now);
+    assert_eq!(names(&fixture.take_ready(16, now)), ["csi"]);
+    assert!(fixture.take_log().contains("do not wait for shop/web (blocked by budget shop/web"));
+    assert!(fixture.progress().text.contains("1 pod is stuck"), "{}", fixture.progress().text);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_only_waits_holds_a_wave_back_for_a_minute() {
-    let mut bench = Bench::new(vec![with_priority("csi", 1000), pod("web")], vec![budget("web", 0)]);
+async fn waiting_pod_delays_next_wave_for_one_minute() {
+    let mut fixture = Fixture::new(vec![with_priority("csi", 1000), pod("web")], vec![budget("web", 0)]);
     let now = Instant::now();
-    assert!(bench.take(16, now).is_empty());
-    assert!(bench.take(16, now + Duration::from_secs(50)).is_empty());
-    assert_eq!(names(&bench.take(16, now + Duration::from_secs(61))), ["csi"]);
+    assert!(fixture.take_ready(16, now).is_empty());
+    assert!(fixture.take_ready(16, now + Duration::from_secs(50)).is_empty());
+    assert_eq!(names(&fixture.take_ready(16, now + Duration::from_secs(61))), ["csi"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_dns_waits_for_the_others_unless_it_runs_elsewhere_too() {
+async fn cluster_dns_waits_unless_it_has_ready_sibling() {
     let dns = |name: &str, node: &str| {
         let mut row = with_priority(name, 2_000_000_000);
         row.labels.insert("k8s-app".into(), "kube-dns".into());
@@ -358,105 +384,111 @@ async fn cluster_dns_waits_for_the_others_unless_it_runs_elsewhere_too() {
         PodRow { node: Some(node.into()), ..row }
     };
     let now = Instant::now();
-    for (elsewhere, next) in [(None, &[][..]), (Some(dns("dns-2", "w2")), &["dns-1"][..])] {
+    for (sibling, next) in [(None, &[][..]), (Some(dns("dns-2", "w2")), &["dns-1"][..])] {
         let mut pods = vec![dns("dns-1", "w1"), with_priority("web", 0)];
-        pods.extend(elsewhere);
-        let mut bench = Bench::new(pods, Vec::new());
-        let first = bench.take(16, now);
+        pods.extend(sibling);
+        let mut fixture = Fixture::new(pods, Vec::new());
+        let first = fixture.take_ready(16, now);
         assert_eq!(names(&first), ["web"]);
-        bench.answer(&first[0], Ok(Eviction::Accepted), now);
-        assert_eq!(names(&bench.take(16, now)), next);
+        fixture.respond(&first[0], Ok(Eviction::Accepted), now);
+        assert_eq!(names(&fixture.take_ready(16, now)), next);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_comes_back_here_is_not_touched() {
-    let mut bench = Bench::new(vec![pod("db-0"), pod("web")], Vec::new());
+async fn ignores_pod_that_returns_to_node() {
+    let mut fixture = Fixture::new(vec![pod("db-0"), pod("web")], Vec::new());
     let now = Instant::now();
-    for key in bench.take(16, now) {
-        bench.answer(&key, Ok(Eviction::Accepted), now);
+    for key in fixture.take_ready(16, now) {
+        fixture.respond(&key, Ok(Eviction::Accepted), now);
     }
-    bench.see(Delta::Remove(pod("db-0")));
-    let mut again = pod("db-0");
-    again.key.uid = "uid-new".into();
-    bench.see(Delta::Upsert(again.clone()));
-    assert!(bench.take(16, now).is_empty());
-    assert!(bench.news().contains("came back on w1 as another pod"));
+    fixture.apply(Delta::Remove(pod("db-0")));
+    let mut recreated = pod("db-0");
+    recreated.key.uid = "uid-new".into();
+    fixture.apply(Delta::Upsert(recreated.clone()));
+    assert!(fixture.take_ready(16, now).is_empty());
+    assert!(fixture.take_log().contains("came back on w1 as another pod"));
     // A replacement that tolerates the cordon is ignored too.
     let mut other = pod("web-2");
     other.tolerates_cordon = true;
-    bench.see(Delta::Upsert(other));
-    bench.see(Delta::Remove(pod("web")));
-    assert!(bench.take(16, now).is_empty());
+    fixture.apply(Delta::Upsert(other));
+    fixture.apply(Delta::Remove(pod("web")));
+    assert!(fixture.take_ready(16, now).is_empty());
     assert!(
-        bench.drain.is_done() && bench.drain.strangers(false).chain(bench.drain.strangers(true)).count() == 2
+        fixture.drain.is_done()
+            && fixture
+                .drain
+                .describe_late_arrivals(false)
+                .chain(fixture.drain.describe_late_arrivals(true))
+                .count()
+                == 2
     );
     // A pod that was bound just as the node was cordoned must be evicted.
     let late = PodRow { owner: None, ..pod("late") };
-    bench.see(Delta::Upsert(PodRow { owner: pod("x").owner, ..late }));
-    assert_eq!(names(&bench.take(16, now)), ["late"]);
+    fixture.apply(Delta::Upsert(PodRow { owner: pod("x").owner, ..late }));
+    assert_eq!(names(&fixture.take_ready(16, now)), ["late"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_is_stuck_is_called_so() {
+async fn reports_stuck_pod_once() {
     let end = crate::backend::clock::now();
     let held = PodRow {
         deleting: Some(crate::domain::time::Stamp(end.0 - 60_000)),
         finalizers: vec!["example.net/x".into()],
         ..pod("a")
     };
-    let mut bench = Bench::new(vec![held.clone()], Vec::new());
-    bench.drain.reclassify(&BTreeMap::new());
-    assert!(bench.news().contains("shop/a is stuck: finalizer example.net/x holds it"));
-    bench.drain.reclassify(&BTreeMap::new());
-    assert_eq!(bench.news(), "", "once");
-    let mut bench = Bench::new(vec![PodRow { finalizers: Vec::new(), ..held }], Vec::new());
-    assert!(bench.shown().items[0].contains("w1 has not removed it"), "{:?}", bench.shown());
-    bench.drain.host.is_away = true;
-    assert!(bench.shown().items[0].contains("w1 does not answer"), "{:?}", bench.shown());
-    assert!(bench.drain.next_wake().is_none());
+    let mut fixture = Fixture::new(vec![held.clone()], Vec::new());
+    fixture.drain.reclassify(&BTreeMap::new());
+    assert!(fixture.take_log().contains("shop/a is stuck: finalizer example.net/x holds it"));
+    fixture.drain.reclassify(&BTreeMap::new());
+    assert_eq!(fixture.take_log(), "", "once");
+    let mut fixture = Fixture::new(vec![PodRow { finalizers: Vec::new(), ..held }], Vec::new());
+    assert!(fixture.progress().items[0].contains("w1 has not removed it"), "{:?}", fixture.progress());
+    fixture.drain.host.is_not_ready = true;
+    assert!(fixture.progress().items[0].contains("w1 does not answer"), "{:?}", fixture.progress());
+    assert!(fixture.drain.next_wake().is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_rest_is_estimated_from_the_pace_of_the_budget() {
+async fn estimates_remaining_time_from_eviction_rate() {
     let pods = ["a", "b", "c", "d"].map(pod).to_vec();
-    let mut bench = Bench::new(pods, vec![budget("web", 1)]);
+    let mut fixture = Fixture::new(pods, vec![budget("web", 1)]);
     for name in ["a", "b"] {
         let now = Instant::now();
-        let next = bench.take(16, now);
+        let next = fixture.take_ready(16, now);
         assert_eq!(names(&next), [name]);
-        bench.answer(&next[0], Ok(Eviction::Accepted), now);
-        assert!(bench.take(16, now).is_empty());
+        fixture.respond(&next[0], Ok(Eviction::Accepted), now);
+        assert!(fixture.take_ready(16, now).is_empty());
         tokio::time::advance(Duration::from_secs(2)).await;
-        bench.see(Delta::Remove(pod(name)));
+        fixture.apply(Delta::Remove(pod(name)));
         tokio::time::advance(Duration::from_secs(8)).await;
         if name == "a" {
-            bench.ledger.apply(Delta::Upsert(budget("web", 1)));
+            fixture.ledger.apply(Delta::Upsert(budget("web", 1)));
         }
     }
-    let text = bench.shown().text;
+    let text = fixture.progress().text;
     assert_eq!(text, "2 of 4 pods gone, 0 terminating, 2 waiting; about 22s left");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_sheds_load_is_left_alone() {
-    let mut bench = Bench::new(vec![pod("a")], Vec::new());
+async fn pauses_when_server_is_throttling() {
+    let mut fixture = Fixture::new(vec![pod("a")], Vec::new());
     let now = Instant::now();
-    let sent = bench.take(16, now);
+    let sent = fixture.take_ready(16, now);
     let error = Error { retry_after: Some(Duration::from_secs(7)), ..refused(RefusalClass::Throttled) };
     assert!(
-        matches!(bench.answer(&sent[0], Err(error), now), AfterEviction::Quiet(until) if until == now + Duration::from_secs(7))
+        matches!(fixture.respond(&sent[0], Err(error), now), DrainAction::PauseUntil(until) if until == now + Duration::from_secs(7))
     );
-    assert!(bench.shown().items[0].contains("asked again in"), "{:?}", bench.shown());
+    assert!(fixture.progress().items[0].contains("asked again in"), "{:?}", fixture.progress());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_was_not_counted_and_is_refused_is_not_asked_for_at_once() {
-    let mut bench = Bench::new(vec![PodRow { ready: false, ..pod("a") }], vec![budget("web", 0)]);
+async fn delays_retry_of_refused_unready_pod() {
+    let mut fixture = Fixture::new(vec![PodRow { ready: false, ..pod("a") }], vec![budget("web", 0)]);
     let now = Instant::now();
-    let sent = bench.take(16, now);
+    let sent = fixture.take_ready(16, now);
     assert_eq!(names(&sent), ["a"], "the budget is met without it");
-    bench.answer(&sent[0], Err(full()), now);
-    assert!(bench.take(16, now + Duration::from_secs(4)).is_empty());
-    assert_eq!(bench.take(16, now + Duration::from_secs(8)).len(), 1);
+    fixture.respond(&sent[0], Err(budget_full_error()), now);
+    assert!(fixture.take_ready(16, now + Duration::from_secs(4)).is_empty());
+    assert_eq!(fixture.take_ready(16, now + Duration::from_secs(8)).len(), 1);
 }

@@ -2,13 +2,13 @@
 
 use super::Driver;
 use crate::backend::dial::Dialer;
+use crate::domain::failure::Failure;
 use crate::domain::plan::{Kind, Plan, StepKind};
-use crate::domain::report::Report;
 use crate::domain::resume::OnResume;
 use crate::domain::run::RunView;
 use crate::engine::checkpoint::Checkpoint;
-use crate::engine::facts::PlanInput;
 use crate::engine::journal::{self, Journal, Record};
+use crate::engine::plan_input::PlanInput;
 use crate::engine::settings::Backends;
 use crate::engine::spec::{self, RestoredSettings};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub(super) fn open_with_settings(
     backends: &mut Backends,
     reviewed: &Record,
     aborts: bool,
-) -> Result<(Journal, Record, BTreeSet<String>), Report> {
+) -> Result<(Journal, Record, BTreeSet<String>), Failure> {
     let first = spec::restore(backends, reviewed, aborts, BTreeSet::new())?;
     if reviewed.approval.as_ref() != Some(&first.review.digest) {
         deny_unapproved(reviewed, &first)?;
@@ -32,26 +32,28 @@ pub(super) fn open_with_settings(
     // The file may have changed between the review and taking its lock.
     let restored = spec::restore(backends, &record, aborts, first.trusted)?;
     deny_unapproved(&record, &restored)?;
-    backends.probes = backends.probes.with(restored.probes, &backends.cluster, &Dialer::tcp());
+    backends.probes = backends.probes.with_addresses(restored.probes, &backends.cluster, &Dialer::tcp());
     backends.settings = restored.settings;
     Ok((journal, record, restored.trusted))
 }
 
-fn deny_unapproved(record: &Record, restored: &RestoredSettings) -> Result<(), Report> {
+fn deny_unapproved(record: &Record, restored: &RestoredSettings) -> Result<(), Failure> {
     if restored.review.unapproved.is_empty() {
         return Ok(());
     }
-    Err(spec::approval_required(record, &restored.review).hint("resume or abort it again to review them"))
+    Err(spec::approval_required(record, &restored.review)
+        .with_hint("resume or abort it again to review them"))
 }
 
 /// Returns the plan and view of `record`, with rebuilt steps if it is imported. Returns `None` if it has no plan.
-pub fn verified_plan(backends: &Backends, record: &Record) -> Result<Option<(Plan, RunView)>, Report> {
+pub fn verified_plan(backends: &Backends, record: &Record) -> Result<Option<(Plan, RunView)>, Failure> {
     let (Some(mut plan), Some(mut view)) = (record.plan().cloned(), record.view.clone()) else {
         return Ok(None);
     };
     if record.is_imported() {
         let directory = journal::directory(&backends.settings.state_dir);
-        let roll = record.header.parent.as_ref().map(|roll| journal::turn(&directory, roll)).transpose()?;
+        let roll =
+            record.header.parent.as_ref().map(|roll| journal::read_node_run(&directory, roll)).transpose()?;
         plan.steps = spec::rebuild_steps(record, roll.flatten().as_ref(), backends)?;
         for (shown, step) in view.steps.iter_mut().zip(&plan.steps) {
             shown.step = step.clone();
@@ -73,7 +75,7 @@ pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Ch
     if will_back_up {
         // The backup step would encrypt, upload and delete these files.
         (checkpoint.snapshot, checkpoint.archive) = (None, None);
-        checkpoint.snapshots_beside.clear();
+        checkpoint.other_snapshots.clear();
     }
     for (step, action) in plan.steps.iter().zip(course) {
         let is_repeated = match step.kind {
@@ -81,20 +83,20 @@ pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Ch
             kind => kind == StepKind::Drain && plan.kind == Kind::Drain,
         };
         if is_repeated && *action == OnResume::Keep {
-            *action = OnResume::Look;
+            *action = OnResume::Recheck;
         }
     }
 }
 
 impl Driver {
     /// Checks an imported journal against the live cluster, and replaces the node address that it recorded.
-    pub(super) async fn check_imported(&self, record: &Record) -> Result<(), Report> {
+    pub(super) async fn check_imported(&self, record: &Record) -> Result<(), Failure> {
         let backends = &self.shared.backends;
         let facts = tokio::select! {
             biased;
             // The first step notices the interrupt and changes nothing.
             () = self.cancel.cancelled() => return Ok(()),
-            facts = Box::pin(PlanInput::read_patiently(backends.clone())) => facts?,
+            facts = Box::pin(PlanInput::fetch_with_retry(backends.clone())) => facts?,
         };
         if record.header.parent.is_none() {
             spec::check_against_cluster(record, backends, &facts.cluster)?;

@@ -4,42 +4,42 @@
 //! an abort.
 
 mod attempt;
-mod beside;
-mod ending;
+mod commands;
+mod finish;
 mod imported;
-mod orders;
 mod probes;
+mod run_probes;
 mod stop_reason;
 mod takeover;
 mod window;
 
 pub use imported::verified_plan;
-pub(super) use probes::alarm as probe_alarm;
-pub(super) use takeover::take_over_within;
-pub use takeover::{may_take_over, put_back, resume};
+pub(super) use probes::wait_for_alarm as probe_alarm;
+pub(super) use takeover::take_over_node_run;
+pub use takeover::{check_takeover, resume, undo_run};
 
+use super::context::RunContext;
 use super::event_log::EventLog;
-use super::job::RunContext;
 use super::journal;
-use super::lock::taken;
+use super::lock::taken_over_failure;
 use super::probe::Baselines;
-use super::rehearsals;
-use super::roll::RollStep;
+use super::roll::RollOutcome;
 use super::roll_context::RollContext;
 use super::settings::Backends;
+use super::simulations;
 use super::spec::RunSpec;
 use crate::backend::clock::now;
+use crate::domain::failure::Failure;
 use crate::domain::guard::{Confirmation, Permit};
 use crate::domain::ids::{OpId, RunId};
 use crate::domain::plan::{Kind, Plan, StepKind};
-use crate::domain::report::Report;
 use crate::domain::resume::OnResume;
 use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState};
-use crate::domain::window::Opening;
+use crate::domain::window::WindowState;
 use attempt::Attempt;
-use beside::RunProbes;
+use commands::Decision;
 use futures::FutureExt;
-use orders::Decision;
+use run_probes::RunProbes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -60,38 +60,38 @@ pub struct Run {
 /// Spawns a run. It continues even if its events are not received, until it finishes, is aborted or is cancelled.
 pub fn start(backends: Backends, mut plan: Plan, permit: Permit, op: OpId, is_automatic: bool) -> Run {
     let id = run_id(&plan);
-    rehearsals::recall(&backends.settings.state_dir, &backends.settings.context, &mut plan);
-    begin(backends, plan, permit, op, id, is_automatic, None)
+    simulations::annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut plan);
+    spawn_run(backends, plan, permit, op, id, is_automatic, None)
 }
 
 /// Starts a node run within a roll. It runs in automatic mode until a step fails or warns.
-pub(super) fn begin_within(
+pub(super) fn start_node_run(
     backends: Backends,
     plan: Plan,
     permit: Permit,
     op: OpId,
     id: RunId,
-    of_roll: RollContext,
+    roll: RollContext,
 ) -> Run {
-    begin(backends, plan, permit, op, id, true, Some(of_roll))
+    spawn_run(backends, plan, permit, op, id, true, Some(roll))
 }
 
-fn begin(
+fn spawn_run(
     backends: Backends,
     plan: Plan,
     permit: Permit,
     op: OpId,
     id: RunId,
     is_automatic: bool,
-    of_roll: Option<RollContext>,
+    roll: Option<RollContext>,
 ) -> Run {
-    let (commands, orders) = mpsc::channel(16);
-    let (tell, events) = mpsc::channel(256);
+    let (commands, command_rx) = mpsc::channel(16);
+    let (events_tx, events) = mpsc::channel(256);
     let cancel = CancellationToken::new();
     let target = backends.cluster.command_target();
-    let driver = RunStart { backends, plan, permit, op, id: id.clone(), tell, of_roll };
+    let driver = RunStart { backends, plan, permit, op, id: id.clone(), events_tx, roll };
     // Boxed because a roll starts nested runs, which would make the future's type recursive.
-    tokio::spawn(target.scope(driver.run(orders, is_automatic, cancel.clone()).boxed()));
+    tokio::spawn(target.scope(driver.run(command_rx, is_automatic, cancel.clone()).boxed()));
     Run { id, commands, events, cancel }
 }
 
@@ -105,7 +105,7 @@ pub(super) fn run_id(plan: &Plan) -> RunId {
 /// Returns the `KIND-NODE-` part of the ID of a run with this plan.
 pub(super) fn run_id_prefix(plan: &Plan) -> String {
     let object = match (&plan.resolve, plan.nodes.first()) {
-        (Some(chosen), _) => chosen.budget.name.clone(),
+        (Some(resolution), _) => resolution.budget.name.clone(),
         (None, Some(node)) => node.0.clone(),
         (None, None) if plan.kind == Kind::Move => "cluster".to_owned().into(),
         (None, None) => "etcd".to_owned().into(),
@@ -114,10 +114,10 @@ pub(super) fn run_id_prefix(plan: &Plan) -> String {
 }
 
 /// Builds the header that each process writes to the journal when it starts or takes over a run.
-fn header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit) -> journal::JournalHeader {
+fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit) -> journal::JournalHeader {
     let settings = &backends.settings;
     // The parent run stores the probes for its node runs.
-    let probes = if plan.parent.is_none() { backends.probes.by_hand() } else { Vec::new() };
+    let probes = if plan.parent.is_none() { backends.probes.manual_addresses() } else { Vec::new() };
     journal::JournalHeader {
         probes,
         version: journal::VERSION,
@@ -145,34 +145,39 @@ struct RunStart {
     permit: Permit,
     op: OpId,
     id: RunId,
-    tell: mpsc::Sender<RunEvent>,
-    of_roll: Option<RollContext>,
+    events_tx: mpsc::Sender<RunEvent>,
+    roll: Option<RollContext>,
 }
 
 impl RunStart {
-    async fn run(self, orders: mpsc::Receiver<RunCommand>, is_automatic: bool, cancel: CancellationToken) {
+    async fn run(
+        self,
+        command_rx: mpsc::Receiver<RunCommand>,
+        is_automatic: bool,
+        cancel: CancellationToken,
+    ) {
         let settings = &self.backends.settings;
-        let mut header = header(&self.id, &self.plan, &self.backends, &self.permit);
+        let mut header = journal_header(&self.id, &self.plan, &self.backends, &self.permit);
         if self.plan.parent.is_none() {
             header.spec = Some(Box::new(RunSpec::capture(&self.plan, &self.backends)));
         }
-        let (journal, trouble) = match journal::Journal::create(&settings.state_dir, header) {
+        let (journal, journal_failure) = match journal::Journal::create(&settings.state_dir, header) {
             Ok(journal) => (Some(journal), None),
-            Err(report) => (None, Some(report)),
+            Err(failure) => (None, Some(failure)),
         };
-        let events = EventLog::new(self.op, self.id.clone(), self.tell, journal);
+        let events = EventLog::new(self.op, self.id.clone(), self.events_tx, journal);
         let plan = self.plan.clone();
         let shared = RunContext::new(self.backends, self.permit, self.id, self.plan, events, cancel);
-        let shared = Arc::new(shared.within(self.of_roll));
+        let shared = Arc::new(shared.with_roll(self.roll));
         shared.events.emit(RunChange::Planned { plan }).await;
-        let mut driver = Driver::new(shared, orders, is_automatic);
-        if let Some(report) = trouble {
-            let end = driver.cannot_begin(report).await;
+        let mut driver = Driver::new(shared, command_rx, is_automatic);
+        if let Some(failure) = journal_failure {
+            let end = driver.fail_at_start(failure).await;
             return driver.finish(end).boxed().await;
         }
-        driver.find().await;
-        driver.measure(&Baselines::new()).await;
-        let end = driver.steps().boxed().await;
+        driver.capture_initial_state().await;
+        driver.start_probes(&Baselines::new()).await;
+        let end = driver.run_steps().boxed().await;
         driver.finish(end).boxed().await;
     }
 }
@@ -180,21 +185,21 @@ impl RunStart {
 /// The state machine that executes one run.
 pub(super) struct Driver {
     pub(super) shared: Arc<RunContext>,
-    pub(super) orders: mpsc::Receiver<RunCommand>,
+    pub(super) commands: mpsc::Receiver<RunCommand>,
     pub(super) is_automatic: bool,
     pub(super) is_paused: bool,
     /// Whether an abort is in progress, in which case further aborts are ignored.
     is_undoing: bool,
     /// Whether a step ended with a warning. The next change then needs confirmation unless the run is in automatic
     /// mode.
-    is_doubtful: bool,
+    has_warning: bool,
     /// How to treat each step when resuming. Steps without an entry run normally.
-    course: Vec<OnResume>,
+    resume_actions: Vec<OnResume>,
     /// Whether a user confirmed the whole run outside the maintenance windows, which exempts it from them.
-    is_by_hand: bool,
-    window: Option<Opening>,
+    is_window_overridden: bool,
+    window: Option<WindowState>,
     /// The run's probes, if any are configured.
-    pub(super) beside: Option<RunProbes>,
+    pub(super) probes: Option<RunProbes>,
     /// Why the error budget was exhausted during a step. The next step reports this as its reason for waiting.
     alarm: Option<String>,
     pub(super) cancel: CancellationToken,
@@ -202,19 +207,19 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    fn new(shared: Arc<RunContext>, orders: mpsc::Receiver<RunCommand>, is_automatic: bool) -> Self {
+    fn new(shared: Arc<RunContext>, command_rx: mpsc::Receiver<RunCommand>, is_automatic: bool) -> Self {
         let cancel = shared.stop.clone();
         Self {
             shared,
-            orders,
+            commands: command_rx,
             is_automatic,
             is_paused: false,
             is_undoing: false,
-            is_doubtful: false,
-            is_by_hand: false,
+            has_warning: false,
+            is_window_overridden: false,
             window: None,
-            course: Vec::new(),
-            beside: None,
+            resume_actions: Vec::new(),
+            probes: None,
             alarm: None,
             cancel,
             state: None,
@@ -223,9 +228,9 @@ impl Driver {
 
     async fn finish(mut self, end: RunState) {
         let step = self.shared.events.view().and_then(|view| view.current()).unwrap_or(0);
-        if let Some(words) = self.shared.heir().await {
+        if let Some(message) = self.shared.find_new_owner().await {
             // The leftover changes now belong to whoever resumed the run.
-            let text = taken(&words).line();
+            let text = taken_over_failure(&message).to_line();
             self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
             let end =
                 RunChange::Finished { state: RunState::Interrupted, left: Vec::new(), open: Vec::new() };
@@ -237,14 +242,15 @@ impl Driver {
                 format!("handed over: your colleague types: {}", crate::cmd!("pitstop runs resume {}", id));
             self.shared.events.emit(RunChange::Noted { step, text, warn: false }).await;
         }
-        let left = self.left_at_end(end).await;
-        let (left, open) = left.into_iter().map(|one| (one.words, one.change)).unzip();
-        self.compare(end).await;
-        self.judge_probes().await;
-        self.tell_remaining(end).await;
-        self.tell_backups(end).await;
-        self.shared.events.emit(RunChange::Finished { state: end, left, open }).await;
-        self.shared.copy(step, false).await;
+        let leftovers = self.finalize_leftovers(end).await;
+        let (leftovers, open) =
+            leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
+        self.compare_with_initial_state(end).await;
+        self.finish_probes().await;
+        self.report_remaining_nodes(end).await;
+        self.log_backup_locations(end).await;
+        self.shared.events.emit(RunChange::Finished { state: end, left: leftovers, open }).await;
+        self.shared.sync_journal_copy(step, false).await;
     }
 
     fn is_handed_over(&self, end: RunState) -> bool {
@@ -254,67 +260,67 @@ impl Driver {
             && !self.cancel.is_cancelled()
     }
 
-    async fn cannot_begin(&mut self, report: Report) -> RunState {
+    async fn fail_at_start(&mut self, failure: Failure) -> RunState {
         self.shared.events.emit(RunChange::StepStarted { step: 0, attempt: 1 }).await;
-        let outcome = Outcome::Failed(report);
+        let outcome = Outcome::Failed(failure);
         self.shared.events.emit(RunChange::StepEnded { step: 0, outcome, took_ms: 0 }).await;
         RunState::Failed
     }
 
     /// Runs all steps of the plan in order and returns the final state.
-    async fn steps(&mut self) -> RunState {
+    async fn run_steps(&mut self) -> RunState {
         self.restore_stop_reason().await;
-        self.look_at_window().await;
+        self.check_initial_window().await;
         let mut index = 0;
         let mut is_decided = false;
         let mut end = RunState::Done;
         while let Some(step) = self.shared.plan.steps.get(index).cloned() {
-            if let Some(why) = step.not_applicable {
-                self.pass_over(index, Outcome::needless(why)).await;
+            if let Some(reason) = step.not_applicable {
+                self.skip_step(index, Outcome::not_needed(reason)).await;
                 index += 1;
                 continue;
             }
-            if step.kind == StepKind::Turn {
-                match self.after_turns().await {
-                    Ok(so_far) => end = so_far,
+            if step.kind == StepKind::NodeRun {
+                match self.run_roll_phase().await {
+                    Ok(state) => end = state,
                     Err(now) => return now,
                 }
-                index = self.behind_turns(index);
+                index = self.step_after_node_runs(index);
                 continue;
             }
-            let again = self.course.get(index).copied().unwrap_or(OnResume::Go);
-            if again == OnResume::Keep {
+            let resume_action = self.resume_actions.get(index).copied().unwrap_or(OnResume::Run);
+            if resume_action == OnResume::Keep {
                 index += 1;
                 continue;
             }
             // A step that succeeded in an earlier process was already confirmed there.
-            is_decided |= again == OnResume::Look;
-            let decision = self.decision(index, std::mem::take(&mut is_decided)).await;
+            is_decided |= resume_action == OnResume::Recheck;
+            let decision = self.decide(index, std::mem::take(&mut is_decided)).await;
             match decision {
-                Decision::Go => {}
-                Decision::LeaveOut => {
-                    self.pass_over(index, Outcome::left_out()).await;
+                Decision::Proceed => {}
+                Decision::Skip => {
+                    self.skip_step(index, Outcome::skipped_by_user()).await;
                     index += 1;
                     continue;
                 }
                 Decision::Abort => return self.abort().boxed().await,
-                Decision::Leave | Decision::Interrupt => return RunState::Interrupted,
+                Decision::Disconnected | Decision::Interrupt => return RunState::Interrupted,
             }
             match self.attempt(index).boxed().await {
                 Attempt::Interrupted => return RunState::Interrupted,
                 Attempt::Aborted | Attempt::Ended(Outcome::Aborted) => return self.abort().boxed().await,
-                Attempt::Ended(Outcome::Failed(_)) => match self.after_failure(index).await {
-                    Decision::Go => is_decided = true,
-                    Decision::LeaveOut => {
-                        self.pass_over(index, Outcome::left_out()).await;
+                Attempt::Ended(Outcome::Failed(_)) => match self.await_failure_decision(index).await {
+                    Decision::Proceed => is_decided = true,
+                    Decision::Skip => {
+                        self.skip_step(index, Outcome::skipped_by_user()).await;
                         index += 1;
                     }
                     Decision::Abort => return self.abort().boxed().await,
-                    Decision::Leave => return RunState::Failed,
+                    Decision::Disconnected => return RunState::Failed,
                     Decision::Interrupt => return RunState::Interrupted,
                 },
                 Attempt::Ended(outcome) => {
-                    self.heed(index, outcome).await;
+                    self.handle_outcome(index, outcome).await;
                     index += 1;
                 }
             }
@@ -323,44 +329,44 @@ impl Driver {
     }
 
     /// Decides whether to run a step, without prompting if it has already been confirmed.
-    async fn decision(&mut self, index: usize, is_decided: bool) -> Decision {
+    async fn decide(&mut self, index: usize, is_decided: bool) -> Decision {
         match is_decided {
             _ if self.shared.hand_over.is_cancelled() => Decision::Interrupt,
-            true => Decision::Go,
-            false => self.before(index).await,
+            true => Decision::Proceed,
+            false => self.await_confirmation(index).await,
         }
     }
 
-    async fn heed(&mut self, index: usize, outcome: Outcome) {
-        if let Outcome::Warned(words) = outcome {
-            self.is_doubtful = true;
-            self.warned(index, &words).await;
+    async fn handle_outcome(&mut self, index: usize, outcome: Outcome) {
+        if let Outcome::Warned(message) = outcome {
+            self.has_warning = true;
+            self.hold_after_warning(index, &message).await;
         }
     }
 
     /// Runs a roll's node runs. Returns `Ok` with the state so far if the remaining steps should run, or `Err` with the
     /// final state.
-    async fn after_turns(&mut self) -> Result<RunState, RunState> {
+    async fn run_roll_phase(&mut self) -> Result<RunState, RunState> {
         if self.shared.hand_over.is_cancelled() {
             return Err(RunState::Interrupted);
         }
-        match self.turns().await {
-            RollStep::Over(false) => Ok(RunState::Done),
-            RollStep::Over(true) => Ok(RunState::Failed),
-            RollStep::Aborted => Err(self.abort().boxed().await),
-            RollStep::Failed => Err(RunState::Failed),
-            RollStep::Interrupted => Err(RunState::Interrupted),
+        match self.run_nodes().await {
+            RollOutcome::Finished(false) => Ok(RunState::Done),
+            RollOutcome::Finished(true) => Ok(RunState::Failed),
+            RollOutcome::Aborted => Err(self.abort().boxed().await),
+            RollOutcome::Failed => Err(RunState::Failed),
+            RollOutcome::Interrupted => Err(RunState::Interrupted),
         }
     }
 
-    async fn warned(&mut self, index: usize, words: &str) {
-        if self.is_told_only(index) {
+    async fn hold_after_warning(&mut self, index: usize, message: &str) {
+        if self.is_warning_informational(index) {
             return;
         }
-        if self.asks() && std::mem::replace(&mut self.is_automatic, false) {
+        if self.confirms_each_step() && std::mem::replace(&mut self.is_automatic, false) {
             let name = self.shared.plan.steps.get(index).map_or("the step", |step| step.kind.label());
-            let why = format!("{name} ended with a warning: {words}");
-            self.shared.events.emit(RunChange::Held { step: index + 1, why }).await;
+            let reason = format!("{name} ended with a warning: {message}");
+            self.shared.events.emit(RunChange::Held { step: index + 1, why: reason }).await;
         }
     }
 
@@ -368,7 +374,7 @@ impl Driver {
     ///
     /// This applies to the forecast of an unattended roll, which each node run repeats, and to steps followed only by
     /// cleanup of the taints and the lock.
-    fn is_told_only(&self, index: usize) -> bool {
+    fn is_warning_informational(&self, index: usize) -> bool {
         let is_by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
         let kind = self.shared.plan.steps.get(index).map(|step| step.kind);
         self.shared.plan.kind == Kind::Roll
@@ -381,22 +387,22 @@ impl Driver {
 
     /// Returns whether each step needs its own confirmation. For single actions, the initial dialog is the
     /// confirmation.
-    fn asks(&self) -> bool {
-        self.shared.plan.kind.rules().goes_in_steps || self.shared.plan.parent.is_some()
+    fn confirms_each_step(&self) -> bool {
+        self.shared.plan.kind.rules().confirms_each_step || self.shared.plan.parent.is_some()
     }
 
     /// Emits a state event if the state or the automatic mode has changed.
-    pub(super) async fn enter(&mut self, state: RunState) {
-        let now = (state, self.is_automatic);
-        if self.state != Some(now) {
-            self.state = Some(now);
+    pub(super) async fn set_state(&mut self, state: RunState) {
+        let next = (state, self.is_automatic);
+        if self.state != Some(next) {
+            self.state = Some(next);
             let change = RunChange::State { state, automatic: self.is_automatic };
             self.shared.events.emit(change).await;
         }
     }
 
     /// Ends a step with `outcome` without running it.
-    pub(super) async fn pass_over(&mut self, step: usize, outcome: Outcome) {
+    pub(super) async fn skip_step(&mut self, step: usize, outcome: Outcome) {
         // Force a state event, so that listeners see the next step waiting even though the state is unchanged.
         self.state = None;
         self.shared.events.emit(RunChange::StepEnded { step, outcome, took_ms: 0 }).await;

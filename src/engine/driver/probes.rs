@@ -2,17 +2,17 @@
 //! exhausted.
 
 use super::Driver;
-use super::beside::RunProbes;
+use super::run_probes::RunProbes;
 use crate::domain::guard::Confirmation;
 use crate::domain::plan::{Kind, StepKind};
-use crate::domain::probe::{Moment, longer};
+use crate::domain::probe::{ReportTrigger, suggest_longer_interval};
 use crate::domain::run::{RunChange, RunCommand, RunView};
 use crate::engine::probe::Baselines;
 
 /// Waits until the error budget is exhausted. Never completes if there are no probes.
-pub(in crate::engine) async fn alarm(beside: &mut Option<RunProbes>) -> String {
-    match beside {
-        Some(beside) => beside.alarm().await,
+pub(in crate::engine) async fn wait_for_alarm(run_probes: &mut Option<RunProbes>) -> String {
+    match run_probes {
+        Some(run_probes) => run_probes.wait_for_alarm().await,
         None => std::future::pending().await,
     }
 }
@@ -20,22 +20,22 @@ pub(in crate::engine) async fn alarm(beside: &mut Option<RunProbes>) -> String {
 impl Driver {
     /// Starts the probes and measures any baseline that is not yet known. A probe that is already failing turns off
     /// automatic mode from the start.
-    pub(super) async fn measure(&mut self, known: &Baselines) {
+    pub(super) async fn start_probes(&mut self, baselines: &Baselines) {
         if self.shared.plan.kind == Kind::Unlock {
             return;
         }
-        self.tell_lost(known).await;
-        self.beside = RunProbes::begin(&self.shared, known);
-        let Some(beside) = &self.beside else { return };
-        let probes = beside.probes().clone();
+        self.warn_about_missing_probes(baselines).await;
+        self.probes = RunProbes::start(&self.shared, baselines);
+        let Some(run_probes) = &self.probes else { return };
+        let probes = run_probes.probes().clone();
         tokio::select! {
             biased;
             () = self.cancel.cancelled() => return,
-            () = probes.measured() => {}
+            () = probes.wait_for_baselines() => {}
         }
-        self.account(Moment::Baseline).await;
-        if let Some(why) = probes.unfit() {
-            self.alarm = Some(format!("{why}; there is nothing to compare with"));
+        self.record_readings(ReportTrigger::Baseline).await;
+        if let Some(reason) = probes.baseline_failures() {
+            self.alarm = Some(format!("{reason}; there is nothing to compare with"));
         }
     }
 
@@ -43,137 +43,140 @@ impl Driver {
     ///
     /// A probe whose address may contain a secret is not stored, and a probe may have been removed from the
     /// configuration.
-    async fn tell_lost(&self, known: &Baselines) {
+    async fn warn_about_missing_probes(&self, baselines: &Baselines) {
         let names = self.shared.backends.probes.names();
-        let lost: Vec<&str> =
-            known.keys().map(String::as_str).filter(|name| !names.iter().any(|have| have == name)).collect();
-        if !lost.is_empty() {
-            let step = self.shared.events.look(RunView::current).flatten().unwrap_or(0);
-            let text = format!("not asked any more: probe {}; give --probe again", lost.join(", "));
+        let missing: Vec<&str> = baselines
+            .keys()
+            .map(String::as_str)
+            .filter(|name| !names.iter().any(|configured| configured == name))
+            .collect();
+        if !missing.is_empty() {
+            let step = self.shared.events.with_view(RunView::current).flatten().unwrap_or(0);
+            let text = format!("not asked any more: probe {}; give --probe again", missing.join(", "));
             self.shared.events.emit(RunChange::Noted { step, text, warn: true }).await;
         }
     }
 
     /// Returns whether the probes' error budget is currently exhausted.
     pub(in crate::engine) fn is_alarmed(&self) -> bool {
-        self.beside.as_ref().is_some_and(|beside| beside.trouble().is_some())
+        self.probes.as_ref().is_some_and(|run_probes| run_probes.alarm_reason().is_some())
     }
 
-    async fn account(&self, moment: Moment) {
+    async fn record_readings(&self, moment: ReportTrigger) {
         // The parent run records the readings at the start and the end.
-        let is_told = moment == Moment::Spent || self.shared.plan.parent.is_none();
-        if let Some(beside) = self.beside.as_ref().filter(|_| is_told) {
-            let probes = beside.account(moment);
+        let should_record = moment == ReportTrigger::Spent || self.shared.plan.parent.is_none();
+        if let Some(run_probes) = self.probes.as_ref().filter(|_| should_record) {
+            let probes = run_probes.readings_at(moment);
             self.shared.events.emit(RunChange::Measured { moment, probes }).await;
         }
     }
 
     /// Handles the error budget running out during a step. The step finishes, and the next one waits.
-    pub(in crate::engine) async fn alarmed(&mut self, index: usize, why: String) {
-        self.account(Moment::Spent).await;
-        if let Some(words) = self.advice(index) {
+    pub(in crate::engine) async fn handle_alarm(&mut self, index: usize, reason: String) {
+        self.record_readings(ReportTrigger::Spent).await;
+        if let Some(words) = self.settle_advice(index) {
             self.shared.events.emit(RunChange::Noted { step: index, text: words, warn: true }).await;
         }
-        if self.goes_on() {
+        if self.advances_unprompted() {
             self.is_automatic = false;
-            self.held(index, &why).await;
+            self.emit_held(index, &reason).await;
             // Publish the change of automatic mode, although the state is unchanged.
-            self.enter(crate::domain::run::RunState::Running).await;
+            self.set_state(crate::domain::run::RunState::Running).await;
         } else {
-            let text = format!("{why}; the automatic mode is off");
+            let text = format!("{reason}; the automatic mode is off");
             self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
         }
-        self.alarm = Some(why);
+        self.alarm = Some(reason);
     }
 
-    async fn held(&self, step: usize, why: &str) {
-        self.shared.events.emit(RunChange::Held { step, why: why.to_owned() }).await;
+    async fn emit_held(&self, step: usize, reason: &str) {
+        self.shared.events.emit(RunChange::Held { step, why: reason.to_owned() }).await;
     }
 
-    fn advice(&self, index: usize) -> Option<String> {
-        let (quiet, left) = if self.shared.plan.kind == Kind::Roll {
-            let rest = |view: &RunView| {
+    fn settle_advice(&self, index: usize) -> Option<String> {
+        let (interval, remaining) = if self.shared.plan.kind == Kind::Roll {
+            let roll_pacing = |view: &RunView| {
                 let roll = view.roll.as_ref()?;
-                let next = roll.turn(*roll.queue.first()?)?;
+                let next = roll.node_run(*roll.queue.first()?)?;
                 Some((roll.options.interval(next.group.role()), roll.queue.len()))
             };
-            self.shared.events.look(rest)??
+            self.shared.events.with_view(roll_pacing)??
         } else {
             let steps = self.shared.plan.steps.iter().skip(index);
             (*self.shared.settle.borrow(), steps.filter(|step| step.kind == StepKind::Settle).count())
         };
-        longer(quiet, left).map(|one| one.words())
+        suggest_longer_interval(interval, remaining).map(|advice| advice.describe())
     }
 
-    fn goes_on(&self) -> bool {
+    fn advances_unprompted(&self) -> bool {
         let by_flag = matches!(self.shared.permit.confirmation(), Confirmation::Flag { .. });
-        self.is_automatic || by_flag || !self.asks()
+        self.is_automatic || by_flag || !self.confirms_each_step()
     }
 
     /// Returns whether the probes can delay a step. They do not delay the wait for a requested reboot, or the final
     /// steps that only observe or release.
-    fn heeds_probes(&self, index: usize) -> bool {
+    fn is_guarded_by_probes(&self, index: usize) -> bool {
         let Some(kind) = self.shared.plan.steps.get(index).map(|step| step.kind) else { return false };
-        let is_let = kind.follows() || matches!(kind, StepKind::Settle | StepKind::Unlock);
-        !self.is_undoing && !is_let && (self.asks() || kind.changes())
+        let is_exempt = kind.follows_automatically() || matches!(kind, StepKind::Settle | StepKind::Unlock);
+        !self.is_undoing && !is_exempt && (self.confirms_each_step() || kind.is_mutating())
     }
 
     /// Returns why a step that would start automatically must wait for a slow application. Automatic mode stays on.
-    pub(in crate::engine) fn slowness(&self, index: usize) -> Option<String> {
-        let is_heeded = self.heeds_probes(index) && !self.is_paused && self.goes_on();
-        self.beside.as_ref().filter(|_| is_heeded)?.probes().slow().borrow().clone()
+    pub(in crate::engine) fn slowdown_reason(&self, index: usize) -> Option<String> {
+        let applies = self.is_guarded_by_probes(index) && !self.is_paused && self.advances_unprompted();
+        self.probes.as_ref().filter(|_| applies)?.probes().watch_slowdown().borrow().clone()
     }
 
     /// Waits until the application's latency recovers. Returns a command if one arrives first.
-    pub(super) async fn outwait(&mut self, index: usize) -> Option<RunCommand> {
-        let why = self.slowness(index)?;
-        let mut slow = self.beside.as_ref()?.probes().slow();
+    pub(super) async fn wait_for_latency_recovery(&mut self, index: usize) -> Option<RunCommand> {
+        let reason = self.slowdown_reason(index)?;
+        let mut slow = self.probes.as_ref()?.probes().watch_slowdown();
         let step = self.shared.plan.steps.get(index).map_or("the next step", |step| step.kind.label());
-        let text = format!("{why}. {step} waits until that is over");
+        let text = format!("{reason}. {step} waits until that is over");
         self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
-        let order = tokio::select! {
+        let command = tokio::select! {
             biased;
             () = self.cancel.cancelled() => return None,
-            Some(order) = self.orders.recv() => Some(order),
+            Some(command) = self.commands.recv() => Some(command),
             _ = slow.wait_for(Option::is_none) => None,
         };
-        if order.is_none() {
-            self.account(Moment::Recovered).await;
+        if command.is_none() {
+            self.record_readings(ReportTrigger::Recovered).await;
         }
-        order
+        command
     }
 
     /// Turns off automatic mode before a step if the probes require it, and returns whether it did.
-    pub(in crate::engine) async fn hold_by_probes(&mut self, index: usize) -> bool {
-        if !self.heeds_probes(index) {
+    pub(in crate::engine) async fn hold_for_probes(&mut self, index: usize) -> bool {
+        if !self.is_guarded_by_probes(index) {
             return false;
         }
-        let spent = self.beside.as_ref().and_then(RunProbes::trouble);
+        let current = self.probes.as_ref().and_then(RunProbes::alarm_reason);
         let earlier = self.alarm.take();
-        let Some(why) = spent.filter(|_| self.goes_on()).or(earlier) else { return false };
+        let Some(reason) = current.filter(|_| self.advances_unprompted()).or(earlier) else { return false };
         if self.shared.plan.kind == Kind::Roll
-            && let Some(text) = self.advice(index)
+            && let Some(text) = self.settle_advice(index)
         {
             self.shared.events.emit(RunChange::Noted { step: index, text, warn: true }).await;
         }
         self.is_automatic = false;
-        self.is_paused |= !self.asks();
-        self.held(index, &why).await;
+        self.is_paused |= !self.confirms_each_step();
+        self.emit_held(index, &reason).await;
         true
     }
 
     /// Returns why automatic mode cannot be turned on now, if it cannot.
-    pub(in crate::engine) async fn closed(&mut self, index: usize) -> Option<String> {
-        if let Some(why) = self.shut(index).await {
-            return Some(why);
+    pub(in crate::engine) async fn automatic_mode_blocker(&mut self, index: usize) -> Option<String> {
+        if let Some(reason) = self.window_blocker(index).await {
+            return Some(reason);
         }
-        let why = self.beside.as_ref().and_then(RunProbes::trouble)?;
-        Some(why)
+        let reason = self.probes.as_ref().and_then(RunProbes::alarm_reason)?;
+        Some(reason)
     }
 
     /// Records the final probe readings and stops the probes.
-    pub(super) async fn judge_probes(&mut self) {
-        self.account(Moment::End).await;
-        self.beside = None;
+    pub(super) async fn finish_probes(&mut self) {
+        self.record_readings(ReportTrigger::End).await;
+        self.probes = None;
     }
 }

@@ -12,9 +12,9 @@ use crate::domain::run::{Outcome, RunChange, RunCommand, RunView, StepState};
 fn warned_steps(view: &RunView) -> Vec<usize> {
     let last_started = view.steps.iter().rposition(|step| step.attempts > 0);
     let must_repeat = |index: usize, kind: StepKind| match kind {
-        StepKind::Back | StepKind::Settle | StepKind::Aftermath | StepKind::Components => true,
+        StepKind::Back | StepKind::Settle | StepKind::WorkloadRecovery | StepKind::Components => true,
         StepKind::Backup | StepKind::Drain => last_started == Some(index),
-        _ => !kind.changes() && last_started == Some(index),
+        _ => !kind.is_mutating() && last_started == Some(index),
     };
     let steps = view.steps.iter().enumerate();
     let warned = steps.filter(|(_, step)| matches!(step.state, StepState::Ended(Outcome::Warned(_), _)));
@@ -27,12 +27,12 @@ impl Driver {
         if let Some(roll) = &self.shared.siblings {
             self.shared.accepted.add_all(&roll.accepted());
         }
-        if self.course.is_empty() {
+        if self.resume_actions.is_empty() {
             return;
         }
-        for index in self.shared.events.look(warned_steps).unwrap_or_default() {
-            if let Some(action) = self.course.get_mut(index) {
-                *action = OnResume::Look;
+        for index in self.shared.events.with_view(warned_steps).unwrap_or_default() {
+            if let Some(action) = self.resume_actions.get_mut(index) {
+                *action = OnResume::Recheck;
             }
         }
         if self.shared.plan.parent.is_some() {
@@ -40,7 +40,7 @@ impl Driver {
         }
         self.accept_on_resume().await;
         // Probes start without samples, which would look like an error budget that is intact.
-        if let Some(beside) = &self.beside {
+        if let Some(beside) = &self.probes {
             self.cancel.run_until_cancelled(beside.probes().wait_for_samples()).await;
         }
     }
@@ -53,10 +53,11 @@ impl Driver {
         if !added.is_empty()
             && let Err(report) = shared.save(|checkpoint| checkpoint.accepted_on_resume.extend(added.clone()))
         {
-            shared.events.emit(RunChange::Noted { step: 0, text: report.line(), warn: true }).await;
+            shared.events.emit(RunChange::Noted { step: 0, text: report.to_line(), warn: true }).await;
         }
         for (gate, reason) in added {
-            self.decided(0, RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason }, ()).await;
+            self.record_decision(0, RunCommand::Accept { step: 0, gate: gate.as_str().into(), reason }, ())
+                .await;
         }
         shared.accepted.add_all(&shared.checkpoint().accepted_on_resume);
     }

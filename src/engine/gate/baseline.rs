@@ -4,8 +4,8 @@
 //! and each failing pod of a Deployment excuses only one pod.
 
 use super::GateInput;
-use super::pods::{is_critical, is_off, is_unplaced, whose};
-use super::world::Flaps;
+use super::control_plane::Flaps;
+use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
 use crate::domain::baseline::Baseline;
 use crate::domain::cluster::Pods;
 use crate::domain::ids::NodeName;
@@ -14,44 +14,44 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a node may become NotReady within the flap detection period and still count as stable. A reboot counts
 /// once.
-pub(super) const ONCE: u32 = 1;
+pub(super) const MAX_FLAPS: u32 = 1;
 
-fn group(pod: &PodRow) -> String {
+fn group_key(pod: &PodRow) -> String {
     match &pod.node {
-        Some(node) if pod.is_daemon() => format!("{} on {node}", whose(pod)),
-        _ => whose(pod),
+        Some(node) if pod.is_daemon() => format!("{} on {node}", workload_key(pod)),
+        _ => workload_key(pod),
     }
 }
 
-fn is_out_of_order(pod: &PodRow) -> bool {
-    is_critical(pod) && (is_off(pod) || is_unplaced(pod))
+fn is_failing_critical_pod(pod: &PodRow) -> bool {
+    is_critical(pod) && (is_unready(pod) || is_unscheduled(pod))
 }
 
 /// Builds the baseline from data gathered before any change. Data that could not be read excuses nothing.
-pub fn baseline_of(scene: &GateInput) -> Baseline {
+pub fn build_baseline(input: &GateInput) -> Baseline {
     // Problems on a node that is being replaced do not carry over to its replacement.
-    let lost = scene.lost().map(|row| &row.name);
-    let stays = |node: Option<&NodeName>| node.is_none() || node != lost;
+    let replaced_node = input.lost_node().map(|row| &row.name);
+    let is_kept = |node: Option<&NodeName>| node.is_none() || node != replaced_node;
     let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let off = scene.cluster.pods().all().filter(|pod| is_out_of_order(pod));
-    for pod in off.filter(|pod| stays(pod.node.as_ref())) {
-        pods.entry(group(pod)).or_default().insert(pod.key.name.clone().into());
+    let failing = input.cluster.pods().all().filter(|pod| is_failing_critical_pod(pod));
+    for pod in failing.filter(|pod| is_kept(pod.node.as_ref())) {
+        pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
     }
-    let rows = || scene.cluster.nodes.values();
-    let none = Flaps::new();
-    let flaps = match &scene.flaps {
+    let rows = || input.cluster.nodes.values();
+    let no_flaps = Flaps::new();
+    let flaps = match &input.flaps {
         Some(Ok(flaps)) => flaps,
-        _ => &none,
+        _ => &no_flaps,
     };
     Baseline {
         pods,
         nodes: rows()
-            .filter(|row| !row.is_ready() && stays(Some(&row.name)))
+            .filter(|row| !row.is_ready() && is_kept(Some(&row.name)))
             .map(|row| row.name.clone())
             .collect(),
         unsteady: flaps
             .iter()
-            .filter(|(_, stops)| stops.recent > ONCE)
+            .filter(|(_, stops)| stops.recent > MAX_FLAPS)
             .map(|(node, _)| node.clone())
             .collect(),
         cordoned: rows().filter(|row| row.cordoned).map(|row| row.name.clone()).collect(),
@@ -64,21 +64,24 @@ pub fn baseline_of(scene: &GateInput) -> Baseline {
 ///
 /// A pod is excused if it was already failing, or if it replaces a failing pod of the same workload that is no longer
 /// in `all`. A pod that has recovered excuses no other.
-pub(super) fn blamed<'a>(baseline: &Baseline, off: &[&'a PodRow], all: &Pods) -> Vec<&'a PodRow> {
+pub(super) fn new_failures<'a>(baseline: &Baseline, failing: &[&'a PodRow], all: &Pods) -> Vec<&'a PodRow> {
     let mut groups: BTreeMap<String, Vec<&'a PodRow>> = BTreeMap::new();
-    for pod in off.iter().filter(|pod| !baseline.owners.contains(&whose(pod))) {
-        groups.entry(group(pod)).or_default().push(pod);
+    for pod in failing.iter().filter(|pod| !baseline.owners.contains(&workload_key(pod))) {
+        groups.entry(group_key(pod)).or_default().push(pod);
     }
-    let blamed = groups.into_iter().flat_map(|(name, pods)| {
-        let known = baseline.pods.get(&name).cloned().unwrap_or_default();
-        let here: BTreeSet<&str> = all
+    let unexcused = groups.into_iter().flat_map(|(name, pods)| {
+        let failed_before = baseline.pods.get(&name).cloned().unwrap_or_default();
+        let still_present: BTreeSet<&str> = all
             .all()
-            .filter(|pod| known.contains(pod.key.name.as_str()) && group(pod) == name)
+            .filter(|pod| failed_before.contains(pod.key.name.as_str()) && group_key(pod) == name)
             .map(|pod| pod.key.name.as_str())
             .collect();
-        let replaced = known.iter().filter(|known| !here.contains(known.as_str())).count();
-        let others = pods.into_iter().filter(move |pod| !known.contains(pod.key.name.as_str()));
+        let replaced = failed_before
+            .iter()
+            .filter(|failed_before| !still_present.contains(failed_before.as_str()))
+            .count();
+        let others = pods.into_iter().filter(move |pod| !failed_before.contains(pod.key.name.as_str()));
         others.skip(replaced)
     });
-    blamed.collect()
+    unexcused.collect()
 }

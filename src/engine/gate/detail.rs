@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const MOST: usize = 6;
-const LIMIT: Duration = Duration::from_secs(3);
-const FRESH: Duration = Duration::from_secs(15);
+const MAX_LOOKUPS: usize = 6;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+const CACHE_TTL: Duration = Duration::from_secs(15);
 
 type DetailKey = (String, Option<String>, String);
 
@@ -24,52 +24,64 @@ struct PodEvidence {
 
 /// Caches offender details while the same checks are evaluated repeatedly.
 #[derive(Debug, Default)]
-pub struct Details {
-    known: BTreeMap<DetailKey, (Instant, PodEvidence)>,
+pub struct DetailCache {
+    entries: BTreeMap<DetailKey, (Instant, PodEvidence)>,
 }
 
-fn key(offender: &Offender) -> DetailKey {
+fn cache_key(offender: &Offender) -> DetailKey {
     (offender.kind.clone(), offender.namespace.clone(), offender.name.clone())
 }
 
-fn is_object(offender: &Offender) -> bool {
+fn is_node_or_pod(offender: &Offender) -> bool {
     offender.pod.is_some() || matches!(offender.kind.as_str(), "Node" | "Pod")
 }
 
-impl Details {
+impl DetailCache {
     /// Fills in the Event and log line for offenders of checks that did not pass.
-    pub async fn add(&mut self, cluster: &Cluster, gates: &mut [Gate]) {
-        let closed = || gates.iter().filter(|gate| !gate.verdict.is_open()).flat_map(|gate| &gate.offenders);
-        let mut asked: Vec<Offender> = Vec::new();
-        for offender in closed().filter(|one| is_object(one)) {
-            let is_fresh = self.known.get(&key(offender)).is_some_and(|(at, _)| at.elapsed() < FRESH);
-            if !is_fresh && asked.len() < MOST && !asked.iter().any(|one| key(one) == key(offender)) {
-                asked.push(offender.clone());
+    pub async fn annotate(&mut self, cluster: &Cluster, gates: &mut [Gate]) {
+        let failing =
+            || gates.iter().filter(|gate| !gate.verdict.allows_progress()).flat_map(|gate| &gate.offenders);
+        let mut to_fetch: Vec<Offender> = Vec::new();
+        for offender in failing().filter(|other| is_node_or_pod(other)) {
+            let is_fresh = self
+                .entries
+                .get(&cache_key(offender))
+                .is_some_and(|(fetched_at, _)| fetched_at.elapsed() < CACHE_TTL);
+            if !is_fresh
+                && to_fetch.len() < MAX_LOOKUPS
+                && !to_fetch.iter().any(|other| cache_key(other) == cache_key(offender))
+            {
+                to_fetch.push(offender.clone());
             }
         }
-        let answers = join_all(asked.iter().map(|offender| ask(cluster, offender)));
-        if let Ok(answers) = tokio::time::timeout(LIMIT, answers).await {
-            let at = Instant::now();
-            self.known.extend(asked.iter().map(key).zip(answers.into_iter().map(|told| (at, told))));
+        let results = join_all(to_fetch.iter().map(|offender| fetch_evidence(cluster, offender)));
+        if let Ok(results) = tokio::time::timeout(FETCH_TIMEOUT, results).await {
+            let fetched_at = Instant::now();
+            self.entries.extend(
+                to_fetch
+                    .iter()
+                    .map(cache_key)
+                    .zip(results.into_iter().map(|evidence| (fetched_at, evidence))),
+            );
         }
-        let open = gates.iter_mut().filter(|gate| !gate.verdict.is_open());
-        for offender in open.flat_map(|gate| &mut gate.offenders) {
-            if let Some((_, told)) = self.known.get(&key(offender)) {
-                offender.event.clone_from(&told.event);
-                offender.log.clone_from(&told.log);
+        let failed_gates = gates.iter_mut().filter(|gate| !gate.verdict.allows_progress());
+        for offender in failed_gates.flat_map(|gate| &mut gate.offenders) {
+            if let Some((_, evidence)) = self.entries.get(&cache_key(offender)) {
+                offender.event.clone_from(&evidence.event);
+                offender.log.clone_from(&evidence.log);
             }
         }
     }
 }
 
-async fn ask(cluster: &Cluster, offender: &Offender) -> PodEvidence {
+async fn fetch_evidence(cluster: &Cluster, offender: &Offender) -> PodEvidence {
     let namespace = offender.namespace.as_deref().unwrap_or_default();
     let (kind, name) = match &offender.pod {
         Some(pod) => ("Pod", pod),
         None => (offender.kind.as_str(), &offender.name),
     };
-    let (event, log) = futures::join!(cluster.last_event(kind, namespace, name), async {
-        if kind == "Pod" { cluster.last_log(namespace, name).await.ok().flatten() } else { None }
+    let (event, log) = futures::join!(cluster.fetch_last_event(kind, namespace, name), async {
+        if kind == "Pod" { cluster.fetch_last_log_line(namespace, name).await.ok().flatten() } else { None }
     });
     PodEvidence { event: event.ok().flatten(), log }
 }

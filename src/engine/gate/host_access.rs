@@ -1,13 +1,13 @@
 //! The `host-access` check: applies the host checks of a reboot to many nodes at once.
 
-use super::{GateInput, Judgement, host};
+use super::{GateInput, RuleOutcome, host};
 use crate::backend::clock::now;
 use crate::backend::host::Hosts;
+use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::host::{HostFacts, HostReadiness};
 use crate::domain::node::NodeRow;
-use crate::domain::report::Report;
-use crate::domain::text::count;
+use crate::domain::text::pluralize;
 use crate::engine::settings::Backends;
 use futures::StreamExt;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const CONCURRENCY: usize = 8;
 /// Host findings that usually clear before a later node is serviced. Each node's own preflight still enforces them.
 const TRANSIENT: [&str; 3] = ["package-manager", "kubeadm", "inhibitor"];
 
-type Probe = (NodeRow, Result<HostFacts, Report>, Option<Result<HostReadiness, Report>>);
+type Probe = (NodeRow, Result<HostFacts, Failure>, Option<Result<HostReadiness, Failure>>);
 
 /// Checks SSH access, identity, sudo and reboot blockers on the hosts of `nodes`. Read-only.
 ///
@@ -32,8 +32,8 @@ pub async fn host_access(
     let gate = |verdict, evidence: String| GateId::HostAccess.gate(verdict, evidence, now());
     let mut input = GateInput { host: None, readiness: None, ..cluster.clone() };
     let Some(hosts) = &backends.hosts else {
-        return match host::identity(&input) {
-            Err(report) => gate(Verdict::Unknown, report.line()),
+        return match host::check_identity(&input) {
+            Err(failure) => gate(Verdict::Unknown, failure.to_line()),
             Ok(_) => gate(Verdict::NotApplicable, "nodes are rebooted without SSH".to_owned()),
         };
     };
@@ -54,15 +54,15 @@ pub async fn host_access(
         0 => String::new(),
         rest => format!("; {rest} more not checked yet (each is checked before its node is cordoned)"),
     };
-    gate(Verdict::Passed, format!("{} checked{rest}", count(checked, "host")))
+    gate(Verdict::Passed, format!("{} checked{rest}", pluralize(checked, "host")))
 }
 
 async fn probe(hosts: Hosts, row: NodeRow) -> Probe {
-    let facts = hosts.facts(&row).await.map_err(Report::from);
+    let facts = hosts.fetch_facts(&row).await.map_err(Failure::from);
     if facts.is_err() {
         return (row, facts, None);
     }
-    let readiness = hosts.readiness(&row).await.map_err(Report::from).map(|mut readiness| {
+    let readiness = hosts.check_readiness(&row).await.map_err(Failure::from).map(|mut readiness| {
         readiness.findings.retain(|finding| !TRANSIENT.contains(&finding.check.as_str()));
         readiness
     });
@@ -71,14 +71,14 @@ async fn probe(hosts: Hosts, row: NodeRow) -> Probe {
 
 /// Returns the offenders of the first host rule that does not pass.
 fn problems(input: &GateInput, row: &NodeRow) -> Vec<Offender> {
-    for rule in [host::identity, host::ready] {
+    for rule in [host::check_identity, host::check_can_reboot] {
         match rule(input) {
-            Ok(Judgement::Failed(offenders)) => return offenders,
+            Ok(RuleOutcome::Failed(offenders)) => return offenders,
             Ok(_) => {}
-            Err(mut report) => {
-                let hint = report.hint.take();
-                let offender = Offender::new("Host", row.name.as_str(), format!("({})", report.line()));
-                return vec![Offender { hint, ..offender.on(Some(&row.name)) }];
+            Err(mut failure) => {
+                let hint = failure.hint.take();
+                let offender = Offender::new("Host", row.name.as_str(), format!("({})", failure.to_line()));
+                return vec![Offender { hint, ..offender.on_node(Some(&row.name)) }];
             }
         }
     }

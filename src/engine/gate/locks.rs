@@ -1,9 +1,9 @@
 //! Detects other maintenance in the cluster from the maintenance lock, other tools' node markers and objects, and
 //! cordons.
 
-use super::{GateInput, Judged, ReadingPurpose, judged};
+use super::{CheckPurpose, GateInput, RuleResult, pass_if_empty};
 use crate::domain::actor::Actor;
-use crate::domain::feed::KeptTable;
+use crate::domain::feed::TableKind;
 use crate::domain::gate::Offender;
 use crate::domain::ids::RunId;
 use crate::domain::lock::{LeaseRow, LockChoice};
@@ -25,69 +25,71 @@ pub(super) struct OwnLock<'a> {
 ///
 /// The check fails only if another tool is actively working on a node. Planned work and stale markers are reported
 /// along with the command that clears them.
-pub(super) fn locks(scene: &GateInput) -> Judged {
-    let own = match &scene.purpose {
-        ReadingPurpose::Before { run, is_locked, lock, .. }
-        | ReadingPurpose::Loss { run, is_locked, lock } => {
+pub(super) fn check_locks(input: &GateInput) -> RuleResult {
+    let own = match &input.purpose {
+        CheckPurpose::Before { run, is_locked, lock, .. } | CheckPurpose::Loss { run, is_locked, lock } => {
             OwnLock { run: run.as_ref(), is_locked: *is_locked, choice: *lock }
         }
         _ => OwnLock::default(),
     };
     // If the user chose to run without the lock, being unable to read it is not a failure.
-    if let Some(report) = scene.cluster.trouble(KeptTable::Lock).filter(|_| own.choice != LockChoice::Without)
+    if let Some(failure) =
+        input.cluster.failure(TableKind::Lock).filter(|_| own.choice != LockChoice::Without)
     {
-        return Err(report.clone());
+        return Err(failure.clone());
     }
-    let lease = scene.cluster.lock.as_ref();
-    let nodes = scene.nodes()?;
-    let mut offenders: Vec<Offender> = held(scene, lease, own).into_iter().collect();
-    let matters = |row: &&NodeRow| {
-        scene.node.as_ref().is_none_or(|node| *node == row.name)
+    let lease = input.cluster.lock.as_ref();
+    let nodes = input.nodes()?;
+    let mut offenders: Vec<Offender> = lease_offender(input, lease, own).into_iter().collect();
+    let is_relevant = |row: &&NodeRow| {
+        input.node.as_ref().is_none_or(|node| *node == row.name)
             || row.is_control_plane()
-            || scene.of_run.contains(&row.name)
+            || input.run_nodes.contains(&row.name)
     };
-    let marks =
-        nodes.values().filter(matters).flat_map(|row| row.foreign_locks.iter().map(move |mark| (row, mark)));
-    let (used, noted): (Vec<_>, Vec<_>) = marks.partition(|(_, mark)| mark.meaning.is_in_use());
-    offenders.extend(used.into_iter().map(|(row, mark)| in_use(row, mark)));
-    let actors = scene.actors.iter().filter_map(|sighting| sighting.as_ref().ok()).flatten();
-    let is_here = |actor: &&Actor| actor.node.as_ref().is_none_or(|node| nodes.contains_key(node));
-    let (working, gone): (Vec<&Actor>, Vec<&Actor>) = actors.partition(is_here);
-    offenders.extend(working.into_iter().map(seen));
-    let unread = scene.actors.iter().find_map(|sighting| sighting.as_ref().err());
-    if let Some(report) = unread.filter(|_| offenders.is_empty()) {
-        return Err(report.clone());
+    let marks = nodes
+        .values()
+        .filter(is_relevant)
+        .flat_map(|row| row.foreign_locks.iter().map(move |mark| (row, mark)));
+    let (active, inactive): (Vec<_>, Vec<_>) = marks.partition(|(_, mark)| mark.meaning.is_in_use());
+    offenders.extend(active.into_iter().map(|(row, mark)| marked_node_offender(row, mark)));
+    let actors = input.actors.iter().filter_map(|result| result.as_ref().ok()).flatten();
+    let has_node = |actor: &&Actor| actor.node.as_ref().is_none_or(|node| nodes.contains_key(node));
+    let (working, orphaned): (Vec<&Actor>, Vec<&Actor>) = actors.partition(has_node);
+    offenders.extend(working.into_iter().map(actor_offender));
+    let read_failure = input.actors.iter().find_map(|result| result.as_ref().err());
+    if let Some(failure) = read_failure.filter(|_| offenders.is_empty()) {
+        return Err(failure.clone());
     }
     let evidence = match (lease, own.choice) {
         (Some(row), LockChoice::Adopt) if !own.is_locked => {
-            format!("the maintenance lock of {} will be taken over", row.words(scene.at))
+            format!("the maintenance lock of {} will be taken over", row.describe(input.at))
         }
         (_, LockChoice::Without) => "the run goes on without the lock; nobody else is at work".to_owned(),
         _ => "no lock, and nobody else is at work".to_owned(),
     };
-    let noted = noted
-        .into_iter()
-        .map(|(row, mark)| told(&format!("{}: {mark}", row.name), mark.clearing(row.name.as_str())));
-    let gone = gone.into_iter().map(|actor| {
+    let inactive = inactive.into_iter().map(|(row, mark)| {
+        with_clear_command(&format!("{}: {mark}", row.name), mark.clear_command(row.name.as_str()))
+    });
+    let orphaned = orphaned.into_iter().map(|actor| {
         let node = actor.node.as_ref().map_or("", |node| node.as_str());
-        let words = format!(
+        let description = format!(
             "{} {} was left behind by {}; there is no node {node}",
             actor.kind, actor.name, actor.tool
         );
-        told(&words, actor.clear.clone())
+        with_clear_command(&description, actor.clear.clone())
     });
-    let evidence = noted.chain(gone).fold(evidence, |words, more| words + "; " + &more);
-    judged(offenders, evidence)
+    let evidence = inactive.chain(orphaned).fold(evidence, |description, note| description + "; " + &note);
+    pass_if_empty(offenders, evidence)
 }
 
-fn told(words: &str, clear: Option<String>) -> String {
-    clear.map_or_else(|| words.to_owned(), |command| format!("{words} ({command})"))
+fn with_clear_command(description: &str, clear: Option<String>) -> String {
+    clear.map_or_else(|| description.to_owned(), |command| format!("{description} ({command})"))
 }
 
-fn in_use(row: &NodeRow, mark: &NodeMark) -> Offender {
-    let offender =
-        Offender::new("Node", row.name.as_str(), format!("is in use by {mark}")).of(mark.tool.clone());
-    match mark.clearing(row.name.as_str()) {
+fn marked_node_offender(row: &NodeRow, mark: &NodeMark) -> Offender {
+    let offender = Offender::new("Node", row.name.as_str(), format!("is in use by {mark}"))
+        .with_owner(mark.tool.clone());
+    match mark.clear_command(row.name.as_str()) {
         Some(command) => {
             offender.hint(format!("wait until it has ended, or remove an old mark with {command}"))
         }
@@ -95,28 +97,28 @@ fn in_use(row: &NodeRow, mark: &NodeMark) -> Offender {
     }
 }
 
-fn held(scene: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option<Offender> {
-    let namespace = scene.settings.lease_namespace.as_str();
-    let about = |what: String| Offender::new("Lease", "pitstop", what).within(namespace);
+fn lease_offender(input: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option<Offender> {
+    let namespace = input.settings.lease_namespace.as_str();
+    let offender_for = |problem: String| Offender::new("Lease", "pitstop", problem).in_namespace(namespace);
     let Some(row) = lease else {
         let gone = "is gone, although this run took it";
-        return own.is_locked.then(|| about(gone.to_owned()));
+        return own.is_locked.then(|| offender_for(gone.to_owned()));
     };
     if own.run.is_some() && row.run.as_ref() == own.run {
         return None;
     }
-    let words = row.words(scene.at);
-    let what = if own.is_locked {
-        format!("(the maintenance lock) was lost to {words}")
+    let description = row.describe(input.at);
+    let problem = if own.is_locked {
+        format!("(the maintenance lock) was lost to {description}")
     } else {
         // A cluster-wide check reports every lock, including the user's own.
-        let choice = if own.run.is_none() && scene.node.is_none() { LockChoice::Without } else { own.choice };
-        row.in_the_way(&scene.settings.holder, choice, scene.at)?;
-        format!("(the maintenance lock) is held by {words}")
+        let choice = if own.run.is_none() && input.node.is_none() { LockChoice::Without } else { own.choice };
+        row.conflict(&input.settings.holder, choice, input.at)?;
+        format!("(the maintenance lock) is held by {description}")
     };
-    let offender = about(what).of(row.holder.clone()).since(row.since);
-    let is_dead = row.failure_note.is_some() || row.is_stale(scene.at);
-    Some(if is_dead {
+    let offender = offender_for(problem).with_owner(row.holder.clone()).since(row.since);
+    let is_abandoned = row.failure_note.is_some() || row.is_stale(input.at);
+    Some(if is_abandoned {
         offender.hint(format!(
             "take it over with --adopt-lock, or clear it with {}",
             crate::cmd!("pitstop runs unlock")
@@ -129,12 +131,12 @@ fn held(scene: &GateInput, lease: Option<&LeaseRow>, own: OwnLock<'_>) -> Option
     })
 }
 
-fn seen(actor: &Actor) -> Offender {
+fn actor_offender(actor: &Actor) -> Offender {
     let on = actor.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
-    let what = format!("({}) is at work{on}: {}", actor.tool, actor.what);
-    let offender = Offender::new(&actor.kind, actor.name.clone(), what)
-        .within(&actor.namespace)
-        .of(actor.tool.clone())
+    let problem = format!("({}) is at work{on}: {}", actor.tool, actor.what);
+    let offender = Offender::new(&actor.kind, actor.name.clone(), problem)
+        .in_namespace(&actor.namespace)
+        .with_owner(actor.tool.clone())
         .since(actor.since);
     match &actor.clear {
         Some(command) => {
@@ -145,27 +147,28 @@ fn seen(actor: &Actor) -> Offender {
 }
 
 /// Checks that no node is cordoned, other than those in the baseline. A forgotten cordon keeps a node unschedulable.
-pub(super) fn cordons(scene: &GateInput) -> Judged {
-    let nodes = scene.nodes()?;
-    let is_known =
-        |row: &NodeRow| scene.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
-    let offenders = nodes.values().filter(|row| row.cordoned && !is_known(row)).map(cordoned).collect();
-    judged(offenders, format!("{} schedulable", nodes.len()))
+pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
+    let nodes = input.nodes()?;
+    let in_baseline =
+        |row: &NodeRow| input.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
+    let offenders =
+        nodes.values().filter(|row| row.cordoned && !in_baseline(row)).map(cordon_offender).collect();
+    pass_if_empty(offenders, format!("{} schedulable", nodes.len()))
 }
 
-fn cordoned(row: &NodeRow) -> Offender {
+fn cordon_offender(row: &NodeRow) -> Offender {
     let hint = format!("{}, when it may take pods again", crate::cmd!("pitstop uncordon {}", row.name));
     let Some(note) = &row.cordon else {
         return Offender::new("Node", row.name.as_str(), "is cordoned, unknown by whom").hint(hint);
     };
-    let why = note.reason.as_ref().map_or_else(String::new, |why| format!(", reason: {why}"));
+    let reason = note.reason.as_ref().map_or_else(String::new, |reason| format!(", reason: {reason}"));
     let run = note.run.as_ref().map_or_else(String::new, |run| format!(", run {run}"));
     let hint = match &note.run {
         Some(run) => format!("{}; {hint}", crate::cmd!("pitstop runs show {}", run)),
         None => hint,
     };
-    Offender::new("Node", row.name.as_str(), format!("is cordoned{why}{run}"))
-        .of(note.holder.clone())
+    Offender::new("Node", row.name.as_str(), format!("is cordoned{reason}{run}"))
+        .with_owner(note.holder.clone())
         .since(note.since)
         .hint(hint)
 }

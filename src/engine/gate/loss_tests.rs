@@ -1,120 +1,125 @@
 //! Tests for the checks that run before a lost node is removed.
 
-use super::loss::{Evidence, Presence};
-use super::scene::absent;
-use super::tests::{NOW, scene, unread};
+use super::input::unavailable;
+use super::loss::{HostPresence, LossEvidence};
+use super::tests::{NOW, healthy_input, mark_unreadable};
 use super::*;
 use crate::domain::etcd::{EtcdView, MemberHealth};
-use crate::domain::feed::KeptTable;
+use crate::domain::feed::TableKind;
 use crate::domain::lock::LockChoice;
 use crate::domain::node::Readiness;
 use crate::domain::power::PowerState;
 use crate::domain::time::Stamp;
 
-fn silent() -> Presence {
-    Presence::Silent("no SSH connection within 10 s".into())
+fn unreachable_host() -> HostPresence {
+    HostPresence::Unreachable("no SSH connection within 10 s".into())
 }
 
 /// Builds an input in which cp-2 died five minutes ago and everything else is healthy.
-fn lost() -> GateInput {
-    let mut scene = scene();
-    scene.purpose = ReadingPurpose::Loss { run: None, is_locked: false, lock: LockChoice::Take };
-    scene.loss = Some(Evidence { host: Some(silent()), power: None, check: None });
-    change(&mut scene, |row| {
+fn lost_node_input() -> GateInput {
+    let mut input = healthy_input();
+    input.purpose = CheckPurpose::Loss { run: None, is_locked: false, lock: LockChoice::Take };
+    input.loss = Some(LossEvidence { host: Some(unreachable_host()), power: None, check: None });
+    update_node(&mut input, |row| {
         row.readiness = Readiness::Unknown;
         row.heartbeat = Some(Stamp(NOW.0 - 300_000));
     });
-    for (address, answer) in scene.endpoints.as_mut().expect("endpoints") {
+    for (address, result) in input.endpoints.as_mut().expect("endpoints") {
         if address == "10.0.0.12:6443" {
-            *answer = Err(absent("no answer"));
+            *result = Err(unavailable("no answer"));
         }
     }
-    scene.listed.as_mut().expect("addresses").retain(|address| address != "10.0.0.12:6443");
-    members(&mut scene, |view| {
-        view.members[1].health = MemberHealth::Silent(absent("no answer"));
+    input.service_addresses.as_mut().expect("addresses").retain(|address| address != "10.0.0.12:6443");
+    update_etcd(&mut input, |view| {
+        view.members[1].health = MemberHealth::Silent(unavailable("no answer"));
     });
-    scene
+    input
 }
 
-fn change(scene: &mut GateInput, to: impl Fn(&mut crate::domain::node::NodeRow)) {
-    to(scene.cluster.nodes.get_mut(&"cp-2".into()).expect("cp-2"));
+fn update_node(input: &mut GateInput, update: impl Fn(&mut crate::domain::node::NodeRow)) {
+    update(input.cluster.nodes.get_mut(&"cp-2".into()).expect("cp-2"));
 }
 
-fn members(scene: &mut GateInput, to: impl Fn(&mut EtcdView)) {
-    let samples = scene.etcd.as_mut().expect("etcd");
+fn update_etcd(input: &mut GateInput, update: impl Fn(&mut EtcdView)) {
+    let samples = input.etcd.as_mut().expect("etcd");
     for view in [&mut samples.first, &mut samples.second] {
-        to(view.as_mut().expect("a view"));
+        update(view.as_mut().expect("a view"));
     }
 }
 
-fn gate(scene: &GateInput, name: &str) -> Gate {
-    judge(scene).into_iter().find(|gate| gate.name == name).expect("a gate")
+fn find_gate(input: &GateInput, name: &str) -> Gate {
+    evaluate_checks(input).into_iter().find(|gate| gate.name == name).expect("a gate")
 }
 
 #[test]
-fn every_gate_passes_for_a_node_that_is_lost() {
-    let scene = lost();
-    let gates = judge(&scene);
-    assert!(closed(&gates).is_empty(), "{:?}", closed(&gates));
+fn all_checks_pass_for_lost_node() {
+    let input = lost_node_input();
+    let gates = evaluate_checks(&input);
+    assert!(failed_gates(&gates).is_empty(), "{:?}", failed_gates(&gates));
     let names: Vec<&str> = gates.iter().map(|gate| gate.name.as_str()).collect();
-    assert_eq!(read_at(GatePhase::Loss, true), names);
-    assert!(gate(&scene, "node-lost").evidence.contains("last heartbeat was 5m ago"));
-    let words = "2 of 3 voters are healthy now, quorum is 2; after the removal 2 of 2, quorum is 2";
-    assert_eq!(gate(&scene, "etcd-quorum").evidence, words);
+    assert_eq!(gate_names(GatePhase::Loss, true), names);
+    assert!(find_gate(&input, "node-lost").evidence.contains("last heartbeat was 5m ago"));
+    let expected = "2 of 3 voters are healthy now, quorum is 2; after the removal 2 of 2, quorum is 2";
+    assert_eq!(find_gate(&input, "etcd-quorum").evidence, expected);
 }
 
 #[test]
-fn whatever_answers_closes_the_gate() {
-    let verdict = |to: &dyn Fn(&mut GateInput)| {
-        let mut scene = lost();
-        to(&mut scene);
-        gate(&scene, "node-lost").verdict
+fn any_sign_of_life_fails_check() {
+    let verdict = |update: &dyn Fn(&mut GateInput)| {
+        let mut input = lost_node_input();
+        update(&mut input);
+        find_gate(&input, "node-lost").verdict
     };
     let evidence = |host, power| {
-        move |scene: &mut GateInput| {
-            scene.loss = Some(Evidence { host, power, check: None });
+        move |input: &mut GateInput| {
+            input.loss = Some(LossEvidence { host, power, check: None });
         }
     };
-    assert_eq!(verdict(&|scene| change(scene, |row| row.readiness = Readiness::Ready)), Verdict::Failed);
+    assert_eq!(verdict(&|input| update_node(input, |row| row.readiness = Readiness::Ready)), Verdict::Failed);
     let recent = Some(Stamp(NOW.0 - 10_000));
-    assert_eq!(verdict(&|scene| change(scene, |row| row.heartbeat = recent)), Verdict::Failed);
+    assert_eq!(verdict(&|input| update_node(input, |row| row.heartbeat = recent)), Verdict::Failed);
     let ahead = Some(Stamp(NOW.0 + 600_000));
-    assert_eq!(verdict(&|scene| change(scene, |row| row.heartbeat = ahead)), Verdict::Failed);
+    assert_eq!(verdict(&|input| update_node(input, |row| row.heartbeat = ahead)), Verdict::Failed);
     let cases = [
-        (Some(Presence::Answers("boot b".into())), None, Verdict::Failed),
-        (Some(silent()), Some(Ok(PowerState::On)), Verdict::Failed),
-        (Some(silent()), Some(Ok(PowerState::Other("PoweringOff".into()))), Verdict::Failed),
-        (Some(silent()), Some(Err(absent("no answer"))), Verdict::Unknown),
-        (Some(Presence::Unclear(absent("no jump host"))), None, Verdict::Unknown),
+        (Some(HostPresence::Reachable("boot b".into())), None, Verdict::Failed),
+        (Some(unreachable_host()), Some(Ok(PowerState::On)), Verdict::Failed),
+        (Some(unreachable_host()), Some(Ok(PowerState::Other("PoweringOff".into()))), Verdict::Failed),
+        (Some(unreachable_host()), Some(Err(unavailable("no answer"))), Verdict::Unknown),
+        (Some(HostPresence::Unknown(unavailable("no jump host"))), None, Verdict::Unknown),
         (None, None, Verdict::Unknown),
         (None, Some(Ok(PowerState::Off)), Verdict::Passed),
-        (Some(Presence::Unclear(absent("no jump host"))), Some(Ok(PowerState::Off)), Verdict::Passed),
+        (
+            Some(HostPresence::Unknown(unavailable("no jump host"))),
+            Some(Ok(PowerState::Off)),
+            Verdict::Passed,
+        ),
     ];
-    for (host, power, want) in cases {
-        let words = format!("{host:?} {power:?}");
-        let mut scene = lost();
-        evidence(host, power)(&mut scene);
-        assert_eq!(gate(&scene, "node-lost").verdict, want, "{words}");
+    for (host, power, expected) in cases {
+        let case = format!("{host:?} {power:?}");
+        let mut input = lost_node_input();
+        evidence(host, power)(&mut input);
+        assert_eq!(find_gate(&input, "node-lost").verdict, expected, "{case}");
     }
-    let serves = |scene: &mut GateInput| {
-        for (_, answer) in scene.endpoints.as_mut().expect("endpoints") {
-            *answer = Ok(std::time::Duration::from_millis(3));
+    let serves = |input: &mut GateInput| {
+        for (_, result) in input.endpoints.as_mut().expect("endpoints") {
+            *result = Ok(std::time::Duration::from_millis(3));
         }
     };
     assert_eq!(verdict(&serves), Verdict::Failed, "its API server answers");
-    assert_eq!(verdict(&|scene| unread(scene, KeptTable::Heartbeats)), Verdict::Unknown);
-    assert_eq!(verdict(&|scene| unread(scene, KeptTable::Nodes)), Verdict::Unknown);
+    assert_eq!(verdict(&|input| mark_unreadable(input, TableKind::Heartbeats)), Verdict::Unknown);
+    assert_eq!(verdict(&|input| mark_unreadable(input, TableKind::Nodes)), Verdict::Unknown);
 }
 
 #[test]
-fn a_member_that_answers_or_is_needed_is_not_removed() {
-    let quorum = |to: &dyn Fn(&mut EtcdView)| {
-        let mut scene = lost();
-        members(&mut scene, to);
-        gate(&scene, "etcd-quorum")
+fn refuses_to_remove_live_or_required_member() {
+    let quorum = |update: &dyn Fn(&mut EtcdView)| {
+        let mut input = lost_node_input();
+        update_etcd(&mut input, update);
+        find_gate(&input, "etcd-quorum")
     };
-    let answers = quorum(&|view| view.members[1].health = MemberHealth::Unhealthy(vec!["no leader".into()]));
-    assert_eq!(answers.verdict, Verdict::Failed);
+    let responding =
+        quorum(&|view| view.members[1].health = MemberHealth::Unhealthy(vec!["no leader".into()]));
+    assert_eq!(responding.verdict, Verdict::Failed);
     let leads = quorum(&|view| {
         let id = view.members[1].id;
         for status in view.members.iter_mut().filter_map(|member| member.status.as_mut()) {
@@ -123,24 +128,24 @@ fn a_member_that_answers_or_is_needed_is_not_removed() {
     });
     assert_eq!(leads.verdict, Verdict::Failed);
     assert!(leads.evidence.contains("leads etcd"), "{}", leads.evidence);
-    let second = quorum(&|view| view.members[2].health = MemberHealth::Silent(absent("no answer")));
+    let second = quorum(&|view| view.members[2].health = MemberHealth::Silent(unavailable("no answer")));
     assert_eq!(second.verdict, Verdict::Failed);
     assert!(second.evidence.contains("after the removal 1 of 2, quorum is 2"), "{}", second.evidence);
-    let elsewhere = quorum(&|view| drop(view.members.remove(1)));
-    assert_eq!(elsewhere.verdict, Verdict::NotApplicable, "it was removed already");
+    let already_removed = quorum(&|view| drop(view.members.remove(1)));
+    assert_eq!(already_removed.verdict, Verdict::NotApplicable, "it was removed already");
 }
 
 #[test]
-fn the_provisioner_has_to_leave_everything_else_alone() {
-    let with = |check| {
-        let mut scene = lost();
-        scene.loss = Some(Evidence { host: Some(silent()), power: None, check });
-        gate(&scene, "provisioner")
+fn provisioner_check_must_exit_zero() {
+    let with_check = |check| {
+        let mut input = lost_node_input();
+        input.loss = Some(LossEvidence { host: Some(unreachable_host()), power: None, check });
+        find_gate(&input, "provisioner")
     };
-    assert_eq!(with(None).verdict, Verdict::NotApplicable);
-    assert_eq!(with(Some(Ok((0, Vec::new())))).verdict, Verdict::Passed);
-    let changes = with(Some(Ok((2, vec!["Plan: 3 to destroy".into()]))));
+    assert_eq!(with_check(None).verdict, Verdict::NotApplicable);
+    assert_eq!(with_check(Some(Ok((0, Vec::new())))).verdict, Verdict::Passed);
+    let changes = with_check(Some(Ok((2, vec!["Plan: 3 to destroy".into()]))));
     assert_eq!(changes.verdict, Verdict::Failed);
     assert!(changes.evidence.contains("Plan: 3 to destroy"), "{}", changes.evidence);
-    assert_eq!(with(Some(Err(absent("late")))).verdict, Verdict::Unknown);
+    assert_eq!(with_check(Some(Err(unavailable("late")))).verdict, Verdict::Unknown);
 }

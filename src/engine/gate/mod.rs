@@ -8,20 +8,20 @@ mod backups;
 mod baseline;
 mod budgets;
 mod cluster;
+mod control_plane;
 mod detail;
 mod etcd;
 mod host;
 mod host_access;
+pub mod input;
 mod locks;
 mod loss;
 mod network;
 mod nodes;
 mod nospace;
 mod pods;
-pub mod scene;
 mod table;
 mod watched;
-mod world;
 
 #[cfg(test)]
 mod baseline_tests;
@@ -36,31 +36,31 @@ mod tests;
 #[cfg(test)]
 mod topology_tests;
 
-pub use baseline::baseline_of;
-pub use detail::Details;
-pub use etcd::lost_data;
+pub use baseline::build_baseline;
+pub use detail::DetailCache;
+pub use etcd::detect_data_loss;
 pub use host_access::host_access;
-pub use loss::{Evidence, Presence, still_silent};
-pub use pods::manifests;
-pub use scene::{GateInput, ReadingPurpose, Steady};
-pub use table::{GatePhase, is_misconfigured, judge, out_of_order, read_at};
-pub use watched::findings_now;
+pub use input::{CheckPurpose, GateInput, StabilitySnapshot};
+pub use loss::{HostPresence, LossEvidence, verify_still_lost};
+pub use pods::manifest_hashes;
+pub use table::{GatePhase, evaluate_checks, gate_names, is_misconfigured, preexisting_problems};
+pub use watched::current_findings;
 
+use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, Offender, Persistence, Verdict};
-use crate::domain::report::Report;
 
 /// Returns the checks that did not pass.
-pub fn closed(gates: &[Gate]) -> Vec<&Gate> {
-    gates.iter().filter(|gate| !gate.verdict.is_open()).collect()
+pub fn failed_gates(gates: &[Gate]) -> Vec<&Gate> {
+    gates.iter().filter(|gate| !gate.verdict.allows_progress()).collect()
 }
 
 /// Returns whether a check failed in a way that waiting cannot fix.
-pub fn lasts(gate: &Gate) -> bool {
+pub fn needs_intervention(gate: &Gate) -> bool {
     gate.verdict == Verdict::Failed && gate.name.persistence() == Persistence::Lasting
 }
 
 /// The result of a rule whose data was available.
-enum Judgement {
+enum RuleOutcome {
     Passed(String),
     Failed(Vec<Offender>),
     NotApplicable(String),
@@ -69,14 +69,14 @@ enum Judgement {
 }
 
 /// The result of a rule. `Err` means that a source was unavailable, which counts as not passed.
-type Judged = Result<Judgement, Report>;
+type RuleResult = Result<RuleOutcome, Failure>;
 
 #[expect(clippy::unnecessary_wraps, reason = "the last word of a rule, which may fail before")]
-fn judged(offenders: Vec<Offender>, evidence: String) -> Judged {
-    Ok(if offenders.is_empty() { Judgement::Passed(evidence) } else { Judgement::Failed(offenders) })
+fn pass_if_empty(offenders: Vec<Offender>, evidence: String) -> RuleResult {
+    Ok(if offenders.is_empty() { RuleOutcome::Passed(evidence) } else { RuleOutcome::Failed(offenders) })
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "the last word of a rule, which may fail before")]
-fn needless(why: impl Into<String>) -> Judged {
-    Ok(Judgement::NotApplicable(why.into()))
+fn not_applicable(reason: impl Into<String>) -> RuleResult {
+    Ok(RuleOutcome::NotApplicable(reason.into()))
 }

@@ -1,6 +1,6 @@
 //! Checks the pod network and cluster DNS, without which pods on a node cannot communicate.
 
-use super::{GateInput, Judged, judged, needless, pods};
+use super::{GateInput, RuleResult, not_applicable, pass_if_empty, pods};
 use crate::domain::actor::DaemonRow;
 use crate::domain::cluster::Pods;
 use crate::domain::gate::Offender;
@@ -10,7 +10,7 @@ use crate::domain::pod::PodRow;
 use crate::domain::shared::Shared;
 
 /// Prefixes of the names or `k8s-app` labels of known CNI DaemonSets.
-const NETWORKS: [&str; 16] = [
+const CNI_PREFIXES: [&str; 16] = [
     "kube-flannel",
     "calico-node",
     "cilium",
@@ -29,76 +29,82 @@ const NETWORKS: [&str; 16] = [
     "multus",
 ];
 /// DaemonSets that resemble a CNI agent but are not one.
-const OTHERS: [&str; 2] = ["kube-proxy", "node-local-dns"];
+const NON_CNI_PREFIXES: [&str; 2] = ["kube-proxy", "node-local-dns"];
 
 /// Returns whether the DaemonSet's name or app label matches a known CNI.
-fn is_network(daemon: &DaemonRow) -> bool {
-    let is_known = |name: &str| NETWORKS.iter().any(|known| name.starts_with(known));
+fn is_known_cni(daemon: &DaemonRow) -> bool {
+    let is_known = |name: &str| CNI_PREFIXES.iter().any(|known_cni| name.starts_with(known_cni));
     is_known(&daemon.name) || is_known(&daemon.app)
 }
 
 /// Returns whether the DaemonSet resembles a CNI agent by its host networking, priority class and name.
-fn is_likely_network(daemon: &DaemonRow) -> bool {
+fn is_likely_cni(daemon: &DaemonRow) -> bool {
     daemon.host_network
         && daemon.priority_class == "system-node-critical"
-        && !OTHERS.iter().any(|other| daemon.name.starts_with(other))
+        && !NON_CNI_PREFIXES.iter().any(|other| daemon.name.starts_with(other))
         && (daemon.name.contains("cni") || daemon.name.contains("net"))
 }
 
-fn networks(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
-    let known: Vec<&DaemonRow> = daemons.iter().filter(|daemon| is_network(daemon)).collect();
-    if known.is_empty() { daemons.iter().filter(|daemon| is_likely_network(daemon)).collect() } else { known }
+fn cni_daemonsets(daemons: &[DaemonRow]) -> Vec<&DaemonRow> {
+    let known_cni: Vec<&DaemonRow> = daemons.iter().filter(|daemon| is_known_cni(daemon)).collect();
+    if known_cni.is_empty() {
+        daemons.iter().filter(|daemon| is_likely_cni(daemon)).collect()
+    } else {
+        known_cni
+    }
 }
 
 /// Checks that the CNI pods exist and are Ready on the target node, or on all nodes if there is no target.
-pub(super) fn network(scene: &GateInput) -> Judged {
+pub(super) fn check_network(input: &GateInput) -> RuleResult {
     let (daemons, pods, nodes) =
-        (scene.daemons.as_ref().map_err(Clone::clone)?, scene.pods()?, scene.nodes()?);
-    let networks = networks(daemons);
+        (input.daemons.as_ref().map_err(Clone::clone)?, input.pods()?, input.nodes()?);
+    let networks = cni_daemonsets(daemons);
     if networks.is_empty() {
-        return needless("no DaemonSet of a known pod network: it is built in, or another one");
+        return not_applicable("no DaemonSet of a known pod network: it is built in, or another one");
     }
     // A node that was already down, or that the same roll is working on, may lack its CNI pod.
     let is_excused = |row: &NodeRow| {
-        scene.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name))
-            || scene.is_beside(&row.name)
+        input.baseline().is_some_and(|baseline| baseline.nodes.contains(&row.name))
+            || input.is_concurrent(&row.name)
     };
-    let asked = nodes.values().filter(|row| match &scene.node {
+    let checked_nodes = nodes.values().filter(|row| match &input.node {
         Some(node) => *node == row.name,
         None => !is_excused(row),
     });
     let mut offenders = Vec::new();
-    for row in asked {
+    for row in checked_nodes {
         // A DaemonSet is expected here if it has a pod here or on every other node.
-        offenders.extend(networks.iter().filter_map(|daemon| lacking(daemon, row, pods, nodes.len())));
+        offenders.extend(networks.iter().filter_map(|daemon| cni_offender(daemon, row, pods, nodes.len())));
     }
-    let list: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
-    judged(offenders, list.join(", "))
+    let names: Vec<String> = networks.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
+    pass_if_empty(offenders, names.join(", "))
 }
 
-fn lacking(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) -> Option<Offender> {
-    let is_of = |pod: &&Shared<PodRow>| {
+fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods, nodes: usize) -> Option<Offender> {
+    let is_owned = |pod: &&Shared<PodRow>| {
         pod.is_daemon()
             && pod.key.namespace == daemon.namespace
             && pod.owner.as_ref().is_some_and(|owner| owner.name == daemon.name)
     };
-    let Some(pod) = pods.on(&row.name).iter().filter(is_of).find(|pod| pod.deleting.is_none()) else {
-        let all = pods.within(&daemon.namespace.as_str().into()).filter(is_of);
-        let elsewhere: std::collections::BTreeSet<&NodeName> =
+    let Some(pod) = pods.on_node(&row.name).iter().filter(is_owned).find(|pod| pod.deleting.is_none()) else {
+        let all = pods.in_namespace(&daemon.namespace.as_str().into()).filter(is_owned);
+        let other_nodes: std::collections::BTreeSet<&NodeName> =
             all.filter_map(|pod| pod.node.as_ref()).collect();
-        let what = format!("has no pod on {}, and has one on every other node", row.name);
-        return (elsewhere.len() + 1 >= nodes && nodes > 1).then(|| {
-            Offender::new("DaemonSet", &daemon.name, what).within(&daemon.namespace).on(Some(&row.name))
+        let problem = format!("has no pod on {}, and has one on every other node", row.name);
+        return (other_nodes.len() + 1 >= nodes && nodes > 1).then(|| {
+            Offender::new("DaemonSet", &daemon.name, problem)
+                .in_namespace(&daemon.namespace)
+                .on_node(Some(&row.name))
         });
     };
-    (!pod.ready).then(|| pods::unwell(pod))
+    (!pod.ready).then(|| pods::unhealthy_pod_offender(pod))
 }
 
 /// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is Ready.
-pub(super) fn dns(scene: &GateInput) -> Judged {
-    let found = scene.dns.as_ref().map_err(Clone::clone)?;
-    let Some((ready, all)) = found else {
-        return needless("no Service is labelled as the cluster's name service");
+pub(super) fn check_dns(input: &GateInput) -> RuleResult {
+    let endpoints = input.dns.as_ref().map_err(Clone::clone)?;
+    let Some((ready, total)) = endpoints else {
+        return not_applicable("no Service is labelled as the cluster's name service");
     };
     let mut offenders = Vec::new();
     if *ready == 0 {
@@ -106,18 +112,20 @@ pub(super) fn dns(scene: &GateInput) -> Judged {
             Offender::new(
                 "Service",
                 "kube-dns",
-                format!("(the cluster's name service) has no ready address of {all}"),
+                format!("(the cluster's name service) has no ready address of {total}"),
             )
             .hint(format!("{} says why", crate::cmd!("kubectl -n kube-system rollout restart deployment coredns; kubectl -n kube-system logs -l k8s-app=kube-dns"))),
         );
     }
-    if let Some(node) = &scene.node {
+    if let Some(node) = &input.node {
         let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
-        offenders.extend(scene.cluster.pods().on(node).iter().filter(is_cache).filter(|pod| !pod.ready).map(
-            |pod| {
-                Offender::new("Pod", &pod.key.name, "is not Ready").within(&pod.key.namespace).on(Some(node))
-            },
-        ));
+        offenders.extend(
+            input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready).map(|pod| {
+                Offender::new("Pod", &pod.key.name, "is not Ready")
+                    .in_namespace(&pod.key.namespace)
+                    .on_node(Some(node))
+            }),
+        );
     }
-    judged(offenders, format!("{ready} of {all} addresses are ready"))
+    pass_if_empty(offenders, format!("{ready} of {total} addresses are ready"))
 }

@@ -6,8 +6,8 @@ use crate::domain::etcd::{EtcdView, MemberHealth, MemberRow};
 use crate::domain::gate::Offender;
 
 /// Returns the NOSPACE alarm of the main etcd cluster, which stores nodes and leases.
-pub(super) fn alarm(scene: &GateInput) -> Option<Offender> {
-    scene.etcd.as_ref()?.second.as_ref().ok()?.nospace_offender(ALARM_KIND)
+pub(super) fn alarm(input: &GateInput) -> Option<Offender> {
+    input.etcd.as_ref()?.second.as_ref().ok()?.nospace_offender(ALARM_KIND)
 }
 
 /// Returns the NOSPACE alarm of `cluster`. A full secondary cluster, such as one for events, explains no stale leases.

@@ -1,17 +1,17 @@
 //! Checks the pods that the cluster depends on: the control plane's static pods and system-critical pods.
 
-use super::{GateInput, Judged, ReadingPurpose, judged, needless};
+use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use crate::domain::apps::Application;
 use crate::domain::baseline::Baseline;
 use crate::domain::cluster::Pods;
 use crate::domain::gate::Offender;
 use crate::domain::node::NodeRow;
 use crate::domain::pod::PodRow;
-use crate::domain::text::count;
+use crate::domain::text::pluralize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the manifest hash of each static pod. The same manifests must run after a reboot.
-pub fn manifests(pods: &Pods) -> BTreeMap<String, String> {
+pub fn manifest_hashes(pods: &Pods) -> BTreeMap<String, String> {
     let hashes = pods.all().filter(|pod| pod.mirror);
     hashes.filter_map(|pod| Some((pod.key.to_string(), pod.manifest.clone()?))).collect()
 }
@@ -22,17 +22,17 @@ pub(super) fn is_critical(pod: &PodRow) -> bool {
 }
 
 /// Returns whether the pod is scheduled and should be running, but is not Ready.
-pub(super) fn is_off(pod: &PodRow) -> bool {
+pub(super) fn is_unready(pod: &PodRow) -> bool {
     pod.node.is_some() && !pod.ready && !pod.is_finished() && pod.deleting.is_none()
 }
 
 /// Returns whether the pod should be running but has not been scheduled.
-pub(super) fn is_unplaced(pod: &PodRow) -> bool {
+pub(super) fn is_unscheduled(pod: &PodRow) -> bool {
     pod.node.is_none() && pod.deleting.is_none() && !pod.is_finished()
 }
 
 /// Returns the pod's workload in the format stored in journals, such as `shop/Deployment frontend`.
-pub(super) fn whose(pod: &PodRow) -> String {
+pub(super) fn workload_key(pod: &PodRow) -> String {
     let namespace = &pod.key.namespace;
     match &pod.owner {
         // A mirror pod is owned by its node, so its own name is more specific.
@@ -42,132 +42,143 @@ pub(super) fn whose(pod: &PodRow) -> String {
 }
 
 /// Returns the pod's workload for display, such as `Deployment shop/frontend`.
-pub(super) fn application(pod: &PodRow) -> String {
-    Application::of(pod).map_or_else(|| pod.key.to_string(), |app| app.to_string())
+pub(super) fn workload_label(pod: &PodRow) -> String {
+    Application::from_pod(pod).map_or_else(|| pod.key.to_string(), |app| app.to_string())
 }
 
 /// Returns a suffix with the pod's waiting reason and restart count, such as `(CrashLoopBackOff, 7 restarts)`. Empty if
 /// it has neither.
-pub(super) fn why(pod: &PodRow) -> String {
+pub(super) fn status_suffix(pod: &PodRow) -> String {
     let waiting = pod.waiting.clone().into_iter();
-    let restarts = (pod.restarts > 0).then(|| count(pod.restarts as usize, "restart"));
-    let words: Vec<String> = waiting.chain(restarts).collect();
-    if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
+    let restarts = (pod.restarts > 0).then(|| pluralize(pod.restarts as usize, "restart"));
+    let parts: Vec<String> = waiting.chain(restarts).collect();
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
 }
 
-fn offender(pod: &PodRow, what: String) -> Offender {
+fn pod_offender(pod: &PodRow, problem: String) -> Offender {
     let owner = match &pod.node {
         Some(node) if pod.mirror => format!("static on {node}"),
-        _ => application(pod),
+        _ => workload_label(pod),
     };
-    Offender::new("Pod", &pod.key.name, what)
-        .within(&pod.key.namespace)
-        .of(owner)
+    Offender::new("Pod", &pod.key.name, problem)
+        .in_namespace(&pod.key.namespace)
+        .with_owner(owner)
         .since(pod.ready_changed.or(pod.created))
-        .on(pod.node.as_ref())
-        .hint(hint(pod))
+        .on_node(pod.node.as_ref())
+        .hint(pod_hint(pod))
 }
 
-fn hint(pod: &PodRow) -> String {
+fn pod_hint(pod: &PodRow) -> String {
     let (namespace, name) = (&pod.key.namespace, &pod.key.name);
-    let look = crate::cmd!("kubectl -n {} logs {} --previous", namespace, name);
+    let logs_command = crate::cmd!("kubectl -n {} logs {} --previous", namespace, name);
     if pod.mirror || pod.owner.is_none() {
-        return look;
+        return logs_command;
     }
-    format!("{look}; to have it made again: {}", crate::cmd!("kubectl -n {} delete pod {}", namespace, name))
+    format!(
+        "{logs_command}; to have it made again: {}",
+        crate::cmd!("kubectl -n {} delete pod {}", namespace, name)
+    )
 }
 
 /// Returns a static pod's name without its node suffix.
-fn component<'a>(pod: &'a PodRow, row: &NodeRow) -> &'a str {
+fn component_name<'a>(pod: &'a PodRow, row: &NodeRow) -> &'a str {
     let name = pod.key.name.as_str();
     name.strip_suffix(row.name.as_str()).map_or(name, |name| name.trim_end_matches('-'))
 }
 
-const EVERYWHERE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+const REQUIRED_COMPONENTS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
 /// Checks that every static pod of every control-plane node exists, is Ready, runs the same manifest as before, and has
 /// not restarted between two readings.
-pub(super) fn static_pods(scene: &GateInput) -> Judged {
-    let (pods, nodes) = (scene.pods()?, scene.nodes()?);
-    let masters: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
-    if masters.is_empty() {
-        return needless("the control plane is managed by others");
+pub(super) fn check_static_pods(input: &GateInput) -> RuleResult {
+    let (pods, nodes) = (input.pods()?, input.nodes()?);
+    let control_planes: Vec<&NodeRow> = nodes.values().filter(|row| row.is_control_plane()).collect();
+    if control_planes.is_empty() {
+        return not_applicable("the control plane is managed by others");
     }
-    let mirrors = |row: &NodeRow| pods.on(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror);
-    let total: usize = masters.iter().map(|row| mirrors(row).count()).sum();
+    let mirrors = |row: &NodeRow| pods.on_node(&row.name).iter().map(|pod| &**pod).filter(|pod| pod.mirror);
+    let total: usize = control_planes.iter().map(|row| mirrors(row).count()).sum();
     if total == 0 {
-        return needless("the control planes run no static pods");
+        return not_applicable("the control planes run no static pods");
     }
     // The number of control-plane nodes that run each component.
-    let mut spread: BTreeMap<&str, usize> = BTreeMap::new();
-    for row in &masters {
-        let own: BTreeSet<&str> = mirrors(row).map(|pod| component(pod, row)).collect();
-        for name in own {
-            *spread.entry(name).or_default() += 1;
+    let mut node_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for row in &control_planes {
+        let components: BTreeSet<&str> = mirrors(row).map(|pod| component_name(pod, row)).collect();
+        for name in components {
+            *node_counts.entry(name).or_default() += 1;
         }
     }
     let mut offenders = Vec::new();
-    for row in &masters {
-        let own: BTreeSet<&str> = mirrors(row).map(|pod| component(pod, row)).collect();
-        let is_due = |(name, on): &(&&str, &usize)| EVERYWHERE.contains(*name) || **on * 2 > masters.len();
-        for (name, _) in spread.iter().filter(is_due).filter(|(name, _)| !own.contains(*name)) {
-            let what = format!("is missing on {}", row.name);
+    for row in &control_planes {
+        let components: BTreeSet<&str> = mirrors(row).map(|pod| component_name(pod, row)).collect();
+        let is_required = |(name, on): &(&&str, &usize)| {
+            REQUIRED_COMPONENTS.contains(*name) || **on * 2 > control_planes.len()
+        };
+        for (name, _) in
+            node_counts.iter().filter(is_required).filter(|(name, _)| !components.contains(*name))
+        {
+            let problem = format!("is missing on {}", row.name);
             let hint = crate::cmd!("ssh {} ls /etc/kubernetes/manifests", row.name);
             offenders.push(
-                Offender::new("StaticPod", *name, what).of(row.name.as_str()).on(Some(&row.name)).hint(hint),
+                Offender::new("StaticPod", *name, problem)
+                    .with_owner(row.name.as_str())
+                    .on_node(Some(&row.name))
+                    .hint(hint),
             );
         }
-        offenders.extend(mirrors(row).filter_map(|pod| unsettled(scene, pod)));
+        offenders.extend(mirrors(row).filter_map(|pod| static_pod_offender(input, pod)));
     }
-    let mut evidence = format!("{} Ready", count(total, "static pod"));
-    let is_remade = |pod: &&PodRow| remade(scene, pod).is_some() && !is_comparable(scene, pod);
-    let remade: Vec<&str> = pods.all().filter(is_remade).map(|pod| pod.key.name.as_str()).collect();
-    if !remade.is_empty() {
+    let mut evidence = format!("{} Ready", pluralize(total, "static pod"));
+    let has_new_hash = |pod: &&PodRow| changed_hash(input, pod).is_some() && !is_hash_comparable(input, pod);
+    let rehashed: Vec<&str> = pods.all().filter(has_new_hash).map(|pod| pod.key.name.as_str()).collect();
+    if !rehashed.is_empty() {
         evidence.push_str(&format!(
             "; with another hash than before, as a new kubelet makes it: {}",
-            remade.join(", ")
+            rehashed.join(", ")
         ));
     }
-    judged(offenders, evidence)
+    pass_if_empty(offenders, evidence)
 }
 
-fn unsettled(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
+fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     if !pod.ready {
-        return Some(offender(pod, format!("is not Ready{}", why(pod))));
+        return Some(pod_offender(pod, format!("is not Ready{}", status_suffix(pod))));
     }
-    if let Some((before, now)) = remade(scene, pod).filter(|_| is_comparable(scene, pod)) {
-        let what = format!("runs another manifest than before (its hash was {before}, now it is {now})");
-        return Some(offender(pod, what).hint("compare /etc/kubernetes/manifests with the backup"));
+    if let Some((before, current)) = changed_hash(input, pod).filter(|_| is_hash_comparable(input, pod)) {
+        let problem =
+            format!("runs another manifest than before (its hash was {before}, now it is {current})");
+        return Some(pod_offender(pod, problem).hint("compare /etc/kubernetes/manifests with the backup"));
     }
-    stale(scene, pod).or_else(|| restarted(scene, pod))
+    stale(input, pod).or_else(|| restart_offender(input, pod))
 }
 
 /// Reports a pod whose Ready status dates from before the reboot of its node.
-fn stale(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
-    let (before, node) = (scene.checkpoint()?.containers_before.as_ref()?, scene.target()?);
+fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+    let (before, node) = (input.checkpoint()?.containers_before.as_ref()?, input.target()?);
     let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
     is_stale.then(|| {
-        offender(pod, "has not been reported as started since the reboot".to_owned())
+        pod_offender(pod, "has not been reported as started since the reboot".to_owned())
             .hint(format!("check the kubelet on {}", node.name))
     })
 }
 
 /// Returns the old and new manifest hash if the pod's hash differs from the checkpoint's.
-fn remade<'a>(scene: &'a GateInput, pod: &'a PodRow) -> Option<(&'a str, &'a str)> {
-    let before = scene.checkpoint()?.manifests.get(&pod.key.to_string())?;
-    let now = pod.manifest.as_ref().filter(|now| *now != before)?;
-    Some((before, now))
+fn changed_hash<'a>(input: &'a GateInput, pod: &'a PodRow) -> Option<(&'a str, &'a str)> {
+    let before = input.checkpoint()?.manifests.get(&pod.key.to_string())?;
+    let current = pod.manifest.as_ref().filter(|current| *current != before)?;
+    Some((before, current))
 }
 
 /// Returns whether a changed hash implies a changed manifest.
 ///
 /// Each kubelet minor version computes different hashes and publishes them up to 90s after it starts, so hashes on
 /// other nodes can change at any time. A replacement machine has its own manifests.
-fn is_comparable(scene: &GateInput, pod: &PodRow) -> bool {
-    let target = scene.target().filter(|row| pod.node.as_ref() == Some(&row.name));
-    target.zip(scene.checkpoint()).is_some_and(|(row, checkpoint)| {
+fn is_hash_comparable(input: &GateInput, pod: &PodRow) -> bool {
+    let target = input.target().filter(|row| pod.node.as_ref() == Some(&row.name));
+    target.zip(input.checkpoint()).is_some_and(|(row, checkpoint)| {
         let kubelet = checkpoint.node.as_ref().map_or(&row.version, |before| &before.version);
-        *kubelet == row.version && !checkpoint.is_new(row)
+        *kubelet == row.version && !checkpoint.is_replacement(row)
     })
 }
 
@@ -176,69 +187,70 @@ fn is_comparable(scene: &GateInput, pod: &PodRow) -> bool {
 ///
 /// As in kops, pods are selected by priority class rather than by namespace. Unscheduled pods count unless a node is
 /// deliberately being kept unschedulable.
-pub(super) fn critical(scene: &GateInput) -> Judged {
+pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
     // A node that has just returned may not be schedulable yet.
-    let with_unplaced = !matches!(scene.purpose, ReadingPurpose::Return { .. });
-    let pods = scene.pods()?;
-    let none = Baseline::default();
-    let baseline = scene.baseline().unwrap_or(&none);
+    let include_unscheduled = !matches!(input.purpose, CheckPurpose::Return { .. });
+    let pods = input.pods()?;
+    let empty_baseline = Baseline::default();
+    let baseline = input.baseline().unwrap_or(&empty_baseline);
     let critical: Vec<&PodRow> = pods
         .all()
         .filter(|pod| is_critical(pod) && !pod.is_finished())
         // Pods on a node under maintenance go down and come back with it.
-        .filter(|pod| !pod.node.as_ref().is_some_and(|node| scene.is_beside(node)))
+        .filter(|pod| !pod.node.as_ref().is_some_and(|node| input.is_concurrent(node)))
         .collect();
-    let unplaced = critical.iter().filter(|pod| is_unplaced(pod)).count();
-    let off: Vec<&PodRow> = critical
+    let unscheduled = critical.iter().filter(|pod| is_unscheduled(pod)).count();
+    let failing: Vec<&PodRow> = critical
         .iter()
         .copied()
         // The control plane's static pods have their own check.
-        .filter(|pod| !(scene.node.is_none() && pod.mirror))
-        .filter(|pod| is_off(pod) || (with_unplaced && is_unplaced(pod)))
+        .filter(|pod| !(input.node.is_none() && pod.mirror))
+        .filter(|pod| is_unready(pod) || (include_unscheduled && is_unscheduled(pod)))
         .collect();
-    let blamed = super::baseline::blamed(baseline, &off, pods);
-    let mut offenders: Vec<Offender> = blamed.iter().map(|pod| unwell(pod)).collect();
+    let unexcused = super::baseline::new_failures(baseline, &failing, pods);
+    let mut offenders: Vec<Offender> = unexcused.iter().map(|pod| unhealthy_pod_offender(pod)).collect();
     offenders.extend(
-        critical.iter().filter(|pod| !pod.mirror && pod.ready).filter_map(|pod| restarted(scene, pod)),
+        critical.iter().filter(|pod| !pod.mirror && pod.ready).filter_map(|pod| restart_offender(input, pod)),
     );
-    let on_node = scene.node.iter().flat_map(|node| pods.on(node)).filter(|pod| !pod.mirror);
-    offenders.extend(on_node.filter_map(|pod| stale(scene, pod)));
-    let mut evidence = count(critical.len(), "critical pod");
-    if !with_unplaced && unplaced > 0 {
-        evidence.push_str(&format!(", {unplaced} not placed on any node"));
+    let on_node = input.node.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.mirror);
+    offenders.extend(on_node.filter_map(|pod| stale(input, pod)));
+    let mut evidence = pluralize(critical.len(), "critical pod");
+    if !include_unscheduled && unscheduled > 0 {
+        evidence.push_str(&format!(", {unscheduled} not placed on any node"));
     }
-    let is_unclassed = |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_off(pod);
-    let unclassed: Vec<String> =
-        pods.all().filter(is_unclassed).map(|pod| format!("{}{}", pod.key.name, why(pod))).collect();
+    let is_unclassed =
+        |pod: &&PodRow| pod.key.namespace == "kube-system" && !is_critical(pod) && is_unready(pod);
+    let unclassed: Vec<String> = pods
+        .all()
+        .filter(is_unclassed)
+        .map(|pod| format!("{}{}", pod.key.name, status_suffix(pod)))
+        .collect();
     if !unclassed.is_empty() {
         evidence.push_str(&format!(
             "; not Ready either, without a class of the system: {}",
             unclassed.join(", ")
         ));
     }
-    let words = baseline.words();
-    if !words.is_empty() {
-        evidence.push_str(&format!("; ignored, as they were so before: {}", words.join(", ")));
+    let ignored = baseline.describe();
+    if !ignored.is_empty() {
+        evidence.push_str(&format!("; ignored, as they were so before: {}", ignored.join(", ")));
     }
-    judged(offenders, evidence)
+    pass_if_empty(offenders, evidence)
 }
 
 /// Builds the offender for a pod that is unscheduled or not Ready.
-pub(super) fn unwell(pod: &PodRow) -> Offender {
-    if is_unplaced(pod) {
-        return offender(pod, format!("is not placed on any node{}", why(pod))).hint(crate::cmd!(
-            "kubectl -n {} describe pod {}",
-            pod.key.namespace,
-            pod.key.name
-        ));
+pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
+    if is_unscheduled(pod) {
+        return pod_offender(pod, format!("is not placed on any node{}", status_suffix(pod)))
+            .hint(crate::cmd!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name));
     }
-    offender(pod, format!("is not Ready{}", why(pod)))
+    pod_offender(pod, format!("is not Ready{}", status_suffix(pod)))
 }
 
 /// Detects a pod that is Ready in both readings but restarted in between.
-fn restarted(scene: &GateInput, pod: &PodRow) -> Option<Offender> {
-    let then = scene.steady()?.restarts.get(&pod.key.to_string())?;
-    (pod.restarts > *then).then(|| {
-        offender(pod, format!("restarted between two readings ({then}, then {} times)", pod.restarts))
+fn restart_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
+    let previous = input.stability_snapshot()?.restarts.get(&pod.key.to_string())?;
+    (pod.restarts > *previous).then(|| {
+        pod_offender(pod, format!("restarted between two readings ({previous}, then {} times)", pod.restarts))
     })
 }

@@ -1,13 +1,13 @@
 //! The table of all checks and the phases in which each runs. Both planning and evaluation use it.
 
-use super::scene::{GateInput, ReadingPurpose, Samples};
+use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
-    Judged, Judgement, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
+    RuleOutcome, RuleResult, apps, backups, budgets, cluster, etcd, host, locks, loss, network, nodes, pods,
 };
-use crate::domain::etcd::place::with_client;
+use crate::domain::etcd::discovery::expand_etcdctl;
+use crate::domain::failure::FailureKind;
 use crate::domain::gate::{Gate, GateId, Verdict};
-use crate::domain::host::NoLogin;
-use crate::domain::report::FailureKind;
+use crate::domain::host::LoginFailure;
 
 /// The point in a run at which checks are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,15 +29,15 @@ pub enum GatePhase {
 }
 
 impl GatePhase {
-    fn of(purpose: &ReadingPurpose) -> Self {
+    fn from_purpose(purpose: &CheckPurpose) -> Self {
         match purpose {
-            ReadingPurpose::Before { .. } => Self::Before,
-            ReadingPurpose::Loss { .. } => Self::Loss,
-            ReadingPurpose::Return { .. } => Self::Return,
-            ReadingPurpose::Settle { .. } => Self::Settle,
-            ReadingPurpose::Check => Self::Check,
-            ReadingPurpose::Between { is_turn: true, .. } => Self::Between,
-            ReadingPurpose::Between { is_turn: false, .. } => Self::End,
+            CheckPurpose::Before { .. } => Self::Before,
+            CheckPurpose::Loss { .. } => Self::Loss,
+            CheckPurpose::Return { .. } => Self::Return,
+            CheckPurpose::Settle { .. } => Self::Settle,
+            CheckPurpose::Check => Self::Check,
+            CheckPurpose::Between { is_node_run: true, .. } => Self::Between,
+            CheckPurpose::Between { is_node_run: false, .. } => Self::End,
         }
     }
 }
@@ -45,7 +45,7 @@ impl GatePhase {
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 
 /// A gate: its ID, a description that replaces the standard one in these phases, when it is read, and the rule.
-type GateRow = (GateId, Option<&'static str>, &'static [GatePhase], fn(&GateInput) -> Judged);
+type GateRow = (GateId, Option<&'static str>, &'static [GatePhase], fn(&GateInput) -> RuleResult);
 
 macro_rules! gates {
     (@text) => { None };
@@ -56,98 +56,106 @@ macro_rules! gates {
 const ALWAYS: &[GatePhase] = &[Before, Loss, Return, Settle, Check, Between, End];
 const AFTER: &[GatePhase] = &[Return, Settle, Check, Between, End];
 
-const ALL: &[GateRow] = gates! {
-    Api, ALWAYS, cluster::api;
-    ApiEndpoints, ALWAYS, cluster::endpoints;
-    Leaders, ALWAYS, cluster::leaders;
-    Permissions, &[Before, Loss], cluster::rights;
-    Locks, &[Before, Loss, Check], locks::locks;
-    Cordons, &[Check, End], locks::cordons;
-    Node, &[Before, Return, Settle], nodes::target;
-    NodeLost, &[Loss], loss::node;
-    BootId, &[Return], host::boot;
-    ControlPlanes, ALWAYS, nodes::control_planes;
-    Provisioner, &[Loss], loss::provisioner;
-    Workers, AFTER, nodes::workers;
-    Steady, AFTER, nodes::steady;
-    StaticPods, &[Before, Return, Settle, Check, Between, End], pods::static_pods;
-    CriticalPods, AFTER, pods::critical;
-    Applications, &[Check], apps::applications: "every application has enough Ready pods";
-    Network, &[Return, Check, Between, End], network::network;
-    Dns, &[Return, Check, Between, End], network::dns;
-    Budgets, &[Check], budgets::budgets;
-    HostIdentity, &[Before], host::identity;
-    HostReady, &[Before], host::ready;
+const COMMON_GATES: &[GateRow] = gates! {
+    Api, ALWAYS, cluster::check_api_servers;
+    ApiEndpoints, ALWAYS, cluster::check_endpoints;
+    Leaders, ALWAYS, cluster::check_leaders;
+    Permissions, &[Before, Loss], cluster::check_permissions;
+    Locks, &[Before, Loss, Check], locks::check_locks;
+    Cordons, &[Check, End], locks::check_cordons;
+    Node, &[Before, Return, Settle], nodes::check_target;
+    NodeLost, &[Loss], loss::check_node_lost;
+    BootId, &[Return], host::check_rebooted;
+    ControlPlanes, ALWAYS, nodes::check_control_planes;
+    Provisioner, &[Loss], loss::check_provisioner;
+    Workers, AFTER, nodes::check_workers;
+    Steady, AFTER, nodes::check_stability;
+    StaticPods, &[Before, Return, Settle, Check, Between, End], pods::check_static_pods;
+    CriticalPods, AFTER, pods::check_critical_pods;
+    Applications, &[Check], apps::check_applications: "every application has enough Ready pods";
+    Network, &[Return, Check, Between, End], network::check_network;
+    Dns, &[Return, Check, Between, End], network::check_dns;
+    Budgets, &[Check], budgets::check_budgets;
+    HostIdentity, &[Before], host::check_identity;
+    HostReady, &[Before], host::check_can_reboot;
 };
 
 /// Checks that run only for a control-plane or etcd node, or for the whole cluster.
-const MASTERS: &[GateRow] = gates! {
-    EtcdMember, &[Return], etcd::member;
-    EtcdQuorum, &[Before], etcd::quorum: "etcd keeps its quorum without this node";
-    EtcdQuorum, &[Loss], loss::quorum: "etcd keeps its quorum when the member of this node is removed";
-    EtcdQuorum, &[Check, Between, End], etcd::quorum;
-    EtcdHealthy, ALWAYS, etcd::healthy;
-    EtcdRead, &[Before, Loss, Return], etcd::read;
-    EtcdHash, &[Return], etcd::hash;
-    EtcdBackup, &[Before, Check, End], backups::backups;
+const ETCD_GATES: &[GateRow] = gates! {
+    EtcdMember, &[Return], etcd::check_member_returned;
+    EtcdQuorum, &[Before], etcd::check_quorum: "etcd keeps its quorum without this node";
+    EtcdQuorum, &[Loss], loss::check_quorum_after_removal: "etcd keeps its quorum when the member of this node is removed";
+    EtcdQuorum, &[Check, Between, End], etcd::check_quorum;
+    EtcdHealthy, ALWAYS, etcd::check_health;
+    EtcdRead, &[Before, Loss, Return], etcd::check_quorum_read;
+    EtcdHash, &[Return], etcd::check_hashes;
+    EtcdBackup, &[Before, Check, End], backups::check_backups;
 };
 
-fn rows(look: GatePhase, is_master: bool) -> impl Iterator<Item = &'static GateRow> {
-    let with_etcd = is_master || matches!(look, Check | Between | End);
-    let masters = MASTERS.iter().filter(move |_| with_etcd);
-    ALL.iter().chain(masters).filter(move |(_, _, looks, _)| looks.contains(&look))
+fn rows_for_phase(phase: GatePhase, is_control_plane: bool) -> impl Iterator<Item = &'static GateRow> {
+    let with_etcd = is_control_plane || matches!(phase, Check | Between | End);
+    let etcd_rows = ETCD_GATES.iter().filter(move |_| with_etcd);
+    COMMON_GATES.iter().chain(etcd_rows).filter(move |(_, _, phases, _)| phases.contains(&phase))
 }
 
 /// Returns the names of the checks that run in `phase`.
-pub fn read_at(look: GatePhase, is_master: bool) -> Vec<GateId> {
-    rows(look, is_master).map(|(name, ..)| name.clone()).collect()
+pub fn gate_names(phase: GatePhase, is_control_plane: bool) -> Vec<GateId> {
+    rows_for_phase(phase, is_control_plane).map(|(name, ..)| name.clone()).collect()
 }
 
-fn gate((name, asks, _, rule): &GateRow, scene: &GateInput) -> Gate {
-    let (name, asks) = (name.clone(), asks.unwrap_or(name.description()));
-    let (verdict, evidence) = match rule(scene) {
-        Ok(Judgement::Failed(offenders)) => return Gate::failed(name, asks, offenders, scene.at),
-        Ok(Judgement::Passed(evidence)) => (Verdict::Passed, evidence),
-        Ok(Judgement::NotApplicable(why)) => (Verdict::NotApplicable, why),
-        Ok(Judgement::Accepted(reason, evidence)) => (Verdict::Accepted(reason), evidence),
-        Err(report) => (Verdict::Unknown, report.line()),
+fn evaluate_gate((name, description, _, rule): &GateRow, input: &GateInput) -> Gate {
+    let (name, description) = (name.clone(), description.unwrap_or(name.description()));
+    let (verdict, evidence) = match rule(input) {
+        Ok(RuleOutcome::Failed(offenders)) => return Gate::failed(name, description, offenders, input.at),
+        Ok(RuleOutcome::Passed(evidence)) => (Verdict::Passed, evidence),
+        Ok(RuleOutcome::NotApplicable(why)) => (Verdict::NotApplicable, why),
+        Ok(RuleOutcome::Accepted(reason, evidence)) => (Verdict::Accepted(reason), evidence),
+        Err(failure) => (Verdict::Unknown, failure.to_line()),
     };
-    Gate::new(name, asks, verdict, evidence, scene.at)
+    Gate::new(name, description, verdict, evidence, input.at)
 }
 
 /// Evaluates the checks of other nodes and system pods before anything is changed, reporting problems as `pitstop
 /// check` does.
-pub fn out_of_order(scene: &GateInput) -> Vec<Gate> {
-    let told = [GateId::Workers, GateId::Steady, GateId::CriticalPods];
-    let mut gates: Vec<Gate> =
-        ALL.iter().filter(|(name, ..)| told.contains(name)).map(|row| gate(row, scene)).collect();
-    if let Some(lost) = scene.lost() {
+pub fn preexisting_problems(input: &GateInput) -> Vec<Gate> {
+    let names = [GateId::Workers, GateId::Steady, GateId::CriticalPods];
+    let mut gates: Vec<Gate> = COMMON_GATES
+        .iter()
+        .filter(|(name, ..)| names.contains(name))
+        .map(|row| evaluate_gate(row, input))
+        .collect();
+    if let Some(lost) = input.lost_node() {
         // Everything on the lost node went down with it.
         for gate in &mut gates {
-            gate.offenders.retain(|one| one.node.as_ref() != Some(&lost.name));
+            gate.offenders.retain(|offender| offender.node.as_ref() != Some(&lost.name));
         }
     }
     gates
 }
 
 /// Returns whether `gate` is unknown because of missing credentials, permissions or configuration, which a retry cannot fix.
-pub fn is_misconfigured(gate: &Gate, scene: &GateInput) -> bool {
+pub fn is_misconfigured(gate: &Gate, input: &GateInput) -> bool {
     use FailureKind::{Denied, Forbidden, Identity, Unauthorized};
-    let row = rows(GatePhase::of(&scene.purpose), scene.is_master).find(|(name, ..)| *name == gate.name);
-    let Some(Err(report)) = row.map(|(.., rule)| rule(scene)) else { return false };
-    let is_about_etcd = MASTERS.iter().any(|(name, ..)| *name == gate.name);
+    let row = rows_for_phase(GatePhase::from_purpose(&input.purpose), input.is_control_plane)
+        .find(|(name, ..)| *name == gate.name);
+    let Some(Err(failure)) = row.map(|(.., rule)| rule(input)) else { return false };
+    let is_about_etcd = ETCD_GATES.iter().any(|(name, ..)| *name == gate.name);
     let is_unseen = |samples: &Samples| samples.second.as_ref().is_ok_and(|view| view.unseen.is_some());
-    matches!(report.kind, Denied | Forbidden | Identity | Unauthorized)
-        || report.no_login == Some(NoLogin::NotAccepted)
-        || is_about_etcd && scene.etcd.as_ref().is_none_or(is_unseen)
+    matches!(failure.kind, Denied | Forbidden | Identity | Unauthorized)
+        || failure.no_login == Some(LoginFailure::NotAccepted)
+        || is_about_etcd && input.etcd.as_ref().is_none_or(is_unseen)
 }
 
 /// Evaluates all checks that apply to the input's purpose.
-pub fn judge(scene: &GateInput) -> Vec<Gate> {
+pub fn evaluate_checks(input: &GateInput) -> Vec<Gate> {
     let mut gates: Vec<Gate> =
-        rows(GatePhase::of(&scene.purpose), scene.is_master).map(|row| gate(row, scene)).collect();
-    for hint in gates.iter_mut().flat_map(|gate| &mut gate.offenders).filter_map(|one| one.hint.as_mut()) {
-        *hint = with_client(hint, scene.etcdctl.as_deref());
+        rows_for_phase(GatePhase::from_purpose(&input.purpose), input.is_control_plane)
+            .map(|row| evaluate_gate(row, input))
+            .collect();
+    for hint in
+        gates.iter_mut().flat_map(|gate| &mut gate.offenders).filter_map(|offender| offender.hint.as_mut())
+    {
+        *hint = expand_etcdctl(hint, input.etcdctl.as_deref());
     }
     gates
 }

@@ -1,17 +1,17 @@
 //! Tests for the check rules, and the hand-built inputs that the other test modules share.
 
-use super::scene::{RightAsked, Samples};
+use super::input::{PermissionCheck, Samples};
 use super::*;
 use crate::domain::actor::Leader;
 use crate::domain::cluster::ClusterState;
 use crate::domain::etcd::scheduled::ScheduledBackup;
 use crate::domain::etcd::{EtcdView, HashReading, KeyspaceHash, MemberHealth, MemberRow, MemberStatus};
-use crate::domain::feed::{KeptTable, Observation};
+use crate::domain::failure::FailureKind;
+use crate::domain::feed::{Observation, TableKind};
 use crate::domain::host::{HostFacts, HostFinding, HostReadiness, Privilege};
 use crate::domain::lock::{LeaseRow, LockChoice};
 use crate::domain::node::{NodeRow, Readiness};
 use crate::domain::pod::{Owner, PodRow};
-use crate::domain::report::FailureKind;
 use crate::domain::time::Stamp;
 use crate::engine::checkpoint::{Checkpoint, MemberBefore};
 use crate::engine::settings::Settings;
@@ -21,14 +21,14 @@ use std::time::Duration;
 
 pub(super) const NOW: Stamp = Stamp(1_000_000);
 
-fn ready(name: &str, role: &str) -> NodeRow {
+fn ready_node(name: &str, role: &str) -> NodeRow {
     NodeRow { heartbeat: Some(NOW), ..node(name, role) }
 }
 
-pub(super) fn pod(name: &str, on: &str, mirror: bool) -> PodRow {
+pub(super) fn pod(name: &str, node_name: &str, mirror: bool) -> PodRow {
     let (api_version, kind) = ("apps/v1".into(), "DaemonSet".into());
     PodRow {
-        node: Some(on.into()),
+        node: Some(node_name.into()),
         owner: Some(Owner { api_version, kind, name: "proxy".into(), uid: "u".into() }.into()),
         mirror,
         priority_class: "system-node-critical".into(),
@@ -36,7 +36,7 @@ pub(super) fn pod(name: &str, on: &str, mirror: bool) -> PodRow {
     }
 }
 
-fn member(id: u64, on: &str, term: u64) -> MemberRow {
+fn member(id: u64, node_name: &str, term: u64) -> MemberRow {
     let status = MemberStatus {
         at: NOW,
         latency: Duration::from_millis(2),
@@ -54,8 +54,8 @@ fn member(id: u64, on: &str, term: u64) -> MemberRow {
     };
     MemberRow {
         id,
-        name: on.into(),
-        node: Some(on.into()),
+        name: node_name.into(),
+        node: Some(node_name.into()),
         learner: false,
         health: MemberHealth::Healthy,
         status: Some(status),
@@ -64,7 +64,7 @@ fn member(id: u64, on: &str, term: u64) -> MemberRow {
     }
 }
 
-pub(super) fn view(term: u64) -> EtcdView {
+pub(super) fn etcd_view(term: u64) -> EtcdView {
     let members = vec![member(1, "cp-1", term), member(2, "cp-2", term), member(3, "cp-3", term)];
     EtcdView { at: NOW, cluster_id: Some(7), members, ..EtcdView::default() }
 }
@@ -81,50 +81,47 @@ fn leader(component: &str, renewed: Stamp) -> Leader {
     }
 }
 
-fn nightly(succeeded: Option<Stamp>) -> ScheduledBackup {
+fn nightly_backup(succeeded: Option<Stamp>) -> ScheduledBackup {
     let (kind, namespace, name) = ("CronJob".into(), "ops".into(), "nightly".into());
     ScheduledBackup { kind, namespace, name, succeeded, ..ScheduledBackup::default() }
 }
 
-fn demanding() -> Settings {
+fn settings_with_backup_age() -> Settings {
     let mut settings = settings();
     settings.backup.max_age = Some(Duration::from_hours(25));
     settings
 }
 
 /// Builds the input before a reboot of cp-2, in which every check passes.
-pub(super) fn scene() -> GateInput {
-    let rows = [("cp-1", 11), ("cp-2", 12), ("cp-3", 13)]
-        .map(|(name, at)| NodeRow { address: Some(format!("10.0.0.{at}")), ..ready(name, "control-plane") });
-    let masters =
+pub(super) fn healthy_input() -> GateInput {
+    let rows = [("cp-1", 11), ("cp-2", 12), ("cp-3", 13)].map(|(name, octet)| NodeRow {
+        address: Some(format!("10.0.0.{octet}")),
+        ..ready_node(name, "control-plane")
+    });
+    let api_servers =
         rows.iter().map(|row| pod(&format!("kube-apiserver-{}", row.name), row.name.as_str(), true));
-    let pods = masters.chain([pod("proxy-1", "worker-1", false)]);
-    let nodes = rows.iter().cloned().chain([ready("worker-1", "worker")]);
+    let pods = api_servers.chain([pod("proxy-1", "worker-1", false)]);
+    let nodes = rows.iter().cloned().chain([ready_node("worker-1", "worker")]);
     GateInput {
-        purpose: ReadingPurpose::Before {
-            run: None,
-            is_locked: false,
-            lock: LockChoice::Take,
-            outage: false,
-        },
+        purpose: CheckPurpose::Before { run: None, is_locked: false, lock: LockChoice::Take, outage: false },
         at: NOW,
         node: Some("cp-2".into()),
-        is_master: true,
-        excused: BTreeSet::new(),
-        of_run: BTreeSet::new(),
-        settings: demanding(),
-        cluster: ClusterState::of(nodes, pods, []),
+        is_control_plane: true,
+        sibling_nodes: BTreeSet::new(),
+        run_nodes: BTreeSet::new(),
+        settings: settings_with_backup_age(),
+        cluster: ClusterState::from_rows(nodes, pods, []),
         clock: NOW,
         endpoints: Ok(ADDRESSES.map(|address| (address.to_owned(), Ok(Duration::from_millis(3)))).to_vec()),
-        listed: Ok(ADDRESSES.map(str::to_owned).to_vec()),
+        service_addresses: Ok(ADDRESSES.map(str::to_owned).to_vec()),
         leaders: Ok(["kube-controller-manager", "kube-scheduler"].map(|name| leader(name, NOW)).to_vec()),
         daemons: Ok(Vec::new()),
         dns: Ok(Some((2, 2))),
         actors: Vec::new(),
         sizes: Vec::new(),
         flaps: Some(Ok(BTreeMap::new())),
-        backups: Ok(vec![nightly(Some(NOW))]),
-        etcd: Some(Samples { first: Ok(view(4)), second: Ok(view(4)) }),
+        backups: Ok(vec![nightly_backup(Some(NOW))]),
+        etcd: Some(Samples { first: Ok(etcd_view(4)), second: Ok(etcd_view(4)) }),
         other_store: None,
         etcdctl: None,
         quorum_read: Some(Ok(Duration::from_millis(1))),
@@ -139,25 +136,26 @@ pub(super) fn scene() -> GateInput {
         })),
         readiness: Some(Ok(HostReadiness { at: NOW, privilege: Privilege::Root, findings: Vec::new() })),
         loss: None,
-        rights: vec![RightAsked { what: "patch nodes".into(), answer: Ok(None) }],
+        permissions: vec![PermissionCheck { permission: "patch nodes".into(), result: Ok(None) }],
     }
 }
 
 /// Builds a healthy input after the reboot of cp-2.
-pub(super) fn back(checkpoint: Checkpoint) -> GateInput {
-    let mut scene = scene();
-    set(&mut scene, "cp-2", |row| row.boot_id = "boot-2".into());
-    if let Some(Ok(facts)) = &mut scene.host {
+pub(super) fn rebooted_input(checkpoint: Checkpoint) -> GateInput {
+    let mut input = healthy_input();
+    set_node(&mut input, "cp-2", |row| row.boot_id = "boot-2".into());
+    if let Some(Ok(facts)) = &mut input.host {
         facts.boot_id = "boot-2".into();
     }
-    scene.purpose =
-        ReadingPurpose::Return { checkpoint: Box::new(checkpoint), steady: None, beside: BTreeSet::new() };
-    let says = |member: &str| HashReading { member: member.into(), hash: 9, compacted: 1 };
-    scene.hash = Some(Ok(vec![KeyspaceHash { revision: 70, readings: vec![says("cp-1"), says("cp-2")] }]));
-    scene
+    input.purpose =
+        CheckPurpose::Return { checkpoint: Box::new(checkpoint), steady: None, concurrent: BTreeSet::new() };
+    let reading = |member: &str| HashReading { member: member.into(), hash: 9, compacted: 1 };
+    input.hash =
+        Some(Ok(vec![KeyspaceHash { revision: 70, readings: vec![reading("cp-1"), reading("cp-2")] }]));
+    input
 }
 
-pub(super) fn before() -> Checkpoint {
+pub(super) fn initial_checkpoint() -> Checkpoint {
     Checkpoint {
         boot_before: Some("boot-1".into()),
         member_before: Some(MemberBefore {
@@ -171,144 +169,144 @@ pub(super) fn before() -> Checkpoint {
     }
 }
 
-pub(super) fn set(scene: &mut GateInput, name: &str, change: impl FnOnce(&mut NodeRow)) {
-    change(scene.cluster.nodes.get_mut(&name.into()).unwrap());
+pub(super) fn set_node(input: &mut GateInput, name: &str, change: impl FnOnce(&mut NodeRow)) {
+    change(input.cluster.nodes.get_mut(&name.into()).unwrap());
 }
 
 /// Modifies the input's pods, which `change` receives sorted by name.
-pub(super) fn set_pods(scene: &mut GateInput, change: impl FnOnce(&mut Vec<PodRow>)) {
-    let mut pods: Vec<PodRow> = scene.cluster.pods().all().cloned().collect();
+pub(super) fn set_pods(input: &mut GateInput, change: impl FnOnce(&mut Vec<PodRow>)) {
+    let mut pods: Vec<PodRow> = input.cluster.pods().all().cloned().collect();
     change(&mut pods);
-    scene.cluster.put_pods(pods.into_iter().collect());
+    input.cluster.set_pods(pods.into_iter().collect());
 }
 
-pub(super) fn unread(scene: &mut GateInput, kept: KeptTable) {
-    scene.cluster.see(Observation::Trouble(kept, Some(gone())));
+pub(super) fn mark_unreadable(input: &mut GateInput, table: TableKind) {
+    input.cluster.observe(Observation::TableFailure(table, Some(unreachable_failure())));
 }
 
-pub(super) fn gone() -> Report {
-    Report::new(FailureKind::Unreachable, "no answer")
+pub(super) fn unreachable_failure() -> Failure {
+    Failure::new(FailureKind::Unreachable, "no answer")
 }
 
 /// Asserts that exactly one check did not pass, and returns its name, verdict and evidence.
-pub(super) fn only_closed(scene: &GateInput) -> (String, Verdict, String) {
-    let gates = judge(scene);
-    let closed = closed(&gates);
-    assert_eq!(closed.len(), 1, "{closed:#?}");
-    (closed[0].name.to_string(), closed[0].verdict.clone(), closed[0].evidence.clone())
+pub(super) fn only_failed_gate(input: &GateInput) -> (String, Verdict, String) {
+    let gates = evaluate_checks(input);
+    let failed = failed_gates(&gates);
+    assert_eq!(failed.len(), 1, "{failed:#?}");
+    (failed[0].name.to_string(), failed[0].verdict.clone(), failed[0].evidence.clone())
 }
 
-pub(super) fn fails(scene: &GateInput, name: &str, words: &str) {
-    let (closed, verdict, evidence) = only_closed(scene);
-    assert_eq!((closed.as_str(), verdict), (name, Verdict::Failed), "{evidence}");
-    assert!(evidence.contains(words), "{evidence}");
+pub(super) fn assert_fails(input: &GateInput, name: &str, expected: &str) {
+    let (failed, verdict, evidence) = only_failed_gate(input);
+    assert_eq!((failed.as_str(), verdict), (name, Verdict::Failed), "{evidence}");
+    assert!(evidence.contains(expected), "{evidence}");
 }
 
 #[test]
-fn a_healthy_cluster_passes_every_gate() {
-    for scene in [scene(), back(before())] {
-        let gates = judge(&scene);
+fn healthy_cluster_passes_all_checks() {
+    for input in [healthy_input(), rebooted_input(initial_checkpoint())] {
+        let gates = evaluate_checks(&input);
         let is_fine = |gate: &Gate| gate.verdict == Verdict::Passed || gate.name == "network";
         assert!(gates.iter().all(is_fine), "{gates:#?}");
     }
-    let gates = judge(&GateInput { node: None, purpose: ReadingPurpose::Check, ..scene() });
-    assert!(closed(&gates).is_empty(), "{gates:#?}");
+    let gates = evaluate_checks(&GateInput { node: None, purpose: CheckPurpose::Check, ..healthy_input() });
+    assert!(failed_gates(&gates).is_empty(), "{gates:#?}");
 }
 
 #[test]
-fn a_reboot_asks_for_these_gates() {
-    let names = |scene: &GateInput| {
-        let gates: Vec<String> = judge(scene).into_iter().map(|gate| gate.name.into()).collect();
+fn reboot_runs_expected_checks() {
+    let names = |input: &GateInput| {
+        let gates: Vec<String> = evaluate_checks(input).into_iter().map(|gate| gate.name.into()).collect();
         gates.join(" ")
     };
     assert_eq!(
-        names(&scene()),
+        names(&healthy_input()),
         "api api-endpoints leaders permissions locks node control-planes static-pods host-identity host-ready \
          etcd-quorum etcd-healthy etcd-read etcd-backup"
     );
     assert_eq!(
-        names(&back(before())),
+        names(&rebooted_input(initial_checkpoint())),
         "api api-endpoints leaders node boot-id control-planes workers steady static-pods critical-pods network dns \
          etcd-member etcd-healthy etcd-read etcd-hash"
     );
 }
 
 #[test]
-fn what_does_not_answer_is_not_passed() {
-    let mut silent = GateInput {
+fn unavailable_sources_make_checks_unknown() {
+    let mut unavailable = GateInput {
         cluster: ClusterState::default(),
-        endpoints: Err(gone()),
-        backups: Err(gone()),
-        etcd: Some(Samples { first: Err(gone()), second: Err(gone()) }),
+        endpoints: Err(unreachable_failure()),
+        backups: Err(unreachable_failure()),
+        etcd: Some(Samples { first: Err(unreachable_failure()), second: Err(unreachable_failure()) }),
         quorum_read: None,
         host: None,
-        readiness: Some(Err(gone())),
-        rights: vec![RightAsked { what: "x".into(), answer: Err(gone()) }],
-        ..scene()
+        readiness: Some(Err(unreachable_failure())),
+        permissions: vec![PermissionCheck { permission: "x".into(), result: Err(unreachable_failure()) }],
+        ..healthy_input()
     };
-    for kept in [KeptTable::Nodes, KeptTable::Pods, KeptTable::Lock] {
-        unread(&mut silent, kept);
+    for table in [TableKind::Nodes, TableKind::Pods, TableKind::Lock] {
+        mark_unreadable(&mut unavailable, table);
     }
-    let gates = judge(&silent);
+    let gates = evaluate_checks(&unavailable);
     assert!(gates.iter().all(|gate| gate.verdict == Verdict::Unknown), "{gates:#?}");
-    assert_eq!(closed(&gates).len(), gates.len());
+    assert_eq!(failed_gates(&gates).len(), gates.len());
 }
 
 #[test]
-fn an_unreachable_api_server_is_no_broken_one_but_an_unready_one_is() {
-    let mut scene = scene();
-    let endpoints = scene.endpoints.as_mut().unwrap();
-    endpoints[1].1 = Err(gone());
-    let gates = judge(&scene);
-    assert!(closed(&gates).is_empty(), "its kubelet vouches for it");
+fn unreachable_api_server_passes_but_unready_one_fails() {
+    let mut input = healthy_input();
+    let endpoints = input.endpoints.as_mut().unwrap();
+    endpoints[1].1 = Err(unreachable_failure());
+    let gates = evaluate_checks(&input);
+    assert!(failed_gates(&gates).is_empty(), "its kubelet vouches for it");
     assert!(gates[0].evidence.contains("not reachable from here"), "{}", gates[0].evidence);
-    let report = Report::new(FailureKind::Refused, "etcd check failed");
-    scene.endpoints.as_mut().unwrap()[2].1 = Err(report);
-    fails(&scene, "api", "10.0.0.13:6443 is not ready: etcd check failed");
+    let failure = Failure::new(FailureKind::Refused, "etcd check failed");
+    input.endpoints.as_mut().unwrap()[2].1 = Err(failure);
+    assert_fails(&input, "api", "10.0.0.13:6443 is not ready: etcd check failed");
 }
 
 #[test]
-fn other_control_planes_must_be_ready_and_alive() {
-    let mut away = scene();
-    set(&mut away, "cp-3", |row| row.readiness = Readiness::Unknown);
-    fails(&away, "control-planes", "cp-3 does not report");
-    let mut stale = scene();
-    set(&mut stale, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 41_000)));
-    fails(&stale, "control-planes", "cp-3 is Ready, but its last heartbeat is 41s old");
-    let mut fine = scene();
-    set(&mut fine, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 39_000)));
-    assert!(closed(&judge(&fine)).is_empty());
+fn other_control_planes_must_be_ready_with_fresh_heartbeat() {
+    let mut down = healthy_input();
+    set_node(&mut down, "cp-3", |row| row.readiness = Readiness::Unknown);
+    assert_fails(&down, "control-planes", "cp-3 does not report");
+    let mut stale = healthy_input();
+    set_node(&mut stale, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 41_000)));
+    assert_fails(&stale, "control-planes", "cp-3 is Ready, but its last heartbeat is 41s old");
+    let mut fine = healthy_input();
+    set_node(&mut fine, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 39_000)));
+    assert!(failed_gates(&evaluate_checks(&fine)).is_empty());
 }
 
 #[test]
-fn a_clock_that_is_off_here_makes_nothing_stale() {
-    let ahead = GateInput { at: NOW.plus(Duration::from_hours(1)), ..scene() };
-    assert!(closed(&judge(&ahead)).is_empty());
+fn local_clock_skew_does_not_make_nodes_stale() {
+    let ahead = GateInput { at: NOW.plus(Duration::from_hours(1)), ..healthy_input() };
+    assert!(failed_gates(&evaluate_checks(&ahead)).is_empty());
 }
 
 #[test]
-fn another_host_than_the_node_is_noticed() {
-    let mut scene = scene();
-    if let Some(Ok(facts)) = &mut scene.host {
+fn detects_host_that_is_not_the_node() {
+    let mut input = healthy_input();
+    if let Some(Ok(facts)) = &mut input.host {
         facts.boot_id = "boot-9".into();
     }
-    fails(&scene, "host-identity", "the host says boot boot-9, the node says boot-1");
+    assert_fails(&input, "host-identity", "the host says boot boot-9, the node says boot-1");
 }
 
 #[test]
-fn what_speaks_against_a_reboot_on_the_host_closes_its_gate() {
-    let mut scene = scene();
+fn blocking_host_finding_fails_check() {
+    let mut input = healthy_input();
     let finding = |blocks| HostFinding { check: "kexec".into(), blocks, text: "a kernel is loaded".into() };
     let readiness =
         |blocks| HostReadiness { at: NOW, privilege: Privilege::Root, findings: vec![finding(blocks)] };
-    scene.readiness = Some(Ok(readiness(false)));
-    assert!(closed(&judge(&scene)).is_empty());
-    scene.readiness = Some(Ok(readiness(true)));
-    fails(&scene, "host-ready", "a kernel is loaded");
+    input.readiness = Some(Ok(readiness(false)));
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+    input.readiness = Some(Ok(readiness(true)));
+    assert_fails(&input, "host-ready", "a kernel is loaded");
 }
 
 #[test]
-fn locks_of_others_close_the_gate_and_our_own_does_not() {
+fn foreign_lock_fails_check_and_own_lock_passes() {
     let lease = LeaseRow {
         holder: "bob@laptop".into(),
         run: Some("r9".into()),
@@ -320,11 +318,11 @@ fn locks_of_others_close_the_gate_and_our_own_does_not() {
         failure_note: None,
         observed: None,
     };
-    let mut held = scene();
+    let mut held = healthy_input();
     held.cluster.lock = Some(lease);
-    fails(&held, "locks", "held by bob@laptop, run r9");
+    assert_fails(&held, "locks", "held by bob@laptop, run r9");
     let ours = GateInput {
-        purpose: ReadingPurpose::Before {
+        purpose: CheckPurpose::Before {
             run: Some("r9".into()),
             is_locked: true,
             lock: LockChoice::Take,
@@ -332,146 +330,157 @@ fn locks_of_others_close_the_gate_and_our_own_does_not() {
         },
         ..held
     };
-    assert!(closed(&judge(&ours)).is_empty());
+    assert!(failed_gates(&evaluate_checks(&ours)).is_empty());
     let mut removed = ours.clone();
     removed.cluster.lock = None;
-    fails(&removed, "locks", "is gone, although this run took it");
+    assert_fails(&removed, "locks", "is gone, although this run took it");
     let expired = GateInput { at: NOW.plus(Duration::from_hours(1)), ..ours };
     let other = Some("r8".into());
     let taken = GateInput {
-        purpose: ReadingPurpose::Before {
-            run: other,
-            is_locked: true,
-            lock: LockChoice::Take,
-            outage: false,
-        },
+        purpose: CheckPurpose::Before { run: other, is_locked: true, lock: LockChoice::Take, outage: false },
         ..expired
     };
-    fails(&taken, "locks", "(the maintenance lock) was lost to bob@laptop");
-    let mut kured = scene();
-    set(&mut kured, "cp-1", |row| row.foreign_locks.push("kured reboots it".into()));
-    fails(&kured, "locks", "cp-1 is in use by kured reboots it");
+    assert_fails(&taken, "locks", "(the maintenance lock) was lost to bob@laptop");
+    let mut kured = healthy_input();
+    set_node(&mut kured, "cp-1", |row| row.foreign_locks.push("kured reboots it".into()));
+    assert_fails(&kured, "locks", "cp-1 is in use by kured reboots it");
 }
 
 #[test]
-fn a_missing_right_is_named() {
-    let why = Ok(Some("no rule allows it".to_owned()));
-    let scene = GateInput {
-        rights: vec![RightAsked { what: "create pods/eviction".into(), answer: why }],
-        ..scene()
+fn reports_missing_permission() {
+    let denied = Ok(Some("no rule allows it".to_owned()));
+    let input = GateInput {
+        permissions: vec![PermissionCheck { permission: "create pods/eviction".into(), result: denied }],
+        ..healthy_input()
     };
-    fails(&scene, "permissions", "create pods/eviction is missing: no rule allows it");
+    assert_fails(&input, "permissions", "create pods/eviction is missing: no rule allows it");
 }
 
 #[test]
 fn static_pods_must_be_ready_on_every_control_plane() {
-    let mut down = scene();
+    let mut down = healthy_input();
     set_pods(&mut down, |pods| pods[0].ready = false);
     set_pods(&mut down, |pods| pods[0].waiting = Some("CrashLoopBackOff".into()));
-    fails(&down, "static-pods", "kube-apiserver-cp-1 is not Ready (CrashLoopBackOff)");
-    let mut missing = scene();
+    assert_fails(&down, "static-pods", "kube-apiserver-cp-1 is not Ready (CrashLoopBackOff)");
+    let mut missing = healthy_input();
     set_pods(&mut missing, |pods| drop(pods.remove(2)));
-    fails(&missing, "static-pods", "kube-apiserver is missing on cp-3");
-    let mut none = scene();
+    assert_fails(&missing, "static-pods", "kube-apiserver is missing on cp-3");
+    let mut none = healthy_input();
     set_pods(&mut none, Vec::clear);
-    assert!(closed(&judge(&none)).is_empty(), "a distribution without static pods");
+    assert!(failed_gates(&evaluate_checks(&none)).is_empty(), "a distribution without static pods");
 }
 
 #[test]
-fn critical_pods_that_were_off_before_are_not_held_against_the_return() {
-    let off = |checkpoint| {
-        let mut scene = back(checkpoint);
-        set_pods(&mut scene, |pods| pods[3].ready = false);
-        scene
+fn ignores_critical_pods_that_already_failed() {
+    let with_failing_pod = |checkpoint| {
+        let mut input = rebooted_input(checkpoint);
+        set_pods(&mut input, |pods| pods[3].ready = false);
+        input
     };
-    fails(&off(before()), "critical-pods", "kube-system/proxy-1 is not Ready");
-    let known = baseline_of(&off(before()));
-    assert!(closed(&judge(&off(Checkpoint { baseline: known, ..before() }))).is_empty());
+    assert_fails(
+        &with_failing_pod(initial_checkpoint()),
+        "critical-pods",
+        "kube-system/proxy-1 is not Ready",
+    );
+    let baseline = build_baseline(&with_failing_pod(initial_checkpoint()));
+    assert!(
+        failed_gates(&evaluate_checks(&with_failing_pod(Checkpoint {
+            baseline: baseline,
+            ..initial_checkpoint()
+        })))
+        .is_empty()
+    );
 }
 
 #[test]
-fn a_return_needs_another_boot_by_both_words() {
-    let mut same = back(before());
-    set(&mut same, "cp-2", |row| row.boot_id = "boot-1".into());
-    fails(&same, "boot-id", "the node still reports boot boot-1");
+fn return_requires_new_boot_id() {
+    let mut same = rebooted_input(initial_checkpoint());
+    set_node(&mut same, "cp-2", |row| row.boot_id = "boot-1".into());
+    assert_fails(&same, "boot-id", "the node still reports boot boot-1");
 }
 
 #[test]
-fn the_last_look_judges_the_node_itself() {
-    let mut away = scene();
-    away.purpose = ReadingPurpose::Settle { checkpoint: Box::new(before()), beside: BTreeSet::new() };
-    assert!(closed(&judge(&away)).is_empty());
-    set(&mut away, "cp-2", |row| row.readiness = Readiness::NotReady);
-    fails(&away, "node", "cp-2 is not Ready");
+fn final_check_evaluates_target_node() {
+    let mut input = healthy_input();
+    input.purpose =
+        CheckPurpose::Settle { checkpoint: Box::new(initial_checkpoint()), concurrent: BTreeSet::new() };
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+    set_node(&mut input, "cp-2", |row| row.readiness = Readiness::NotReady);
+    assert_fails(&input, "node", "cp-2 is not Ready");
 }
 
 #[test]
-fn a_login_of_doubtful_rights_leaves_the_host_unknown() {
-    let with = |privilege, findings| GateInput {
+fn uncertain_privilege_makes_host_check_unknown() {
+    let with_readiness = |privilege, findings| GateInput {
         readiness: Some(Ok(HostReadiness { at: NOW, privilege, findings })),
-        ..scene()
+        ..healthy_input()
     };
     let doubtful = || Privilege::Doubtful("a password is required".into());
-    let (name, verdict, evidence) = only_closed(&with(doubtful(), Vec::new()));
+    let (name, verdict, evidence) = only_failed_gate(&with_readiness(doubtful(), Vec::new()));
     assert_eq!((name.as_str(), verdict), ("host-ready", Verdict::Unknown));
     assert!(evidence.contains("a password is required") && !evidence.contains("allows"), "{evidence}");
     let finding = HostFinding { check: "inhibitor".into(), blocks: true, text: "inhibited".into() };
-    fails(&with(doubtful(), vec![finding]), "host-ready", "inhibited");
+    assert_fails(&with_readiness(doubtful(), vec![finding]), "host-ready", "inhibited");
     for privilege in [Privilege::Root, Privilege::Sudo, Privilege::RebootOnly] {
-        assert!(closed(&judge(&with(privilege, Vec::new()))).is_empty());
+        assert!(failed_gates(&evaluate_checks(&with_readiness(privilege, Vec::new()))).is_empty());
     }
 }
 
 #[test]
-fn without_the_kubelets_leases_nobody_is_called_stale() {
-    let mut scene = scene();
-    unread(&mut scene, KeptTable::Heartbeats);
-    set(&mut scene, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 200_000)));
-    let gates = judge(&scene);
+fn unreadable_leases_make_node_checks_unknown() {
+    let mut input = healthy_input();
+    mark_unreadable(&mut input, TableKind::Heartbeats);
+    set_node(&mut input, "cp-3", |row| row.heartbeat = Some(Stamp(NOW.0 - 200_000)));
+    let gates = evaluate_checks(&input);
     for name in ["node", "control-planes"] {
         let gate = gates.iter().find(|gate| gate.name == name).unwrap();
         assert_eq!(gate.verdict, Verdict::Unknown);
         assert!(gate.evidence.starts_with("node leases cannot be read: "), "{}", gate.evidence);
     }
-    set(&mut scene, "cp-3", |row| row.readiness = Readiness::NotReady);
-    let gates = judge(&scene);
+    set_node(&mut input, "cp-3", |row| row.readiness = Readiness::NotReady);
+    let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "control-planes").unwrap();
     assert_eq!(gate.verdict, Verdict::Failed);
     assert_eq!(gate.evidence, "cp-3 is not Ready");
 }
 
 #[test]
-fn a_scheduled_backup_is_held_against_the_age_that_is_demanded() {
-    let backup = nightly;
+fn compares_backup_age_with_configured_maximum() {
+    let backup = nightly_backup;
     let hours = |n: u64| Duration::from_hours(n);
-    let judged = |backups, max_age| {
-        let mut scene = scene();
-        scene.clock = Stamp(0).plus(hours(100));
-        scene.backups = backups;
-        scene.settings.backup.max_age = max_age;
-        judge(&scene).into_iter().find(|gate| gate.name == "etcd-backup").unwrap()
+    let backup_gate = |backups, max_age| {
+        let mut input = healthy_input();
+        input.clock = Stamp(0).plus(hours(100));
+        input.backups = backups;
+        input.settings.backup.max_age = max_age;
+        evaluate_checks(&input).into_iter().find(|gate| gate.name == "etcd-backup").unwrap()
     };
     let at = |n: u64| Some(Stamp(0).plus(hours(n)));
-    let away = Err(Report::new(FailureKind::Forbidden, "may not list jobs"));
-    let is = |backups, max_age, verdict: &Verdict, words: &str| {
-        let gate = judged(backups, max_age);
-        let said = format!("{} {:?}", gate.evidence, gate.offenders);
-        assert!(gate.verdict == *verdict && said.contains(words), "{:?} {said}", gate.verdict);
+    let forbidden = Err(Failure::new(FailureKind::Forbidden, "may not list jobs"));
+    let assert_verdict = |backups, max_age, verdict: &Verdict, expected: &str| {
+        let gate = backup_gate(backups, max_age);
+        let actual = format!("{} {:?}", gate.evidence, gate.offenders);
+        assert!(gate.verdict == *verdict && actual.contains(expected), "{:?} {actual}", gate.verdict);
     };
     let limit = Some(hours(25));
-    is(Ok(vec![backup(at(80)), backup(None)]), limit, &Verdict::Passed, "ops/nightly succeeded 20h ago");
-    is(Ok(vec![backup(at(70))]), limit, &Verdict::Failed, "succeeded 30h ago");
-    is(Ok(vec![backup(None)]), limit, &Verdict::Failed, "has not succeeded yet");
-    let by_hand = "kubectl -n ops create job --from=cronjob/nightly nightly-by-hand";
-    is(Ok(vec![backup(None)]), limit, &Verdict::Failed, by_hand);
-    is(Ok(Vec::new()), limit, &Verdict::Failed, "no Job or CronJob that is known");
-    is(away.clone(), limit, &Verdict::Unknown, "may not list jobs");
-    is(away, None, &Verdict::NotApplicable, "cannot be read");
-    is(
+    assert_verdict(
+        Ok(vec![backup(at(80)), backup(None)]),
+        limit,
+        &Verdict::Passed,
+        "ops/nightly succeeded 20h ago",
+    );
+    assert_verdict(Ok(vec![backup(at(70))]), limit, &Verdict::Failed, "succeeded 30h ago");
+    assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, "has not succeeded yet");
+    let manual_command = "kubectl -n ops create job --from=cronjob/nightly nightly-by-hand";
+    assert_verdict(Ok(vec![backup(None)]), limit, &Verdict::Failed, manual_command);
+    assert_verdict(Ok(Vec::new()), limit, &Verdict::Failed, "no Job or CronJob that is known");
+    assert_verdict(forbidden.clone(), limit, &Verdict::Unknown, "may not list jobs");
+    assert_verdict(forbidden, None, &Verdict::NotApplicable, "cannot be read");
+    assert_verdict(
         Ok(vec![backup(at(70))]),
         None,
         &Verdict::NotApplicable,
         "no maximum age is set; ops/nightly succeeded",
     );
-    is(Ok(Vec::new()), None, &Verdict::NotApplicable, "no Job or CronJob is known");
+    assert_verdict(Ok(Vec::new()), None, &Verdict::NotApplicable, "no Job or CronJob is known");
 }

@@ -1,6 +1,9 @@
 //! Tests for differences between clusters: API servers, leaders, static pods, managed control planes and clocks.
 
-use super::tests::{NOW, back, before, fails, gone, only_closed, pod, scene, set, set_pods};
+use super::tests::{
+    NOW, assert_fails, healthy_input, initial_checkpoint, only_failed_gate, pod, rebooted_input, set_node,
+    set_pods, unreachable_failure,
+};
 use super::*;
 use crate::domain::actor::DaemonRow;
 use crate::domain::baseline::Baseline;
@@ -12,61 +15,65 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
-fn a_silent_api_server_that_nobody_vouches_for_is_named_and_not_passed() {
-    let mut scene = scene();
-    set_pods(&mut scene, Vec::clear);
-    scene.endpoints.as_mut().unwrap()[1].1 = Err(gone());
-    let (gate, verdict, evidence) = only_closed(&scene);
+fn unreachable_api_server_without_ready_pod_is_unknown() {
+    let mut input = healthy_input();
+    set_pods(&mut input, Vec::clear);
+    input.endpoints.as_mut().unwrap()[1].1 = Err(unreachable_failure());
+    let (gate, verdict, evidence) = only_failed_gate(&input);
     assert_eq!((gate.as_str(), verdict), ("api", Verdict::Unknown));
     assert!(evidence.contains("no answer from 10.0.0.12:6443"), "{evidence}");
     // Behind a single load balancer, none of the servers is probed directly.
-    scene.endpoints = Ok(vec![("lb:6443".into(), Ok(Duration::ZERO))]);
-    assert!(only_closed(&scene).2.contains("10.0.0.11:6443, 10.0.0.12:6443, 10.0.0.13:6443"));
+    input.endpoints = Ok(vec![("lb:6443".into(), Ok(Duration::ZERO))]);
+    assert!(only_failed_gate(&input).2.contains("10.0.0.11:6443, 10.0.0.12:6443, 10.0.0.13:6443"));
 }
 
 #[test]
-fn the_service_kubernetes_names_every_control_plane_and_no_other() {
-    let mut scene = scene();
-    scene.listed.as_mut().unwrap().pop();
-    fails(&scene, "api-endpoints", "cp-3 is not among the addresses");
-    scene.listed.as_mut().unwrap().extend(["10.0.0.13:6443".to_owned(), "10.0.0.99:6443".to_owned()]);
-    let gates = judge(&scene);
+fn kubernetes_service_must_match_control_planes() {
+    let mut input = healthy_input();
+    input.service_addresses.as_mut().unwrap().pop();
+    assert_fails(&input, "api-endpoints", "cp-3 is not among the addresses");
+    input
+        .service_addresses
+        .as_mut()
+        .unwrap()
+        .extend(["10.0.0.13:6443".to_owned(), "10.0.0.99:6443".to_owned()]);
+    let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "api-endpoints").unwrap();
     assert!(gate.evidence.contains("10.0.0.99:6443 is an address"), "{}", gate.evidence);
 }
 
 #[test]
-fn another_control_plane_of_the_same_roll_in_its_turn_closes_the_gates_before() {
-    let mut scene = scene();
-    scene.excused = ["worker-1".into()].into();
-    assert!(closed(&judge(&scene)).is_empty(), "a worker does not");
-    scene.excused.insert("cp-3".into());
-    fails(&scene, "control-planes", "cp-3 is in its turn of the same roll");
-    scene.purpose = back(before()).purpose;
-    assert!(!judge(&scene).iter().any(|gate| gate.evidence.contains("in its turn")));
+fn concurrent_control_plane_run_fails_preflight() {
+    let mut input = healthy_input();
+    input.sibling_nodes = ["worker-1".into()].into();
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty(), "a worker does not");
+    input.sibling_nodes.insert("cp-3".into());
+    assert_fails(&input, "control-planes", "cp-3 is in its turn of the same roll");
+    input.purpose = rebooted_input(initial_checkpoint()).purpose;
+    assert!(!evaluate_checks(&input).iter().any(|gate| gate.evidence.contains("in its turn")));
 }
 
 #[test]
-fn a_leader_that_does_not_renew_is_none() {
-    let mut scene = scene();
-    scene.leaders.as_mut().unwrap()[1].renewed = Some(Stamp(NOW.0 - 15_000));
-    assert!(closed(&judge(&scene)).is_empty());
-    scene.leaders.as_mut().unwrap()[1].renewed = Some(Stamp(NOW.0 - 16_000));
-    fails(&scene, "leaders", "kube-system/kube-scheduler was not renewed for 16s");
+fn expired_leader_lease_fails_check() {
+    let mut input = healthy_input();
+    input.leaders.as_mut().unwrap()[1].renewed = Some(Stamp(NOW.0 - 15_000));
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+    input.leaders.as_mut().unwrap()[1].renewed = Some(Stamp(NOW.0 - 16_000));
+    assert_fails(&input, "leaders", "kube-system/kube-scheduler was not renewed for 16s");
     // A lease that never existed is not a lost leader, since distributions elect leaders in different ways.
-    scene.leaders.as_mut().unwrap().pop();
-    let gates = judge(&scene);
+    input.leaders.as_mut().unwrap().pop();
+    let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "leaders").unwrap();
     assert_eq!(gate.verdict, Verdict::Passed);
     assert!(gate.evidence.contains("no namespace has a lease of kube-scheduler"), "{}", gate.evidence);
 }
 
 #[test]
-fn what_does_not_apply_is_shown_as_such() {
-    let mut scene = GateInput { node: None, purpose: ReadingPurpose::Check, etcd: None, ..scene() };
-    scene.cluster.nodes.retain(|row| !row.is_control_plane());
-    let gates = judge(&scene);
-    let told: Vec<&str> = gates
+fn managed_control_plane_checks_are_not_applicable() {
+    let mut input = GateInput { node: None, purpose: CheckPurpose::Check, etcd: None, ..healthy_input() };
+    input.cluster.nodes.retain(|row| !row.is_control_plane());
+    let gates = evaluate_checks(&input);
+    let not_applicable: Vec<&str> = gates
         .iter()
         .filter(|gate| gate.verdict == Verdict::NotApplicable)
         .map(|gate| gate.name.as_str())
@@ -80,94 +87,95 @@ fn what_does_not_apply_is_shown_as_such() {
         "etcd-quorum",
         "etcd-healthy",
     ];
-    assert_eq!(told, managed);
-    assert!(closed(&gates).is_empty(), "{gates:#?}");
+    assert_eq!(not_applicable, managed);
+    assert!(failed_gates(&gates).is_empty(), "{gates:#?}");
 }
 
 #[test]
-fn a_static_pod_that_others_have_is_missed() {
-    let mut scene = scene();
-    let scheduler = |on: &str| pod(&format!("kube-scheduler-{on}"), on, true);
-    set_pods(&mut scene, |pods| pods.extend([scheduler("cp-1"), scheduler("cp-3")]));
-    fails(&scene, "static-pods", "kube-scheduler is missing on cp-2");
-    set_pods(&mut scene, |pods| pods.push(scheduler("cp-2")));
-    assert!(closed(&judge(&scene)).is_empty());
+fn detects_missing_static_pod() {
+    let mut input = healthy_input();
+    let scheduler = |node_name: &str| pod(&format!("kube-scheduler-{node_name}"), node_name, true);
+    set_pods(&mut input, |pods| pods.extend([scheduler("cp-1"), scheduler("cp-3")]));
+    assert_fails(&input, "static-pods", "kube-scheduler is missing on cp-2");
+    set_pods(&mut input, |pods| pods.push(scheduler("cp-2")));
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
 }
 
 #[test]
-fn a_static_pod_that_restarts_or_changed_its_manifest_does_not_pass() {
+fn detects_static_pod_restart_and_manifest_change() {
     let checkpoint = Checkpoint {
         manifests: [("kube-system/kube-apiserver-cp-2".to_owned(), "aa".to_owned())].into(),
-        ..before()
+        ..initial_checkpoint()
     };
-    let mut scene = back(checkpoint);
-    let steady = Steady::of(&scene);
-    let at = scene.cluster.pods().all().position(|pod| pod.key.name == "kube-apiserver-cp-2").unwrap();
-    let pod = |scene: &mut GateInput| set_pods(scene, |pods| pods[at].manifest = Some("aa".into()));
-    pod(&mut scene);
-    assert!(closed(&judge(&scene)).is_empty());
-    if let ReadingPurpose::Return { steady: known, .. } = &mut scene.purpose {
-        *known = Some(Box::new(steady));
+    let mut input = rebooted_input(checkpoint);
+    let steady = StabilitySnapshot::capture(&input);
+    let index = input.cluster.pods().all().position(|pod| pod.key.name == "kube-apiserver-cp-2").unwrap();
+    let pod = |input: &mut GateInput| set_pods(input, |pods| pods[index].manifest = Some("aa".into()));
+    pod(&mut input);
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+    if let CheckPurpose::Return { steady: snapshot, .. } = &mut input.purpose {
+        *snapshot = Some(Box::new(steady));
     }
-    assert!(closed(&judge(&scene)).is_empty());
-    set_pods(&mut scene, |pods| pods[at].restarts = 1);
-    fails(&scene, "static-pods", "restarted between two readings (0, then 1 times)");
-    set_pods(&mut scene, |pods| pods[at].restarts = 0);
-    set_pods(&mut scene, |pods| pods[at].manifest = Some("bb".into()));
-    fails(&scene, "static-pods", "runs another manifest than before");
-    pod(&mut scene);
-    set(&mut scene, "cp-2", |row| row.ready_since = Some(NOW));
-    fails(&scene, "node", "stopped being Ready between two readings");
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
+    set_pods(&mut input, |pods| pods[index].restarts = 1);
+    assert_fails(&input, "static-pods", "restarted between two readings (0, then 1 times)");
+    set_pods(&mut input, |pods| pods[index].restarts = 0);
+    set_pods(&mut input, |pods| pods[index].manifest = Some("bb".into()));
+    assert_fails(&input, "static-pods", "runs another manifest than before");
+    pod(&mut input);
+    set_node(&mut input, "cp-2", |row| row.ready_since = Some(NOW));
+    assert_fails(&input, "node", "stopped being Ready between two readings");
 }
 
 /// Each kubelet minor version computes different hashes and publishes them late, so a run that waited for the old ones
 /// would never finish.
 #[test]
-fn hashes_that_a_new_kubelet_makes_are_no_other_manifests() {
-    let known = ["cp-2", "cp-3"].map(|on| (format!("kube-system/kube-apiserver-{on}"), "aa".to_owned()));
-    let checkpoint = Checkpoint { manifests: known.into(), ..before() };
-    let mut scene = back(checkpoint.clone());
-    let change = |scene: &mut GateInput, on: &str, hash: &str| {
-        set_pods(scene, |pods| {
-            pods.iter_mut().find(|pod| pod.mirror && pod.node == Some(on.into())).unwrap().manifest =
+fn ignores_hash_change_caused_by_new_kubelet() {
+    let manifests = ["cp-2", "cp-3"]
+        .map(|node_name| (format!("kube-system/kube-apiserver-{node_name}"), "aa".to_owned()));
+    let checkpoint = Checkpoint { manifests: manifests.into(), ..initial_checkpoint() };
+    let mut input = rebooted_input(checkpoint.clone());
+    let change = |input: &mut GateInput, node_name: &str, hash: &str| {
+        set_pods(input, |pods| {
+            pods.iter_mut().find(|pod| pod.mirror && pod.node == Some(node_name.into())).unwrap().manifest =
                 Some(hash.into());
         });
     };
-    change(&mut scene, "cp-2", "aa");
-    change(&mut scene, "cp-3", "bb");
-    let gates = judge(&scene);
-    assert!(closed(&gates).is_empty(), "{:#?}", closed(&gates));
+    change(&mut input, "cp-2", "aa");
+    change(&mut input, "cp-3", "bb");
+    let gates = evaluate_checks(&input);
+    assert!(failed_gates(&gates).is_empty(), "{:#?}", failed_gates(&gates));
     let gate = gates.iter().find(|gate| gate.name == "static-pods").unwrap();
     assert!(gate.evidence.contains("kube-apiserver-cp-3"), "it is told: {}", gate.evidence);
     // On the target node, a changed hash is ignored only if its kubelet version changed too.
-    change(&mut scene, "cp-2", "bb");
-    fails(&scene, "static-pods", "runs another manifest than before (its hash was aa, now it is bb)");
-    let older = NodeRow { version: "v1.33.4".into(), ..scene.target().unwrap().clone() };
+    change(&mut input, "cp-2", "bb");
+    assert_fails(&input, "static-pods", "runs another manifest than before (its hash was aa, now it is bb)");
+    let older = NodeRow { version: "v1.33.4".into(), ..input.target().unwrap().clone() };
     let checkpoint = Box::new(Checkpoint { node: Some(older), ..checkpoint });
-    scene.purpose =
-        ReadingPurpose::Return { checkpoint, steady: None, beside: std::collections::BTreeSet::new() };
-    assert!(closed(&judge(&scene)).is_empty());
+    input.purpose =
+        CheckPurpose::Return { checkpoint, steady: None, concurrent: std::collections::BTreeSet::new() };
+    assert!(failed_gates(&evaluate_checks(&input)).is_empty());
 }
 
 #[test]
-fn one_clock_that_is_ahead_speaks_only_of_its_own_node() {
-    let mut scene = scene();
-    set(&mut scene, "cp-3", |row| row.heartbeat = Some(NOW.plus(Duration::from_mins(5))));
-    fails(&scene, "control-planes", "cp-3 has a clock that is 5m ahead");
+fn clock_skew_affects_only_its_own_node() {
+    let mut input = healthy_input();
+    set_node(&mut input, "cp-3", |row| row.heartbeat = Some(NOW.plus(Duration::from_mins(5))));
+    assert_fails(&input, "control-planes", "cp-3 has a clock that is 5m ahead");
 }
 
 #[test]
-fn the_network_of_a_node_that_was_away_before_is_not_missed_at_the_end() {
-    let mut scene = scene();
-    let flannel = |on: &str, ready: bool| {
-        let mut pod = PodRow { ready, ..pod(&format!("kube-flannel-{on}"), on, false) };
+fn network_check_ignores_node_that_was_already_down() {
+    let mut input = healthy_input();
+    let flannel = |node_name: &str, ready: bool| {
+        let mut pod = PodRow { ready, ..pod(&format!("kube-flannel-{node_name}"), node_name, false) };
         pod.owner =
             pod.owner.map(|owner| Owner { name: "kube-flannel".into(), ..Owner::clone(&owner) }.into());
         pod
     };
     let all =
         [flannel("cp-1", true), flannel("cp-2", true), flannel("cp-3", true), flannel("worker-1", false)];
-    set_pods(&mut scene, |pods| pods.extend(all));
+    set_pods(&mut input, |pods| pods.extend(all));
     let daemon = DaemonRow {
         namespace: "kube-system".into(),
         name: "kube-flannel".into(),
@@ -176,16 +184,17 @@ fn the_network_of_a_node_that_was_away_before_is_not_missed_at_the_end() {
         app: String::new(),
         desired: None,
     };
-    scene.daemons = Ok(vec![daemon]);
-    scene.node = None;
-    let verdict =
-        |scene: &GateInput| judge(scene).into_iter().find(|gate| gate.name == "network").unwrap().verdict;
+    input.daemons = Ok(vec![daemon]);
+    input.node = None;
+    let verdict = |input: &GateInput| {
+        evaluate_checks(input).into_iter().find(|gate| gate.name == "network").unwrap().verdict
+    };
     let end = |baseline: Baseline| {
         let baseline = Box::new(baseline);
-        ReadingPurpose::Between { is_turn: false, baseline, steady: None, beside: BTreeSet::new() }
+        CheckPurpose::Between { is_node_run: false, baseline, steady: None, concurrent: BTreeSet::new() }
     };
-    scene.purpose = end(Baseline::default());
-    assert_eq!(verdict(&scene), Verdict::Failed);
-    scene.purpose = end(Baseline { nodes: ["worker-1".into()].into(), ..Baseline::default() });
-    assert_eq!(verdict(&scene), Verdict::Passed);
+    input.purpose = end(Baseline::default());
+    assert_eq!(verdict(&input), Verdict::Failed);
+    input.purpose = end(Baseline { nodes: ["worker-1".into()].into(), ..Baseline::default() });
+    assert_eq!(verdict(&input), Verdict::Passed);
 }

@@ -6,7 +6,7 @@
 use super::Record;
 use crate::domain::command::CommandTarget;
 use crate::domain::run::{RunState, RunView};
-use crate::domain::undo::{self, LeftChange};
+use crate::domain::undo::{self, Leftover};
 use std::sync::Arc;
 
 impl Record {
@@ -21,27 +21,31 @@ impl Record {
     pub fn missing_flags(&self) -> Option<String> {
         let needed = self.command_target().flags();
         let mut recorded =
-            std::iter::once(&self.header).chain(&self.later).map(|header| &header.command_flags);
+            std::iter::once(&self.header).chain(&self.later_headers).map(|header| &header.command_flags);
         (!needed.is_empty() && recorded.any(|flags| *flags != needed)).then_some(needed)
     }
 
     /// Replaces recorded descriptions of open changes with ones that are built for the current target.
-    pub(super) fn rebuild_descriptions(&self, changes: &mut [LeftChange]) {
+    pub(super) fn rebuild_descriptions(&self, changes: &mut [Leftover]) {
         let rebuilt = self.view.as_ref().map(|view| descriptions(view, self.state())).unwrap_or_default();
         for change in changes {
-            let same = |new: &&LeftChange| {
-                (change.change.is_none() || new.change == change.change) && new.is_told_by(&change.words)
+            let same = |new: &&Leftover| {
+                (change.change.is_none() || new.change == change.change)
+                    && new.matches_description(&change.description)
             };
             if let Some(new) = rebuilt.iter().find(same) {
-                change.words.clone_from(&new.words);
+                change.description.clone_from(&new.description);
             }
         }
     }
 }
 
 /// Node runs come first, because a roll repeats the recorded text of those that have ended.
-fn descriptions(view: &RunView, end: RunState) -> Vec<LeftChange> {
-    let children = view.roll.iter().flat_map(|roll| &roll.turns).filter_map(|turn| turn.child.as_deref());
+fn descriptions(view: &RunView, end: RunState) -> Vec<Leftover> {
+    let children = view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|turn| turn.child.as_deref());
     let ended = children.filter(|child| child.ended.is_some());
-    ended.flat_map(|child| undo::left(child, child.state)).chain(undo::left(view, end)).collect()
+    ended
+        .flat_map(|child| undo::collect_leftovers(child, child.state))
+        .chain(undo::collect_leftovers(view, end))
+        .collect()
 }

@@ -3,13 +3,13 @@
 //! The blob is the gzipped text of the files, each starting with its header, with secrets and superseded lines removed.
 //! For finished node runs, only the steps are kept. New journal lines are read only once.
 
-use super::{Record, directory, is_run_id, record, trouble};
+use super::{Record, directory, io_failure, is_run_id, record};
 use crate::backend::state_file::{create_private_dir, write_atomic};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::RunId;
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::RunState;
-use crate::domain::secret::{REMOVED, is_secret_name, scrub};
-use crate::domain::text::clean;
+use crate::domain::secret::{REDACTED, is_secret_name, redact};
+use crate::domain::text::sanitize;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -21,10 +21,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Maximum unpacked size of a copy. pitstop never writes anything larger.
-const LARGEST: u64 = 256 << 20;
+const MAX_UNPACKED_BYTES: u64 = 256 << 20;
 
 /// Events that are needed to reconstruct a run's state. All others only add to its timeline.
-const STANDING: [&str; 11] = [
+const STATE_EVENTS: [&str; 11] = [
     "planned",
     "recorded",
     "step_started",
@@ -40,11 +40,11 @@ const STANDING: [&str; 11] = [
 
 /// The purpose of a journal line, in order of decreasing importance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum LineNeed {
-    Standing,
+enum LinePriority {
+    State,
     /// The intent to make a change, or its result.
     Change,
-    Story,
+    Timeline,
 }
 
 /// Incrementally packs a run's journal as it grows.
@@ -57,17 +57,17 @@ pub struct JournalPacker {
 struct JournalPart {
     run: String,
     /// Number of bytes of the file that have been read.
-    read: u64,
+    offset: u64,
     /// Node names, which are exempt from secret removal.
-    names: Vec<String>,
-    lines: Vec<(LineNeed, String)>,
+    node_names: Vec<String>,
+    lines: Vec<(LinePriority, String)>,
     checkpoint: String,
     is_done: bool,
     /// The final compressed form of a finished node run.
-    done: Vec<u8>,
+    sealed: Vec<u8>,
 }
 
-fn packed<'a>(lines: impl Iterator<Item = &'a str>) -> std::io::Result<Vec<u8>> {
+fn gzip_lines<'a>(lines: impl Iterator<Item = &'a str>) -> std::io::Result<Vec<u8>> {
     let mut out = GzEncoder::new(Vec::new(), Compression::default());
     for line in lines {
         out.write_all(line.as_bytes())?;
@@ -79,46 +79,50 @@ fn packed<'a>(lines: impl Iterator<Item = &'a str>) -> std::io::Result<Vec<u8>> 
 impl JournalPart {
     /// Reads the complete lines appended to the file since the last call. Returns the IDs of the node runs that they
     /// mention.
-    fn read(&mut self, path: &Path) -> std::io::Result<Vec<String>> {
+    fn read_new_lines(&mut self, path: &Path) -> std::io::Result<Vec<String>> {
         let mut file = File::open(path)?;
-        file.seek(SeekFrom::Start(self.read))?;
+        file.seek(SeekFrom::Start(self.offset))?;
         let mut text = String::new();
         file.read_to_string(&mut text)?;
-        let whole = text.rfind('\n').map_or(0, |at| at + 1);
-        self.read += u64::try_from(whole).unwrap_or_default();
+        let complete_len = text.rfind('\n').map_or(0, |index| index + 1);
+        self.offset += u64::try_from(complete_len).unwrap_or_default();
         let mut children = Vec::new();
-        for line in text[..whole].lines() {
+        for line in text[..complete_len].lines() {
             let mut value: Value = serde_json::from_str(line)?;
             let event = &value["event"];
-            let need = match (value["line"].as_str(), event["event"].as_str()) {
-                (Some("intent" | "result"), _) => LineNeed::Change,
-                (_, Some(event)) if !STANDING.contains(&event) => LineNeed::Story,
-                _ => LineNeed::Standing,
+            let priority = match (value["line"].as_str(), event["event"].as_str()) {
+                (Some("intent" | "result"), _) => LinePriority::Change,
+                (_, Some(event)) if !STATE_EVENTS.contains(&event) => LinePriority::Timeline,
+                _ => LinePriority::State,
             };
             let child = event["child_run"].as_str().filter(|run| is_run_id(&RunId::from(*run)));
             children.extend(child.map(str::to_owned));
-            self.is_done = event["event"] == "finished" && event["state"] == RunState::Done.word();
+            self.is_done = event["event"] == "finished" && event["state"] == RunState::Done.label();
             if value["line"] == "header" {
-                self.names = serde_json::from_value(value["nodes"].clone()).unwrap_or_default();
+                self.node_names = serde_json::from_value(value["nodes"].clone()).unwrap_or_default();
             }
             let is_checkpoint = value["line"] == "memory";
-            let is_changed = remove_secrets(&mut value, "", &self.names);
+            let is_changed = remove_secrets(&mut value, "", &self.node_names);
             let line = if is_changed { value.to_string() } else { line.to_owned() };
-            if is_checkpoint { self.checkpoint = line } else { self.lines.push((need, line)) }
+            if is_checkpoint { self.checkpoint = line } else { self.lines.push((priority, line)) }
         }
         Ok(children)
     }
 
     /// Compresses a finished node run, keeping only its state lines.
-    fn close(&mut self) -> std::io::Result<()> {
-        self.done = self.pack(LineNeed::Standing, "")?;
+    fn seal(&mut self) -> std::io::Result<()> {
+        self.sealed = self.pack(LinePriority::State, "")?;
         self.lines = Vec::new();
         Ok(())
     }
 
-    fn pack(&self, need: LineNeed, checkpoint: &str) -> std::io::Result<Vec<u8>> {
-        let lines = self.lines.iter().filter(|(of, _)| *of <= need).map(|(_, line)| line.as_str());
-        packed(lines.chain((!checkpoint.is_empty()).then_some(checkpoint)))
+    fn pack(&self, priority: LinePriority, checkpoint: &str) -> std::io::Result<Vec<u8>> {
+        let lines = self
+            .lines
+            .iter()
+            .filter(|(line_priority, _)| *line_priority <= priority)
+            .map(|(_, line)| line.as_str());
+        gzip_lines(lines.chain((!checkpoint.is_empty()).then_some(checkpoint)))
     }
 }
 
@@ -130,51 +134,53 @@ impl JournalPacker {
 
     /// Packs the journals into at most `max_bytes`, dropping first the finished node runs and then the timeline events
     /// if necessary. Fails if the rest does not fit.
-    pub fn pack(&mut self, room: usize) -> Result<Vec<u8>, Report> {
-        self.read()?;
-        for (need, has_done) in [(LineNeed::Story, true), (LineNeed::Story, false), (LineNeed::Change, false)]
+    pub fn pack(&mut self, max_bytes: usize) -> Result<Vec<u8>, Failure> {
+        self.refresh()?;
+        for (priority, include_finished) in
+            [(LinePriority::Timeline, true), (LinePriority::Timeline, false), (LinePriority::Change, false)]
         {
-            let bytes =
-                self.bytes(need, has_done).map_err(|error| trouble(&self.directory, "packed", &error))?;
-            if bytes.len() <= room {
+            let bytes = self
+                .encode(priority, include_finished)
+                .map_err(|error| io_failure(&self.directory, "packed", &error))?;
+            if bytes.len() <= max_bytes {
                 return Ok(bytes);
             }
         }
-        Err(Report::new(FailureKind::Local, "its journal is too large for the cluster"))
+        Err(Failure::new(FailureKind::Local, "its journal is too large for the cluster"))
     }
 
-    fn read(&mut self) -> Result<(), Report> {
-        let mut at = 0;
-        while let Some(part) = self.parts.get_mut(at) {
+    fn refresh(&mut self) -> Result<(), Failure> {
+        let mut index = 0;
+        while let Some(part) = self.parts.get_mut(index) {
             let path = self.directory.join(format!("{}.jsonl", part.run));
-            let children = match part.read(&path) {
+            let children = match part.read_new_lines(&path) {
                 // The node run has not created its journal yet.
-                Err(error) if at > 0 && error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-                read => read.map_err(|error| trouble(&path, "read", &error))?,
+                Err(error) if index > 0 && error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+                read => read.map_err(|error| io_failure(&path, "read", &error))?,
             };
             for run in children {
                 if !self.parts.iter().any(|part| part.run == run) {
                     self.parts.push(JournalPart { run, ..JournalPart::default() });
                 }
             }
-            if at > 0 && self.parts[at].is_done && !self.parts[at].lines.is_empty() {
-                self.parts[at].close().map_err(|error| trouble(&path, "packed", &error))?;
+            if index > 0 && self.parts[index].is_done && !self.parts[index].lines.is_empty() {
+                self.parts[index].seal().map_err(|error| io_failure(&path, "packed", &error))?;
             }
-            at += 1;
+            index += 1;
         }
         Ok(())
     }
 
-    fn bytes(&self, need: LineNeed, has_done: bool) -> std::io::Result<Vec<u8>> {
-        let mut all = Vec::new();
+    fn encode(&self, priority: LinePriority, include_finished: bool) -> std::io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
         for part in &self.parts {
             if !part.lines.is_empty() {
-                all.extend(part.pack(need, &part.checkpoint)?);
-            } else if has_done {
-                all.extend(&part.done);
+                bytes.extend(part.pack(priority, &part.checkpoint)?);
+            } else if include_finished {
+                bytes.extend(&part.sealed);
             }
         }
-        Ok(all)
+        Ok(bytes)
     }
 }
 
@@ -191,17 +197,18 @@ fn remove_secrets(value: &mut Value, key: &str, names: &[String]) -> bool {
             false
         }
         Value::String(text) => {
-            let clean = if is_secret_name(key) { REMOVED.to_owned() } else { scrub(text) };
+            let clean = if is_secret_name(key) { REDACTED.to_owned() } else { redact(text) };
             let is_changed = clean != *text;
             *text = clean;
             is_changed
         }
-        Value::Array(all) => {
-            all.iter_mut().map(|one| remove_secrets(one, key, names)).fold(false, BitOr::bitor)
+        Value::Array(children) => {
+            children.iter_mut().map(|child| remove_secrets(child, key, names)).fold(false, BitOr::bitor)
         }
-        Value::Object(all) => {
-            all.iter_mut().map(|(key, one)| remove_secrets(one, key, names)).fold(false, BitOr::bitor)
-        }
+        Value::Object(children) => children
+            .iter_mut()
+            .map(|(key, child)| remove_secrets(child, key, names))
+            .fold(false, BitOr::bitor),
         _ => false,
     }
 }
@@ -211,15 +218,15 @@ fn remove_secrets(value: &mut Value, key: &str, names: &[String]) -> bool {
 pub struct JournalCopy {
     parts: Vec<(RunId, String)>,
     /// The origin of the copy, for use in messages.
-    place: PathBuf,
+    origin: PathBuf,
 }
 
 /// Removes control characters from all text. The specification is kept intact and escaped when it is shown.
-fn sanitize(value: &mut Value) {
+fn sanitize_strings(value: &mut Value) {
     match value {
-        Value::String(text) => *text = clean(text),
-        Value::Array(items) => items.iter_mut().for_each(sanitize),
-        Value::Object(fields) => fields.values_mut().for_each(sanitize),
+        Value::String(text) => *text = sanitize(text),
+        Value::Array(items) => items.iter_mut().for_each(sanitize_strings),
+        Value::Object(fields) => fields.values_mut().for_each(sanitize_strings),
         _ => {}
     }
 }
@@ -229,7 +236,7 @@ fn import_line(line: &str, context: &str) -> Result<(String, Option<RunId>), Str
     // Invalid JSON is reported, with its line number, when the journal is parsed.
     let Ok(mut value) = serde_json::from_str::<Value>(line) else { return Ok((line.to_owned(), None)) };
     let spec = value.as_object_mut().ok_or("a line is not a JSON object")?.remove("spec");
-    sanitize(&mut value);
+    sanitize_strings(&mut value);
     if value["line"] != "header" {
         return Ok((value.to_string(), None));
     }
@@ -247,22 +254,22 @@ fn import_line(line: &str, context: &str) -> Result<(String, Option<RunId>), Str
 impl JournalCopy {
     /// Decompresses and validates a copy. Context names differ between machines, so each header's context is replaced
     /// with `context`.
-    pub fn unpack(bytes: &[u8], context: &str, place: &str) -> Result<Arc<Self>, Report> {
-        let damaged = |why: String| {
-            Report::new(FailureKind::Unexpected, format!("{place} cannot be read: {why}"))
-                .hint("the run can be resumed on the machine where it was started")
+    pub fn unpack(bytes: &[u8], context: &str, origin: &str) -> Result<Arc<Self>, Failure> {
+        let damaged = |reason: String| {
+            Failure::new(FailureKind::Unexpected, format!("{origin} cannot be read: {reason}"))
+                .with_hint("the run can be resumed on the machine where it was started")
         };
         let mut text = String::new();
-        let read = MultiGzDecoder::new(bytes).take(LARGEST + 1).read_to_string(&mut text);
+        let read = MultiGzDecoder::new(bytes).take(MAX_UNPACKED_BYTES + 1).read_to_string(&mut text);
         read.map_err(|error| damaged(error.to_string()))?;
-        if u64::try_from(text.len()).is_ok_and(|length| length > LARGEST) {
+        if u64::try_from(text.len()).is_ok_and(|length| length > MAX_UNPACKED_BYTES) {
             return Err(damaged("it is too large".to_owned()));
         }
         let mut parts: Vec<(RunId, String)> = Vec::new();
         for line in text.lines() {
             let (line, header) = import_line(line, context).map_err(damaged)?;
             if let Some(run) = header.filter(|run| parts.last().is_none_or(|(last, _)| last != run)) {
-                if parts.iter().any(|(known, _)| *known == run) {
+                if parts.iter().any(|(id, _)| *id == run) {
                     return Err(damaged(format!("it contains run {run} twice")));
                 }
                 parts.push((run, String::new()));
@@ -276,13 +283,13 @@ impl JournalCopy {
         if parts.is_empty() {
             return Err(damaged("it is empty".to_owned()));
         }
-        Ok(Arc::new(Self { parts, place: place.into() }))
+        Ok(Arc::new(Self { parts, origin: origin.into() }))
     }
 
     /// Parses the journal of the top-level run.
-    pub fn record(self: &Arc<Self>) -> Result<Record, Report> {
+    pub fn record(self: &Arc<Self>) -> Result<Record, Failure> {
         let (_, text) = &self.parts[0];
-        record::parse(&self.place, text.as_bytes(), false, Some(self))
+        record::parse(&self.origin, text.as_bytes(), false, Some(self))
     }
 
     /// Returns the IDs of the journals in this copy, starting with the top-level run.
@@ -291,9 +298,9 @@ impl JournalCopy {
     }
 
     /// Parses the journal of a roll's node run. Returns `None` if this copy does not contain it.
-    pub fn turn(self: &Arc<Self>, run: &RunId) -> Result<Option<Record>, Report> {
-        let found = self.parts.iter().find(|(known, _)| known == run);
-        found.map(|(_, text)| record::parse(&self.place, text.as_bytes(), false, Some(self))).transpose()
+    pub fn node_run(self: &Arc<Self>, run: &RunId) -> Result<Option<Record>, Failure> {
+        let found = self.parts.iter().find(|(id, _)| id == run);
+        found.map(|(_, text)| record::parse(&self.origin, text.as_bytes(), false, Some(self))).transpose()
     }
 
     /// Writes the journals to the state directory so that the run can be resumed here, and returns the path of the
@@ -301,22 +308,23 @@ impl JournalCopy {
     ///
     /// An existing journal is replaced only if another process has resumed its run since. The old file is kept under
     /// another name.
-    pub fn install(&self, state_dir: &Path) -> Result<PathBuf, Report> {
+    pub fn install(&self, state_dir: &Path) -> Result<PathBuf, Failure> {
         let directory = directory(state_dir);
-        create_private_dir(&directory).map_err(|error| trouble(&directory, "created", &error))?;
+        create_private_dir(&directory).map_err(|error| io_failure(&directory, "created", &error))?;
         let path_of = |run: &RunId| directory.join(format!("{run}.jsonl"));
         for (run, text) in &self.parts {
             let path = path_of(run);
             if path.exists() {
-                let copy = record::parse(&self.place, text.as_bytes(), false, None)?;
-                if super::read(&path).is_ok_and(|here| here.is_alive || !copy.goes_beyond(&here)) {
+                let copy = record::parse(&self.origin, text.as_bytes(), false, None)?;
+                if super::read(&path).is_ok_and(|local| local.is_alive || !copy.is_ahead_of(&local)) {
                     continue;
                 }
-                let aside = path.with_extension(format!("{}.before", copy.last_header().at.0));
-                std::fs::rename(&path, aside).map_err(|error| trouble(&path, "put aside", &error))?;
+                let backup_path = path.with_extension(format!("{}.before", copy.last_header().at.0));
+                std::fs::rename(&path, backup_path)
+                    .map_err(|error| io_failure(&path, "put aside", &error))?;
             }
             write_atomic(&path, |out| out.write_all(text.as_bytes()))
-                .map_err(|error| trouble(&path, "written", &error))?;
+                .map_err(|error| io_failure(&path, "written", &error))?;
         }
         Ok(path_of(&self.parts[0].0))
     }

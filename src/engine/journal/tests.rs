@@ -32,7 +32,7 @@ fn event(change: RunChange) -> RunEvent {
     RunEvent { op: OpId(1), run: "r1".into(), at: Stamp(2000), change }
 }
 
-fn begun(dir: &Path) -> Journal {
+fn started_journal(dir: &Path) -> Journal {
     let journal = Journal::create(dir, header("r1")).unwrap();
     let plan = Plan::new(
         Kind::Reboot,
@@ -44,26 +44,26 @@ fn begun(dir: &Path) -> Journal {
         RunChange::StepStarted { step: 0, attempt: 1 },
         RunChange::StepEnded { step: 0, outcome: Outcome::Done("cordoned".into()), took_ms: 7 },
     ] {
-        journal.event(&event(change)).unwrap();
+        journal.write_event(&event(change)).unwrap();
     }
     journal
 }
 
 #[test]
-fn what_was_written_is_read_back() {
+fn reads_back_written_events() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
+    let journal = started_journal(dir.path());
     let record = read(journal.path()).unwrap();
     assert!(record.is_alive && !record.is_torn && !record.is_unfinished());
     assert_eq!(record.header, header("r1"));
     assert_eq!(record.events.len(), 3);
-    assert!(record.view.unwrap().has_done(StepKind::Cordon));
+    assert!(record.view.unwrap().has_completed(StepKind::Cordon));
 }
 
 #[test]
-fn a_run_that_was_killed_is_an_orphan_and_tells_what_it_left() {
+fn killed_run_is_interrupted_and_lists_leftovers() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
+    let journal = started_journal(dir.path());
     let change = "evict shop/web-1".to_owned();
     journal.write(&JournalLine::Intent { at: Stamp(3000), step: 1, change, what: None }, true).unwrap();
     let path = journal.path().to_owned();
@@ -75,7 +75,7 @@ fn a_run_that_was_killed_is_an_orphan_and_tells_what_it_left() {
     assert!(record.is_torn && record.is_unfinished());
     assert_eq!(record.state(), RunState::Interrupted);
     assert_eq!(
-        record.left(),
+        record.describe_leftovers(),
         [
             "cp-1 is cordoned by this run: pitstop uncordon cp-1",
             "asked for, answer not seen: evict shop/web-1"
@@ -84,24 +84,30 @@ fn a_run_that_was_killed_is_an_orphan_and_tells_what_it_left() {
 }
 
 #[test]
-fn what_was_not_answered_is_told_of_a_run_that_ended_too() {
-    for (state, is_told) in [(RunState::Aborted, true), (RunState::Failed, true), (RunState::Done, false)] {
+fn lists_unanswered_changes_unless_run_succeeded() {
+    for (state, is_listed) in [(RunState::Aborted, true), (RunState::Failed, true), (RunState::Done, false)] {
         let dir = tempfile::tempdir().unwrap();
-        let journal = begun(dir.path());
+        let journal = started_journal(dir.path());
         let change = "evict shop/web-1 (u1)".to_owned();
         journal.write(&JournalLine::Intent { at: Stamp(3000), step: 1, change, what: None }, true).unwrap();
-        journal.event(&event(RunChange::Finished { state, left: Vec::new(), open: Vec::new() })).unwrap();
+        journal
+            .write_event(&event(RunChange::Finished { state, left: Vec::new(), open: Vec::new() }))
+            .unwrap();
         let path = journal.path().to_owned();
         drop(journal);
-        let left = read(&path).unwrap().left();
-        assert_eq!(left.iter().any(|words| words.contains("evict shop/web-1 (u1)")), is_told, "{state:?}");
+        let leftovers = read(&path).unwrap().describe_leftovers();
+        assert_eq!(
+            leftovers.iter().any(|text| text.contains("evict shop/web-1 (u1)")),
+            is_listed,
+            "{state:?}"
+        );
     }
 }
 
 #[test]
-fn a_pod_that_was_let_go_counts_once() {
+fn counts_each_evicted_pod_once() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
+    let journal = started_journal(dir.path());
     for uid in ["u1", "u2", "u1"] {
         let change = format!("evict shop/web ({uid})");
         journal
@@ -110,7 +116,8 @@ fn a_pod_that_was_let_go_counts_once() {
                 true,
             )
             .unwrap();
-        let line = JournalLine::Result { at: Stamp(3001), step: 1, change, done: true, words: String::new() };
+        let line =
+            JournalLine::Result { at: Stamp(3001), step: 1, change, done: true, message: String::new() };
         journal.write(&line, true).unwrap();
         let checkpoint = Box::default();
         journal.write(&JournalLine::Checkpoint { at: Stamp(3002), checkpoint }, true).unwrap();
@@ -121,9 +128,9 @@ fn a_pod_that_was_let_go_counts_once() {
 }
 
 #[test]
-fn a_line_broken_in_the_middle_is_an_error_with_its_number() {
+fn malformed_line_error_includes_line_number() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
+    let journal = started_journal(dir.path());
     let text = std::fs::read_to_string(journal.path()).unwrap();
     let broken = text.replacen("\"step_started\"", "\"step_st", 1);
     std::fs::write(journal.path(), broken).unwrap();
@@ -132,7 +139,7 @@ fn a_line_broken_in_the_middle_is_an_error_with_its_number() {
 }
 
 #[test]
-fn a_journal_of_a_newer_version_is_not_guessed_at() {
+fn rejects_newer_format_version() {
     let dir = tempfile::tempdir().unwrap();
     let journal =
         Journal::create(dir.path(), JournalHeader { version: VERSION + 1, ..header("r2") }).unwrap();
@@ -140,16 +147,16 @@ fn a_journal_of_a_newer_version_is_not_guessed_at() {
 }
 
 #[test]
-fn a_run_is_never_written_over() {
+fn create_does_not_overwrite_existing_journal() {
     let dir = tempfile::tempdir().unwrap();
-    drop(begun(dir.path()));
+    drop(started_journal(dir.path()));
     assert!(Journal::create(dir.path(), header("r1")).is_err());
     assert_eq!(list(dir.path()).len(), 1);
     assert!(list(&dir.path().join("elsewhere")).is_empty());
 }
 
 #[test]
-fn a_copy_is_the_journal_without_its_secrets_and_nothing_of_a_run_is_lost_with_them() {
+fn copy_removes_secrets_and_preserves_run() {
     const PLANTED: [&str; 6] = [
         "hunter2",
         "eyJhbGciOiJSUzI1NiIs.eyJpc3MiOiJrdWJl.c2lnbmF0dXJl",
@@ -159,8 +166,9 @@ fn a_copy_is_the_journal_without_its_secrets_and_nothing_of_a_run_is_lost_with_t
         "s3cr3t-login",
     ];
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
-    let note = |text: String| journal.event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
+    let journal = started_journal(dir.path());
+    let note =
+        |text: String| journal.write_event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
     note(format!("password={} and Authorization: Bearer {}", PLANTED[0], PLANTED[1]));
     note(format!("kubeadm join --token {}", PLANTED[2]));
     note(format!("-----BEGIN RSA PRIVATE KEY-----\n{}", PLANTED[3]));
@@ -175,35 +183,35 @@ fn a_copy_is_the_journal_without_its_secrets_and_nothing_of_a_run_is_lost_with_t
         assert!(std::fs::read_to_string(journal.path()).unwrap().contains(secret), "{secret} was planted");
         assert!(!text.contains(secret), "{secret}: {text}");
     }
-    let (here, there) = (read(journal.path()).unwrap(), JournalCopy::unpack(&bytes, "sim", "x").unwrap());
-    let there = there.record().unwrap();
-    assert!(there.is_imported() && !here.is_imported());
-    let header = JournalHeader { imported: here.header.imported, ..there.header.clone() };
-    assert_eq!((&header, there.events.len()), (&here.header, here.events.len()));
-    assert_eq!(there.view.unwrap().steps, here.view.unwrap().steps);
+    let (local, remote) = (read(journal.path()).unwrap(), JournalCopy::unpack(&bytes, "sim", "x").unwrap());
+    let remote = remote.record().unwrap();
+    assert!(remote.is_imported() && !local.is_imported());
+    let header = JournalHeader { imported: local.header.imported, ..remote.header.clone() };
+    assert_eq!((&header, remote.events.len()), (&local.header, local.events.len()));
+    assert_eq!(remote.view.unwrap().steps, local.view.unwrap().steps);
 }
 
 #[test]
-fn a_copy_leaves_out_the_story_where_there_is_no_room_and_says_so_when_that_is_not_enough() {
+fn pack_drops_timeline_before_failing_on_size() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
+    let journal = started_journal(dir.path());
     for number in 0..2000_u32 {
         let text = format!("{:x}", number.wrapping_mul(2_654_435_761));
-        journal.event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
+        journal.write_event(&event(RunChange::Noted { step: 0, text, warn: false })).unwrap();
     }
     let mut packer = JournalPacker::new(dir.path(), &"r1".into());
     let all = packer.pack(usize::MAX).unwrap();
     let bytes = packer.pack(all.len() / 2).unwrap();
     let record = JournalCopy::unpack(&bytes, "sim", "x").unwrap().record().unwrap();
-    assert!(record.view.unwrap().has_done(StepKind::Cordon));
+    assert!(record.view.unwrap().has_completed(StepKind::Cordon));
     assert_eq!(record.events.len(), 3);
     assert!(packer.pack(10).unwrap_err().message.contains("too large"));
 }
 
 #[test]
-fn a_copy_is_put_in_the_place_of_a_journal_only_when_somebody_went_on_with_the_run() {
+fn install_replaces_journal_only_if_copy_is_ahead() {
     let (ann, bob) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    drop(begun(ann.path()));
+    drop(started_journal(ann.path()));
     let pack = |dir: &Path| JournalPacker::new(dir, &"r1".into()).pack(usize::MAX).unwrap();
     let copy = |dir: &Path, context| JournalCopy::unpack(&pack(dir), context, "x").unwrap();
     let path = copy(ann.path(), "prod").install(bob.path()).unwrap();
@@ -214,29 +222,29 @@ fn a_copy_is_put_in_the_place_of_a_journal_only_when_somebody_went_on_with_the_r
         .unwrap();
     drop(journal);
     // Bob's journal is ahead of Ann's, so only his replaces the other.
-    assert_eq!(read(&copy(ann.path(), "prod").install(bob.path()).unwrap()).unwrap().later.len(), 1);
+    assert_eq!(read(&copy(ann.path(), "prod").install(bob.path()).unwrap()).unwrap().later_headers.len(), 1);
     let path = copy(bob.path(), "sim").install(ann.path()).unwrap();
     assert_eq!(read(&path).unwrap().last_header().holder, "bob@laptop");
     assert_eq!(std::fs::read_dir(directory(ann.path())).unwrap().count(), 2, "the old one is kept beside it");
 }
 
 #[derive(Default)]
-struct Small {
+struct FakeDisk {
     bytes: Vec<u8>,
-    room: usize,
-    may_cut: bool,
-    may_flush: bool,
+    capacity: usize,
+    can_truncate: bool,
+    can_flush: bool,
 }
 
-impl Disk for Small {
+impl Disk for FakeDisk {
     fn append(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        let fits = bytes.len().min(self.room - self.bytes.len());
+        let fits = bytes.len().min(self.capacity - self.bytes.len());
         self.bytes.extend_from_slice(&bytes[..fits]);
         if fits == bytes.len() { Ok(()) } else { Err(std::io::ErrorKind::StorageFull.into()) }
     }
 
-    fn cut(&mut self, length: u64) -> std::io::Result<()> {
-        if !self.may_cut {
+    fn truncate_to(&mut self, length: u64) -> std::io::Result<()> {
+        if !self.can_truncate {
             return Err(std::io::ErrorKind::Other.into());
         }
         self.bytes.truncate(usize::try_from(length).unwrap());
@@ -244,60 +252,62 @@ impl Disk for Small {
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        if self.may_flush { Ok(()) } else { Err(std::io::ErrorKind::Other.into()) }
+        if self.can_flush { Ok(()) } else { Err(std::io::ErrorKind::Other.into()) }
     }
 }
 
 #[test]
-fn a_full_disk_leaves_whole_lines_only() {
-    let mut pages = JournalPages::new(Small { room: 9, may_cut: true, may_flush: true, ..Small::default() });
-    pages.write(b"one\n", true).unwrap();
-    assert!(pages.write(b"second\n", true).is_err());
-    assert_eq!(pages.disk.bytes, b"one\n");
-    pages.disk.room = 100;
-    pages.write(b"third\n", true).unwrap();
-    assert_eq!(pages.disk.bytes, b"one\nthird\n");
+fn full_disk_leaves_only_complete_lines() {
+    let mut writer =
+        LineWriter::new(FakeDisk { capacity: 9, can_truncate: true, can_flush: true, ..FakeDisk::default() });
+    writer.write(b"one\n", true).unwrap();
+    assert!(writer.write(b"second\n", true).is_err());
+    assert_eq!(writer.disk.bytes, b"one\n");
+    writer.disk.capacity = 100;
+    writer.write(b"third\n", true).unwrap();
+    assert_eq!(writer.disk.bytes, b"one\nthird\n");
 }
 
 #[test]
-fn nothing_is_glued_to_half_a_line_and_nothing_follows_a_failed_flush() {
-    let mut pages = JournalPages::new(Small { room: 2, may_flush: true, ..Small::default() });
-    assert!(pages.write(b"one\n", true).is_err());
-    pages.disk.room = 100;
-    assert!(pages.write(b"two\n", false).is_err());
-    assert_eq!(pages.disk.bytes, b"on");
-    let mut pages = JournalPages::new(Small { room: 100, may_cut: true, ..Small::default() });
-    assert!(pages.write(b"one\n", true).is_err());
-    assert!(pages.write(b"two\n", false).is_err(), "nobody knows what is on the disk");
+fn refuses_writes_after_failed_truncate_or_flush() {
+    let mut writer = LineWriter::new(FakeDisk { capacity: 2, can_flush: true, ..FakeDisk::default() });
+    assert!(writer.write(b"one\n", true).is_err());
+    writer.disk.capacity = 100;
+    assert!(writer.write(b"two\n", false).is_err());
+    assert_eq!(writer.disk.bytes, b"on");
+    let mut writer = LineWriter::new(FakeDisk { capacity: 100, can_truncate: true, ..FakeDisk::default() });
+    assert!(writer.write(b"one\n", true).is_err());
+    assert!(writer.write(b"two\n", false).is_err(), "nobody knows what is on the disk");
 }
 
 #[test]
-fn what_happened_is_written_before_what_is_to_happen() {
-    let mut pages = JournalPages::new(Small { room: 6, may_cut: true, may_flush: true, ..Small::default() });
-    pages.write(b"one\n", true).unwrap();
-    assert!(pages.write(b"happened\n", false).is_err());
-    pages.keep(b"happened\n".to_vec());
+fn writes_buffered_lines_first() {
+    let mut writer =
+        LineWriter::new(FakeDisk { capacity: 6, can_truncate: true, can_flush: true, ..FakeDisk::default() });
+    writer.write(b"one\n", true).unwrap();
+    assert!(writer.write(b"happened\n", false).is_err());
+    writer.buffer(b"happened\n".to_vec());
     // This line would fit, but the buffered line before it does not.
-    assert!(pages.write(b"2\n", true).is_err());
-    assert_eq!(pages.disk.bytes, b"one\n");
-    pages.disk.room = 100;
-    pages.write(b"next\n", true).unwrap();
-    assert_eq!(pages.disk.bytes, b"one\nhappened\nnext\n");
+    assert!(writer.write(b"2\n", true).is_err());
+    assert_eq!(writer.disk.bytes, b"one\n");
+    writer.disk.capacity = 100;
+    writer.write(b"next\n", true).unwrap();
+    assert_eq!(writer.disk.bytes, b"one\nhappened\nnext\n");
 }
 
 #[test]
-fn a_journal_is_gone_on_with_behind_its_whole_lines_by_one_process() {
+fn reopen_truncates_torn_line_and_is_exclusive() {
     let dir = tempfile::tempdir().unwrap();
-    let journal = begun(dir.path());
+    let journal = started_journal(dir.path());
     let path = journal.path().to_owned();
     let refused = Journal::reopen(&path).unwrap_err();
     assert!(refused.message.contains("active in another process (ann@desk, process 1)"), "{refused}");
     drop(journal);
-    let whole = std::fs::read(&path).unwrap();
-    std::fs::write(&path, [whole.as_slice(), b"{\"line\":\"resu"].concat()).unwrap();
+    let complete = std::fs::read(&path).unwrap();
+    std::fs::write(&path, [complete.as_slice(), b"{\"line\":\"resu"].concat()).unwrap();
     let (journal, record) = Journal::reopen(&path).unwrap();
     assert!(record.is_torn && !record.is_alive);
-    assert_eq!(std::fs::read(&path).unwrap(), whole, "the torn line is cut off");
+    assert_eq!(std::fs::read(&path).unwrap(), complete, "the torn line is cut off");
     journal.write(&JournalLine::Header(JournalHeader { pid: 2, ..header("r1") }), true).unwrap();
     assert!(Journal::reopen(&path).is_err(), "at most one process");
     drop(journal);
@@ -306,16 +316,16 @@ fn a_journal_is_gone_on_with_behind_its_whole_lines_by_one_process() {
 }
 
 #[test]
-fn journals_that_tell_nothing_say_what_they_are() {
+fn explains_empty_and_invalid_journals() {
     let dir = tempfile::tempdir().unwrap();
-    let says = |text: &[u8]| {
+    let error_for = |text: &[u8]| {
         let path = dir.path().join("x.jsonl");
         std::fs::write(&path, text).unwrap();
         read(&path).unwrap_err().message
     };
-    assert!(says(b"").contains("the journal is empty"));
-    assert!(says(b"{\"line\":\"head").contains("first line was cut off"));
-    assert!(says(b"hello\n").contains("not a journal of pitstop"));
-    let newer = says(b"{\"line\":\"header\",\"version\":99,\"what\":1}\n");
+    assert!(error_for(b"").contains("the journal is empty"));
+    assert!(error_for(b"{\"line\":\"head").contains("first line was cut off"));
+    assert!(error_for(b"hello\n").contains("not a journal of pitstop"));
+    let newer = error_for(b"{\"line\":\"header\",\"version\":99,\"what\":1}\n");
     assert!(newer.contains("newer pitstop (format 99"), "{newer}");
 }

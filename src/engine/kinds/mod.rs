@@ -2,13 +2,13 @@
 //!
 //! Planning does no I/O. Each kind of run with more than one step has its own module.
 
-use crate::domain::etcd::place::with_client;
-use crate::domain::guard::{Request, is_outage};
+use crate::domain::etcd::discovery::expand_etcdctl;
+use crate::domain::guard::{Request, causes_outage};
 use crate::domain::ids::NodeName;
 use crate::domain::kinds::Kind;
 use crate::domain::lock::LockChoice;
 use crate::domain::plan::{Plan, Step, StepKind};
-use crate::engine::facts::{PlanInput, client};
+use crate::engine::plan_input::{PlanInput, etcd_client_command};
 use crate::engine::step;
 
 mod drain;
@@ -18,11 +18,11 @@ mod replace;
 mod resolve;
 mod roll;
 
-pub(crate) use roll::{child, roll_in_order};
+pub(crate) use roll::{plan_node_run, roll_in_order};
 
 /// Builds the plan for `request`, including any configured hooks.
-pub fn plan(request: &Request, facts: &PlanInput) -> Plan {
-    let mut plan = bare(request, facts);
+pub fn plan(request: &Request, input: &PlanInput) -> Plan {
+    let mut plan = base_plan(request, input);
     for step in &mut plan.steps {
         let is_wanted = |host: &NodeName| match step.kind {
             // Take the backup from a host other than the node that is going down.
@@ -30,30 +30,33 @@ pub fn plan(request: &Request, facts: &PlanInput) -> Plan {
             StepKind::Defragment | StepKind::MoveLeader => step.node.as_ref() == Some(host),
             _ => true,
         };
-        let etcdctl = facts.place.as_ref().and_then(|place| client(place, &facts.cluster.nodes, is_wanted));
-        step.command = with_client(&step.command, etcdctl.as_deref());
+        let etcdctl = input
+            .etcd_location
+            .as_ref()
+            .and_then(|location| etcd_client_command(location, &input.cluster.nodes, is_wanted));
+        step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
     }
-    if request.lock == LockChoice::Parent { plan } else { step::hooks::put_around(plan, facts) }
+    if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
 }
 
-fn bare(request: &Request, facts: &PlanInput) -> Plan {
+fn base_plan(request: &Request, input: &PlanInput) -> Plan {
     let steps = match request.kind {
         Kind::Cordon => request.nodes.iter().map(step::cordon::plan).collect(),
         Kind::Uncordon => request.nodes.iter().map(step::cordon::plan_uncordon).collect(),
-        Kind::Drain => drain::steps(request, facts),
-        Kind::Reboot => request.nodes.iter().flat_map(|node| reboot::steps(node, request, facts)).collect(),
+        Kind::Drain => drain::steps(request, input),
+        Kind::Reboot => request.nodes.iter().flat_map(|node| reboot::steps(node, request, input)).collect(),
         Kind::PowerCycle | Kind::PowerOff => {
-            request.nodes.iter().flat_map(|node| power::steps(node, request, facts)).collect()
+            request.nodes.iter().flat_map(|node| power::steps(node, request, input)).collect()
         }
-        Kind::Replace => request.nodes.iter().flat_map(|node| replace::steps(node, request, facts)).collect(),
-        Kind::Snapshot => vec![step::backup::plan(None, facts, false)],
-        Kind::Defrag => step::defragment::steps(request, facts),
-        Kind::Unlock => vec![step::lock::plan_clear(request.nodes.first(), &facts.settings)],
+        Kind::Replace => request.nodes.iter().flat_map(|node| replace::steps(node, request, input)).collect(),
+        Kind::Snapshot => vec![step::backup::plan(None, input, false)],
+        Kind::Defrag => step::defragment::plan_steps(request, input),
+        Kind::Unlock => vec![step::lock::plan_clear(request.nodes.first(), &input.settings)],
         Kind::Resolve => {
-            request.resolve.iter().flat_map(|chosen| resolve::steps(chosen, &request.drain)).collect()
+            request.resolve.iter().flat_map(|resolution| resolve::steps(resolution, &request.drain)).collect()
         }
-        Kind::Move => step::by_hand::plan(&facts.settings.context, request),
-        Kind::Roll => return roll::plan(request, facts),
+        Kind::Move => step::migration::plan(&input.settings.context, request),
+        Kind::Roll => return roll::plan(request, input),
     };
     Plan {
         kind: request.kind,
@@ -61,7 +64,7 @@ fn bare(request: &Request, facts: &PlanInput) -> Plan {
         steps,
         drain: request.drain.clone(),
         lock: request.lock,
-        outage: takes_away(request, facts),
+        outage: is_planned_outage(request, input),
         accept: request.accept.clone(),
         resolve: request.resolve.clone(),
         parent: None,
@@ -71,26 +74,26 @@ fn bare(request: &Request, facts: &PlanInput) -> Plan {
 }
 
 /// Returns whether the request accepts an outage and one of its nodes actually causes one.
-fn takes_away(request: &Request, facts: &PlanInput) -> bool {
-    request.outage && request.nodes.iter().any(|node| is_outage(node, &facts.cluster))
+fn is_planned_outage(request: &Request, input: &PlanInput) -> bool {
+    request.outage && request.nodes.iter().any(|node| causes_outage(node, &input.cluster))
 }
 
 /// Marks `step` as not applicable unless the node hosts a control plane or etcd.
-fn only_master(node: &NodeName, is_master: bool, step: Step) -> Step {
-    let why = format!("{node} hosts no control plane and no etcd");
-    Step { not_applicable: (!is_master).then_some(why), ..step }
+fn control_plane_only(node: &NodeName, is_control_plane: bool, step: Step) -> Step {
+    let reason = format!("{node} hosts no control plane and no etcd");
+    Step { not_applicable: (!is_control_plane).then_some(reason), ..step }
 }
 
 /// Marks a lock step as not applicable if the run does not take the lock itself.
-fn locked(choice: LockChoice, step: Step) -> Step {
-    let why = match choice {
+fn if_locking(choice: LockChoice, step: Step) -> Step {
+    let reason = match choice {
         LockChoice::Without => {
             "runs without the maintenance lock, so another console may start maintenance too"
         }
         LockChoice::Parent => "the roll that this run is a part of holds the maintenance lock",
         LockChoice::Take | LockChoice::Adopt => "",
     };
-    Step { not_applicable: (!why.is_empty()).then(|| why.to_owned()), ..step }
+    Step { not_applicable: (!reason.is_empty()).then(|| reason.to_owned()), ..step }
 }
 
 #[cfg(test)]

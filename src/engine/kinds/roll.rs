@@ -6,33 +6,33 @@ use crate::domain::guard::Request;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::lock::LockChoice;
 use crate::domain::plan::{Kind, Plan, Step, StepKind};
-use crate::domain::rehearsal::pass_on;
+use crate::domain::rehearsal::inherit_results;
 use crate::domain::roll::{
-    Roll, RollAction, RollGroup, RollOptions, RollPosition, Turn, left_alone, order, up_to_date,
+    Roll, RollAction, RollGroup, RollNode, RollOptions, RollPosition, excluded_nodes, order, up_to_date,
 };
-use crate::domain::secret::scrub;
+use crate::domain::secret::redact;
 use crate::domain::shell;
-use crate::domain::time::brief;
+use crate::domain::time::format_duration;
 use crate::domain::upgrade::Upgrade;
 use crate::engine::prepare::checks::HOST_BUDGET;
 use crate::engine::step;
 
 /// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
-pub(super) fn plan(request: &Request, facts: &PlanInput) -> Plan {
+pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
     let options = request.roll.as_deref().cloned().unwrap_or_default();
-    let left_alone = left_alone(&options.action, &request.nodes, &facts.cluster);
+    let excluded = excluded_nodes(&options.action, &request.nodes, &input.cluster);
     let mut nodes = request.nodes.clone();
-    nodes.retain(|node| !left_alone.iter().any(|alone| alone.node == *node));
-    let turns = order(&options, &nodes, &facts.cluster);
-    let nodes: Vec<NodeName> = turns.iter().map(|turn| turn.node.clone()).collect();
-    let roll = Roll { options, turns, left_alone, place: None };
+    nodes.retain(|node| !excluded.iter().any(|entry| entry.node == *node));
+    let roll_nodes = order(&options, &nodes, &input.cluster);
+    let nodes: Vec<NodeName> = roll_nodes.iter().map(|roll_node| roll_node.node.clone()).collect();
+    let roll = Roll { options, nodes: roll_nodes, left_alone: excluded, place: None };
     Plan {
         kind: Kind::Roll,
-        steps: steps(request, facts, &roll, &nodes),
+        steps: steps(request, input, &roll, &nodes),
         nodes,
         drain: request.drain.clone(),
         lock: request.lock,
-        outage: super::takes_away(request, facts),
+        outage: super::is_planned_outage(request, input),
         accept: request.accept.clone(),
         resolve: None,
         parent: None,
@@ -41,165 +41,179 @@ pub(super) fn plan(request: &Request, facts: &PlanInput) -> Plan {
     }
 }
 
-fn steps(request: &Request, facts: &PlanInput, roll: &Roll, nodes: &[NodeName]) -> Vec<Step> {
+fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) -> Vec<Step> {
     let Some(first) = nodes.first() else { return Vec::new() };
-    let settings = &facts.settings;
-    let masters = roll.turns.iter().filter(|turn| turn.group == RollGroup::ControlPlane).count();
-    let only = |step: Step, is_so: bool, why: &str| Step {
-        not_applicable: (!is_so).then(|| why.to_owned()),
+    let settings = &input.settings;
+    let control_plane_count =
+        roll.nodes.iter().filter(|roll_node| roll_node.group == RollGroup::ControlPlane).count();
+    let shared_step = |step: Step, applies: bool, reason: &str| Step {
+        not_applicable: (!applies).then(|| reason.to_owned()),
         node: None,
         ..step
     };
     let unlocked = "runs without the maintenance lock, so another console may start maintenance too";
     let is_locked = request.lock != LockChoice::Without;
     let preflight =
-        step::preflight::plan(first, facts.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
+        step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
     let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
-    if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && facts.has_ssh {
+    if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && input.has_ssh {
         preflight.gates.push(GateId::HostAccess);
     }
-    let mut steps = vec![asking(preflight, &roll.options.action, facts)];
-    let skipped = up_to_date(&roll.options.action, nodes, &facts.cluster);
+    let mut steps = vec![with_guard(preflight, &roll.options.action, input)];
+    let skipped = up_to_date(&roll.options.action, nodes, &input.cluster);
     let pending: Vec<NodeName> = nodes.iter().filter(|node| !skipped.contains(*node)).cloned().collect();
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
         steps.push(step::upgrade::plan_versions(&pending, upgrade.to));
     }
     steps.extend([
-        only(step::lock::plan(first, settings), is_locked, unlocked),
-        only(
-            step::backup::plan_of_roll(facts),
-            masters > 0,
+        shared_step(step::lock::plan(first, settings), is_locked, unlocked),
+        shared_step(
+            step::backup::plan_for_roll(input),
+            control_plane_count > 0,
             "none of the nodes hosts a control plane or etcd",
         ),
-        step::predict::plan_of_roll(&pending, roll, &request.drain),
+        step::predict::plan_for_roll(&pending, roll, &request.drain),
     ]);
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
         steps.push(step::upgrade::plan_fetch(&pending, upgrade.to));
     }
-    steps.push(step::marks::plan(&pending));
-    let all = nodes.len();
+    steps.push(step::taint::plan(&pending));
+    let total = nodes.len();
     steps.extend(
-        roll.turns.iter().enumerate().map(|(at, turn)| turn_step(turn, at, all, &roll.options, facts)),
+        roll.nodes
+            .iter()
+            .enumerate()
+            .map(|(index, roll_node)| node_run_step(roll_node, index, total, &roll.options, input)),
     );
-    steps.push(step::components::plan(&settings.timing, roll.options.action == RollAction::DrainOnly));
-    steps.push(step::marks::plan_return(&pending));
-    steps.push(only(step::lock::plan_return(first, settings), is_locked, unlocked));
+    steps.push(step::cluster_check::plan(&settings.timing, roll.options.action == RollAction::DrainOnly));
+    steps.push(step::taint::plan_untaint(&pending));
+    steps.push(shared_step(step::lock::plan_release(first, settings), is_locked, unlocked));
     steps
 }
 
 /// Plans the steps of a roll whose node order is already fixed. The result has no options besides the steps.
-pub(crate) fn roll_in_order(request: &Request, facts: &PlanInput, roll: &Roll) -> Plan {
-    let steps = steps(request, facts, roll, &request.nodes);
-    step::hooks::put_around(Plan::new(Kind::Roll, request.nodes.clone(), steps), facts)
+pub(crate) fn roll_in_order(request: &Request, input: &PlanInput, roll: &Roll) -> Plan {
+    let steps = steps(request, input, roll, &request.nodes);
+    step::hooks::insert_hooks(Plan::new(Kind::Roll, request.nodes.clone(), steps), input)
 }
 
-fn turn_step(turn: &Turn, at: usize, all: usize, options: &RollOptions, facts: &PlanInput) -> Step {
-    let node = &turn.node;
-    let with = match turn.group {
+fn node_run_step(
+    roll_node: &RollNode,
+    index: usize,
+    total: usize,
+    options: &RollOptions,
+    input: &PlanInput,
+) -> Step {
+    let node = &roll_node.node;
+    let scheduling = match roll_node.group {
         RollGroup::ControlPlane => "of the control plane, alone".to_owned(),
         RollGroup::Canary => "as the canary, alone".to_owned(),
         RollGroup::Workers => {
             format!("with the workers, at most {} away at a time", options.max_unavailable)
         }
     };
-    let (what, command, undo) = match &options.action {
+    let (description, command, undo) = match &options.action {
         RollAction::Reboot => (
-            format!("reboot {node} {with}"),
+            format!("reboot {node} {scheduling}"),
             crate::cmd!("pitstop run reboot {}", node),
             "a node that has not rebooted yet is uncordoned; a reboot cannot be undone",
         ),
         RollAction::DrainOnly => (
-            format!("drain {node} {with}; it stays cordoned, and every gate of the others passes twice"),
+            format!(
+                "drain {node} {scheduling}; it stays cordoned, and every gate of the others passes twice"
+            ),
             crate::cmd!("kubectl drain {} --ignore-daemonsets", node),
             "the node is uncordoned; pods stay where they went",
         ),
         RollAction::Command(name) => {
-            let command = facts.settings.service.commands.get(name);
+            let command = input.settings.service.commands.get(name);
             (
-                format!("cordon and drain {node}, run the command {name}, and uncordon it, {with}"),
-                command.map(|command| facts.typed(&command.argv, node)).unwrap_or_default(),
+                format!("cordon and drain {node}, run the command {name}, and uncordon it, {scheduling}"),
+                command.map(|command| input.format_command(&command.argv, node)).unwrap_or_default(),
                 "the node is uncordoned; what the command did stays",
             )
         }
         RollAction::Upgrade(upgrade) => (
-            format!("upgrade {node} {with}, to {}", upgrade.to),
+            format!("upgrade {node} {scheduling}, to {}", upgrade.to),
             crate::cmd!("pitstop upgrade --to {} {}", upgrade.to, node),
             "the node is uncordoned; there is no downgrade",
         ),
     };
-    let interval = options.interval(turn.group.role());
+    let interval = options.interval(roll_node.group.role());
     Step {
         node: Some(node.clone()),
         may_skip: true,
         undo: Some(undo.to_owned()),
         ..Step::new(
-            StepKind::Turn,
-            format!("{what} ({} of {all}; then {})", at + 1, brief(interval)),
+            StepKind::NodeRun,
+            format!("{description} ({} of {total}; then {})", index + 1, format_duration(interval)),
             command,
         )
     }
 }
 
 /// Builds the plan for the run of `node` within the roll planned as `parent`.
-pub(crate) fn child(of: &Plan, roll: &RunId, node: &NodeName, facts: &PlanInput) -> Plan {
-    let options = of.roll.as_ref().map(|roll| roll.options.clone()).unwrap_or_default();
-    let lock = if of.lock == LockChoice::Without { LockChoice::Without } else { LockChoice::Parent };
+pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input: &PlanInput) -> Plan {
+    let options = parent.roll.as_ref().map(|roll| roll.options.clone()).unwrap_or_default();
+    let lock = if parent.lock == LockChoice::Without { LockChoice::Without } else { LockChoice::Parent };
     let kind = if options.action == RollAction::DrainOnly { Kind::Drain } else { Kind::Reboot };
     let request = Request {
-        drain: of.drain.clone(),
+        drain: parent.drain.clone(),
         lock,
-        outage: of.outage,
-        accept: of.accept.clone(),
+        outage: parent.outage,
+        accept: parent.accept.clone(),
         ..Request::new(kind, vec![node.clone()])
     };
-    let mut plan = super::plan(&request, facts);
-    let place = of.roll.as_ref().and_then(|roll| roll.place_of(node));
+    let mut plan = super::plan(&request, input);
+    let position = parent.roll.as_ref().and_then(|roll| roll.position_of(node));
     match &options.action {
         RollAction::Reboot => {}
         RollAction::DrainOnly => {
-            plan.steps.push(step::components::plan_between(node, &facts.settings.timing));
-            plan.steps.push(step::aftermath::plan(node));
+            plan.steps.push(step::cluster_check::plan_after_drain(node, &input.settings.timing));
+            plan.steps.push(step::workload_recovery::plan(node));
         }
-        RollAction::Command(name) => plan.steps = with_command(plan.steps, node, name, place.as_ref(), facts),
-        RollAction::Upgrade(upgrade) => plan.steps = with_upgrade(plan.steps, node, *upgrade, facts),
+        RollAction::Command(name) => {
+            plan.steps = with_command(plan.steps, node, name, position.as_ref(), input)
+        }
+        RollAction::Upgrade(upgrade) => plan.steps = with_upgrade(plan.steps, node, *upgrade, input),
     }
-    pass_on(of, node, &mut plan);
+    inherit_results(parent, node, &mut plan);
     Plan {
         parent: Some(roll.clone()),
-        roll: Some(Box::new(Roll { options, turns: Vec::new(), left_alone: Vec::new(), place })),
+        roll: Some(Box::new(Roll { options, nodes: Vec::new(), left_alone: Vec::new(), place: position })),
         ..plan
     }
 }
 
-fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, facts: &PlanInput) -> Vec<Step> {
-    let mut all = Vec::new();
+fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, input: &PlanInput) -> Vec<Step> {
+    let mut result = Vec::new();
     for step in steps {
         let is_reboot =
             matches!(step.kind, StepKind::Patch | StepKind::Reboot | StepKind::Down | StepKind::Back);
         if step.kind == StepKind::Reboot {
-            all.push(step::upgrade::plan_kubeadm(
+            result.push(step::upgrade::plan_kubeadm(
                 node,
-                facts.cluster.hosts_control_plane_or_etcd(node),
+                input.cluster.hosts_control_plane_or_etcd(node),
                 upgrade.to,
             ));
-            all.push(step::upgrade::plan_kubelet(node, upgrade.to, facts.settings.timing.ready));
+            result.push(step::upgrade::plan_kubelet(node, upgrade.to, input.settings.timing.ready_timeout));
         }
         if upgrade.reboots || !is_reboot {
-            all.push(step);
+            result.push(step);
         }
     }
-    all
+    result
 }
 
 /// Adds the command's guard program, if it has one, to the preflight step and extends the step's timeout for it.
-fn asking(step: Step, action: &RollAction, facts: &PlanInput) -> Step {
+fn with_guard(step: Step, action: &RollAction, input: &PlanInput) -> Step {
     let RollAction::Command(name) = action else { return step };
-    let service = &facts.settings.service;
-    let (Some(guard), Some(asked)) = (service.guards.get(name), service.commands.get(name)) else {
+    let service = &input.settings.service;
+    let (Some(guard), Some(configured)) = (service.guards.get(name), service.commands.get(name)) else {
         return step;
     };
-    let command = format!("{}; {}", step.command, scrub(&shell::line(guard)));
-    Step { timeout: step.timeout + asked.limit * 2, command, ..step }
+    let command = format!("{}; {}", step.command, redact(&shell::join(guard)));
+    Step { timeout: step.timeout + configured.timeout * 2, command, ..step }
 }
 
 /// Replaces the reboot steps with a command, which is not assumed to reboot the machine.
@@ -207,13 +221,13 @@ fn with_command(
     steps: Vec<Step>,
     node: &NodeName,
     name: &str,
-    place: Option<&RollPosition>,
-    facts: &PlanInput,
+    position: Option<&RollPosition>,
+    input: &PlanInput,
 ) -> Vec<Step> {
     let replaced = |step: Step| match step.kind {
         StepKind::Patch | StepKind::Down | StepKind::Back => None,
-        StepKind::Reboot => Some(step::command::plan(node, name, place, facts)),
-        StepKind::Preflight => Some(asking(step, &RollAction::Command(name.to_owned()), facts)),
+        StepKind::Reboot => Some(step::command::plan(node, name, position, input)),
+        StepKind::Preflight => Some(with_guard(step, &RollAction::Command(name.to_owned()), input)),
         _ => Some(step),
     };
     steps.into_iter().filter_map(replaced).collect()

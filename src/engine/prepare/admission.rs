@@ -4,16 +4,16 @@ use super::{Caller, Prepared};
 use crate::backend::clock::now;
 use crate::domain::access;
 use crate::domain::config::Policy;
-use crate::domain::guard::{GuardInput, Request, demand};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::guard::{GuardInput, Request, required_level};
 use crate::domain::ids::RunId;
 use crate::domain::lock::LockChoice;
 use crate::domain::plan::{Kind, Plan, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::roll::RollAction;
-use crate::domain::time::brief;
-use crate::domain::window::Opening;
-use crate::engine::facts::PlanInput;
-use crate::engine::service::missing;
+use crate::domain::time::format_duration;
+use crate::domain::window::WindowState;
+use crate::engine::plan_input::PlanInput;
+use crate::engine::service::missing_program_error;
 use crate::engine::settings::Backends;
 use crate::engine::step;
 
@@ -32,12 +32,12 @@ pub(super) async fn admit(
     if request.kind.rules().needs_api {
         match check_permissions(backends, &mut request, caller).await {
             Ok(warning) => warnings.extend(warning),
-            Err(report) => refusals.push(report),
+            Err(failure) => refusals.push(failure),
         }
         lock = lock_holder(backends, &request, None).await;
     }
     let confirmation =
-        demand(policy, &request, GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() });
+        required_level(policy, &request, GuardInput { cluster: Some(&facts.cluster), lock: lock.as_deref() });
     refusals.extend(confirmation.as_ref().err().cloned());
     let plan = crate::engine::plan(&request, &facts);
     let steps = plan.steps.iter().filter(|step| step.not_applicable.is_none());
@@ -60,19 +60,19 @@ pub(super) async fn admit(
 }
 
 /// An unattended run starts only within a maintenance window.
-fn check_window(backends: &Backends, kind: Kind) -> Result<(), Report> {
-    let opening = backends.settings.timing.windows.at(now());
-    if !kind.rules().heeds_windows || opening.is_open() {
+fn check_window(backends: &Backends, kind: Kind) -> Result<(), Failure> {
+    let opening = backends.settings.timing.windows.state_at(now());
+    if !kind.rules().respects_windows || opening.is_open() {
         return Ok(());
     }
     let opens = match &opening {
-        Opening::Closed { opens: Some(opens), .. } => {
-            format!("it opens at {}, in {}; ", opens.clock, brief(opens.at.since(now())))
+        WindowState::Closed { opens: Some(opens), .. } => {
+            format!("it opens at {}, in {}; ", opens.clock, format_duration(opens.at.since(now())))
         }
         _ => String::new(),
     };
-    let report = Report::new(FailureKind::Denied, format!("{kind} is denied: {}", opening.words()));
-    Err(report.hint(format!("{opens}without --yes each step may be confirmed by hand")))
+    let failure = Failure::new(FailureKind::Denied, format!("{kind} is denied: {}", opening.describe()));
+    Err(failure.with_hint(format!("{opens}without --yes each step may be confirmed by hand")))
 }
 
 /// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
@@ -82,25 +82,25 @@ async fn check_permissions(
     backends: &Backends,
     request: &mut Request,
     caller: &Caller,
-) -> Result<Option<String>, Report> {
-    let mut needed = access::needed(request.kind, request.lock);
+) -> Result<Option<String>, Failure> {
+    let mut needed = access::required(request.kind, request.lock);
     if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
         // the drain exercises these before its first change, so a review would only add requests
-        needed.retain(|right| !right.is_tried_first());
+        needed.retain(|right| !right.is_used_before_changes());
     }
-    let Ok(answers) = backends.cluster.answers(needed).await else { return Ok(None) };
-    if let Some(report) = access::refusal(&answers, request.kind) {
-        return Err(report);
+    let Ok(answers) = backends.cluster.review_permissions(needed).await else { return Ok(None) };
+    if let Some(failure) = access::denial_failure(&answers, request.kind) {
+        return Err(failure);
     }
-    let Some(why) = access::missing_lock(&answers).filter(|_| request.kind.rules().goes_in_steps) else {
+    let Some(why) = access::lock_denial_reason(&answers).filter(|_| request.kind.rules().confirms_each_step)
+    else {
         return Ok(None);
     };
     if !caller.has_operator() {
-        let report =
-            Report::new(FailureKind::Forbidden, format!("{} is not allowed here: {why}", request.kind));
-        return Err(
-            report.hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)")
-        );
+        let failure =
+            Failure::new(FailureKind::Forbidden, format!("{} is not allowed here: {why}", request.kind));
+        return Err(failure
+            .with_hint("bind the Role pitstop-operator (rbac.yaml), or run without the lock (--unlocked)"));
     }
     request.lock = LockChoice::Without;
     Ok(Some(format!(
@@ -113,15 +113,16 @@ async fn check_permissions(
 /// Returns `None` if the Lease cannot be read; the run's `locks` check reports that.
 pub async fn lock_holder(backends: &Backends, request: &Request, own: Option<&RunId>) -> Option<String> {
     let settings = &backends.settings;
-    let row = backends.cluster.lease_read(&settings.lease_namespace).await.ok()??;
+    let row = backends.cluster.fetch_lease(&settings.lease_namespace).await.ok()??;
     let is_own = own.is_some() && row.run.as_ref() == own;
     // a power cycle recovers the node for which our own run is waiting
-    let is_recovery = request.kind.rules().cuts_power && row.is_of(&settings.holder, request.nodes.first());
-    if is_own || is_recovery { None } else { row.in_the_way(&settings.holder, request.lock, now()) }
+    let is_recovery =
+        request.kind.rules().cuts_power && row.is_held_for(&settings.holder, request.nodes.first());
+    if is_own || is_recovery { None } else { row.conflict(&settings.holder, request.lock, now()) }
 }
 
 /// Verifies that this machine has what `step` needs, so that the run does not find out after the drain.
-fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Report> {
+fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput) -> Result<(), Failure> {
     let service = &backends.settings.service;
     let (program, table) = match (step.kind, &step.node, plan.roll.as_ref().map(|roll| &roll.options.action))
     {
@@ -129,11 +130,11 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
             return step::backup::check_destination(&backends.settings, node.as_ref(), &facts.cluster);
         }
         (StepKind::Power, Some(node), _) => return step::power::configured_bmc(service, node).map(drop),
-        (StepKind::Patch, ..) | (StepKind::Turn, _, Some(RollAction::Reboot))
+        (StepKind::Patch, ..) | (StepKind::NodeRun, _, Some(RollAction::Reboot))
             if service.patch.is_some() && backends.hosts.is_none() =>
         {
-            let report = Report::new(FailureKind::Denied, "the patch command needs SSH, which is disabled");
-            return Err(report.hint("enable [cluster.CONTEXT.ssh], or remove the patch command"));
+            let failure = Failure::new(FailureKind::Denied, "the patch command needs SSH, which is disabled");
+            return Err(failure.with_hint("enable [cluster.CONTEXT.ssh], or remove the patch command"));
         }
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
         (StepKind::After, ..) => (service.after.as_ref(), "around"),
@@ -141,10 +142,12 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
         _ => return Ok(()),
     };
     let has_placeholder = |argv: &[String]| argv.first().is_some_and(|name| name.contains('{'));
-    match program.filter(|program| !has_placeholder(&program.argv)).and_then(|program| missing(&program.argv))
+    match program
+        .filter(|program| !has_placeholder(&program.argv))
+        .and_then(|program| missing_program_error(&program.argv))
     {
-        Some(why) => Err(Report::new(FailureKind::Local, why)
-            .hint(format!("install it, or correct [cluster.CONTEXT.{table}] in the configuration"))),
+        Some(why) => Err(Failure::new(FailureKind::Local, why)
+            .with_hint(format!("install it, or correct [cluster.CONTEXT.{table}] in the configuration"))),
         None => Ok(()),
     }
 }

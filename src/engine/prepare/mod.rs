@@ -11,20 +11,20 @@ pub(super) mod checks;
 
 pub use admission::lock_holder;
 
-use super::facts::PlanInput;
 use super::forecast::DrainForecast;
-use super::roll::{RollEstimate, estimate, without_skipped};
+use super::plan_input::PlanInput;
+use super::roll::{RollEstimate, estimate_roll, without_skipped};
 use super::settings::Backends;
 use super::step::upgrade::UpgradePlan;
 use crate::backend::clock::now;
 use crate::domain::cluster::ClusterState;
 use crate::domain::config::Policy;
+use crate::domain::failure::Failure;
 use crate::domain::forecast::DrainVerdict;
 use crate::domain::gate::Gate;
-use crate::domain::guard::{ConfirmLevel, GuardInput, Request, demand};
-use crate::domain::kinds::OnNodes;
+use crate::domain::guard::{ConfirmLevel, GuardInput, Request, required_level};
+use crate::domain::kinds::NodeScope;
 use crate::domain::plan::Plan;
-use crate::domain::report::Report;
 use crate::domain::typo::unknown_node;
 use futures::FutureExt;
 use serde::Serialize;
@@ -75,9 +75,9 @@ pub struct Prepared {
     /// The confirmation that starts the run; `None` if the policy or a check refuses it.
     pub confirmation: Option<ConfirmLevel>,
     /// Why the run would be refused, in the order in which it would find out.
-    pub refusals: Vec<Report>,
+    pub refusals: Vec<Failure>,
     /// Findings of the forecast that stop `--yes` and have not been accepted.
-    pub stops: Vec<Report>,
+    pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.
     pub warnings: Vec<String>,
     /// Every check that was evaluated, with accepted failures marked as such.
@@ -116,17 +116,17 @@ pub async fn prepare(
     policy: &Policy,
     request: &Request,
     caller: &Caller,
-) -> Result<Prepared, Report> {
+) -> Result<Prepared, Failure> {
     let rules = request.kind.rules();
     let facts = match caller {
         Caller::Console(cluster) => PlanInput::new(backends, (**cluster).clone()),
         // a snapshot must work while the API server is down
         _ if !rules.needs_api => PlanInput::new(backends, ClusterState::default()),
-        _ => PlanInput::read(backends).await?,
+        _ => PlanInput::fetch(backends).await?,
     };
     let unknown = request.nodes.iter().find(|node| !facts.cluster.nodes.contains_key(*node));
     let is_plan = matches!(caller, Caller::Plan) && rules.needs_api;
-    if let Some(node) = unknown.filter(|_| rules.nodes != OnNodes::None || is_plan) {
+    if let Some(node) = unknown.filter(|_| rules.nodes != NodeScope::None || is_plan) {
         return Err(unknown_node(node, &facts.cluster.nodes));
     }
     let mut prepared = admission::admit(backends, policy, request.clone(), facts, caller).boxed().await;
@@ -135,12 +135,12 @@ pub async fn prepare(
     }
     if prepared.confirmation.is_some() {
         // a blocked drain needs a stronger confirmation
-        prepared.confirmation = demand(policy, &prepared.request, prepared.guard_input()).ok();
+        prepared.confirmation = required_level(policy, &prepared.request, prepared.guard_input()).ok();
     }
     if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
     {
         let roll = without_skipped(backends, &prepared.plan, roll).await?;
-        prepared.estimate = Some(estimate(&backends.settings, &roll, now()));
+        prepared.estimate = Some(estimate_roll(&backends.settings, &roll, now()));
     }
     Ok(prepared)
 }

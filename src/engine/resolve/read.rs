@@ -5,112 +5,121 @@
 use crate::backend::clock::now;
 use crate::backend::error::Error;
 use crate::backend::kube::{BudgetDetail, Cluster};
-use crate::domain::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
+use crate::domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use crate::domain::change::BudgetSpec;
 use crate::domain::cluster::ClusterState;
-use crate::domain::feed::KeptTable;
+use crate::domain::failure::FailureKind;
+use crate::domain::feed::TableKind;
 use crate::domain::ids::BudgetKey;
 use crate::domain::node::Readiness;
-use crate::domain::remedy::facts::{BudgetFacts, CoveredPod, Learned, Workload};
+use crate::domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use crate::domain::remedy::impact::NodeImpact;
-use crate::domain::remedy::keepers::Keepers;
-use crate::domain::remedy::room::{pins, room};
-use crate::domain::report::FailureKind;
+use crate::domain::remedy::managers::Ownership;
+use crate::domain::remedy::placement::{candidate_nodes, pinning_volumes};
 use crate::domain::shared::Shared;
 
 /// Operation name for not-found errors whose message is complete without further context.
-pub(super) const LOOKUP: &str = "look it up";
+pub(super) const LOOKUP_OP: &str = "look it up";
 
 /// Fetches the facts about a PDB, or about an application whose pods have no PDB.
 ///
 /// The targets are the pods listed in `pod_names` or, if it is empty, those on cordoned or dead nodes.
-pub async fn read(cluster: &Cluster, key: &BudgetKey, named: &[String]) -> Result<BudgetFacts, Error> {
-    let detail = match cluster.budget(key).await {
-        Err(error) if error.kind == FailureKind::NotFound => unprotected(key),
+pub async fn fetch_budget_facts(
+    cluster: &Cluster,
+    key: &BudgetKey,
+    pod_names: &[String],
+) -> Result<BudgetFacts, Error> {
+    let detail = match cluster.fetch_budget(key).await {
+        Err(error) if error.kind == FailureKind::NotFound => permissive_budget(key),
         detail => detail?,
     };
-    let (state, has_all_pods) = state(cluster, key).await?;
-    let (version, controller, ends) =
-        futures::join!(cluster.version(), cluster.controller_age(), cluster.namespace_ends(&key.namespace));
+    let (state, has_all_pods) = fetch_state(cluster, key).await?;
+    let (version, controller, terminating) = futures::join!(
+        cluster.version(),
+        cluster.controller_lease_age(),
+        cluster.is_namespace_terminating(&key.namespace)
+    );
     let mut facts = BudgetFacts {
         spec: detail.spec,
-        keepers: detail.keepers,
-        controller: controller.map_err(words),
-        ends: ends.map_err(words),
-        minor: version.map_err(words).and_then(|text| minor(&text)),
+        ownership: detail.keepers,
+        controller_lease_age: controller.map_err(error_message),
+        is_namespace_terminating: terminating.map_err(error_message),
+        server_minor: version.map_err(error_message).and_then(|text| parse_minor_version(&text)),
         ..BudgetFacts::from_state(&detail.row, &state, now())
     };
     if facts.is_unprotected() {
-        let over = facts.others.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
-        check_bare(key, over, facts.pods.is_empty())?;
+        let covering =
+            facts.other_budgets.iter().find(|other| facts.pods.iter().any(|pod| other.covers(&pod.row)));
+        ensure_unprotected_app(key, covering, facts.pods.is_empty())?;
     }
-    check_named(key, named, &facts.pods)?;
+    ensure_pods_covered(key, pod_names, &facts.pods)?;
     for pod in &mut facts.pods {
-        mark(pod, named, &state);
+        classify_pod(pod, pod_names, &state);
     }
-    facts.workloads = workloads(cluster, key, &facts.pods).await.map_err(words);
-    let knows_all = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
+    facts.workloads = fetch_workloads(cluster, key, &facts.pods).await.map_err(error_message);
+    let has_full_state = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
     let sample = facts.pods.iter().find(|pod| pod.is_target).or(facts.pods.first());
     // The same choice of node as in the offer, which skips pods that are already terminating.
     let target = facts.targets().find(|pod| pod.row.deleting.is_none());
     let node = target.into_iter().chain(&facts.pods).find_map(|pod| pod.row.node.as_ref());
     let impact =
-        knows_all.clone().map(|()| node.map(|node| NodeImpact::of(node, &state)).unwrap_or_default());
-    facts.room = match sample {
-        Some(sample) => knows_all.map(|()| room(&sample.row, &state)),
+        has_full_state.clone().map(|()| node.map(|node| NodeImpact::of(node, &state)).unwrap_or_default());
+    facts.candidate_nodes = match sample {
+        Some(sample) => has_full_state.map(|()| candidate_nodes(&sample.row, &state)),
         None => Ok(Vec::new()),
     };
     facts.node_impact = impact;
-    seen_versions(cluster, &mut facts).await?;
+    fetch_resource_versions(cluster, &mut facts).await?;
     Ok(facts)
 }
 
 /// Fetches the cluster state and reports whether it includes the pods of all namespaces.
 ///
 /// Falls back to the PDB's namespace if pods cannot be listed cluster-wide.
-async fn state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Learned<()>), Error> {
-    let (nodes, pods, budgets) = futures::join!(cluster.nodes(), cluster.pods(), cluster.budgets());
-    let (volumes, slots) = futures::join!(cluster.volumes(), cluster.slots());
+async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Fetched<()>), Error> {
+    let (nodes, pods, budgets) =
+        futures::join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets());
+    let (volumes, slots) = futures::join!(cluster.list_volumes(), cluster.list_csi_nodes());
     let mut state = ClusterState::default();
-    state.read(KeptTable::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());
+    state.store_result(TableKind::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());
     state.volumes = volumes.unwrap_or_default().into_iter().collect();
     state.slots = slots.unwrap_or_default().into_iter().collect();
-    state.put_budgets(budgets?);
+    state.set_budgets(budgets?);
     let has_all_pods = pods.as_ref().map(drop).map_err(ToString::to_string);
-    state.put_pods(match pods {
+    state.set_pods(match pods {
         Ok(pods) => pods,
-        Err(_) => cluster.pods_in(&key.namespace).await?.into_iter().collect(),
+        Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
     });
     Ok((state, has_all_pods))
 }
 
 /// Records whether `pod` is a target and what pins it to its node.
-fn mark(pod: &mut CoveredPod, named: &[String], state: &ClusterState) {
+fn classify_pod(pod: &mut CoveredPod, pod_names: &[String], state: &ClusterState) {
     let node = pod.row.node.as_ref().and_then(|node| state.nodes.get(node));
     let is_dead = node.is_some_and(|node| node.readiness == Readiness::Unknown);
-    let is_named = named.iter().any(|name| pod.row.key.name == *name);
-    pod.is_target = if named.is_empty() { pod.is_target || is_dead } else { is_named };
-    pod.pins = pins(&pod.row, state);
+    let is_named = pod_names.iter().any(|name| pod.row.key.name == *name);
+    pod.is_target = if pod_names.is_empty() { pod.is_target || is_dead } else { is_named };
+    pod.pins = pinning_volumes(&pod.row, state);
 }
 
 /// Refreshes the unready targets and records their resource versions for use as deletion preconditions.
-async fn seen_versions(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
+async fn fetch_resource_versions(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
     for pod in facts.pods.iter_mut().filter(|pod| pod.is_target && !pod.row.ready) {
-        if let Some((row, version)) = cluster.pod_as_is(&pod.row.key).await? {
+        if let Some((row, version)) = cluster.fetch_pod_by_uid(&pod.row.key).await? {
             pod.row = row.into();
-            pod.version = version;
+            pod.resource_version = version;
         }
     }
     Ok(())
 }
 
-fn words(error: Error) -> String {
+fn error_message(error: Error) -> String {
     error.to_string()
 }
 
 /// Returns a placeholder PDB that allows every eviction, for pods that have none.
-fn unprotected(key: &BudgetKey) -> BudgetDetail {
-    let demand = Demand::MaxUnavailable(Amount::Percent(100));
+fn permissive_budget(key: &BudgetKey) -> BudgetDetail {
+    let demand = BudgetConstraint::MaxUnavailable(Amount::Percent(100));
     let row = BudgetRow {
         key: key.clone(),
         uid: String::new(),
@@ -127,54 +136,62 @@ fn unprotected(key: &BudgetKey) -> BudgetDetail {
         sync_failed: None,
     };
     let spec = BudgetSpec { demand, unhealthy: None };
-    BudgetDetail { row, spec, keepers: Keepers::default(), version: String::new() }
+    BudgetDetail { row, spec, keepers: Ownership::default(), resource_version: String::new() }
 }
 
 /// Fails unless `key` refers to an application that has pods and is not covered by a PDB.
-fn check_bare(key: &BudgetKey, over: Option<&BudgetRow>, is_empty: bool) -> Result<(), Error> {
-    let words = match over {
+fn ensure_unprotected_app(
+    key: &BudgetKey,
+    covering: Option<&BudgetRow>,
+    is_empty: bool,
+) -> Result<(), Error> {
+    let message = match covering {
         Some(budget) => format!("there is no disruption budget {key}: its pods are under {}", budget.key),
         None if is_empty => format!("there is no disruption budget {key}, and no application of that name"),
         None => return Ok(()),
     };
-    Err(Error::new(FailureKind::NotFound, LOOKUP, "", words))
+    Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
 }
 
 /// Fails if any of the given pod names is not covered by the PDB.
-fn check_named(key: &BudgetKey, named: &[String], pods: &[CoveredPod]) -> Result<(), Error> {
-    let missing = named.iter().find(|name| !pods.iter().any(|pod| pod.row.key.name == **name));
+fn ensure_pods_covered(key: &BudgetKey, pod_names: &[String], pods: &[CoveredPod]) -> Result<(), Error> {
+    let missing = pod_names.iter().find(|name| !pods.iter().any(|pod| pod.row.key.name == **name));
     match missing {
         None => Ok(()),
         Some(name) => {
-            let words = format!("{}/{name} is no pod that budget {key} covers", key.namespace);
-            Err(Error::new(FailureKind::NotFound, LOOKUP, "", words))
+            let message = format!("{}/{name} is no pod that budget {key} covers", key.namespace);
+            Err(Error::new(FailureKind::NotFound, LOOKUP_OP, "", message))
         }
     }
 }
 
 /// Fetches the distinct workloads that own `pods`.
-async fn workloads(cluster: &Cluster, key: &BudgetKey, pods: &[CoveredPod]) -> Result<Vec<Workload>, Error> {
-    let mut found: Vec<Workload> = Vec::new();
+async fn fetch_workloads(
+    cluster: &Cluster,
+    key: &BudgetKey,
+    pods: &[CoveredPod],
+) -> Result<Vec<Workload>, Error> {
+    let mut workloads: Vec<Workload> = Vec::new();
     for owner in pods.iter().filter_map(|pod| pod.row.owner.as_ref()) {
-        if found.iter().any(|workload| workload.uids.contains(&owner.uid)) {
+        if workloads.iter().any(|workload| workload.uids.contains(&owner.uid)) {
             continue;
         }
-        let workload = match cluster.workload(&key.namespace, owner).await {
+        let workload = match cluster.fetch_workload(&key.namespace, owner).await {
             Ok(workload) => workload,
             // The owner was deleted, so its pods are orphans until they are garbage-collected.
             Err(error) if error.kind == FailureKind::NotFound => continue,
             Err(error) => return Err(error),
         };
-        match found.iter_mut().find(|known| known.key == workload.key) {
-            Some(known) => known.uids.extend(workload.uids),
-            None => found.push(workload),
+        match workloads.iter_mut().find(|existing| existing.key == workload.key) {
+            Some(existing) => existing.uids.extend(workload.uids),
+            None => workloads.push(workload),
         }
     }
-    Ok(found)
+    Ok(workloads)
 }
 
 /// Parses the minor version, for example 34 from `v1.34.2`.
-fn minor(version: &str) -> Learned<u32> {
+fn parse_minor_version(version: &str) -> Fetched<u32> {
     version
         .trim_start_matches('v')
         .split('.')

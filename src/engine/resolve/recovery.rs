@@ -1,10 +1,10 @@
 //! The last step of a remedy: verifies that the pods it removed were replaced.
 
-use super::{chosen, facts, wait};
+use super::{fetch_facts, planned_resolution, wait};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::remedy::{BudgetFacts, Remedy};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -13,23 +13,24 @@ const CREATE_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits for the replacements, and fails if they do not appear or do not become Ready in time.
-pub(in crate::engine) async fn aftermath(job: &Job) -> StepEnding {
-    let chosen = chosen(job)?;
+pub(in crate::engine) async fn aftermath(ctx: &StepContext) -> StepResult {
+    let chosen = planned_resolution(ctx)?;
     // The replacement of an unhealthy pod is not expected to be healthy.
     let was_unhealthy = matches!(chosen.remedy, Remedy::AllowUnhealthy | Remedy::DeleteUnready);
-    let outcome = if was_unhealthy { wait_until_created(job).await? } else { wait::aftermath(job).await? };
+    let outcome =
+        if was_unhealthy { wait_until_created(ctx).await? } else { wait::wait_for_recovery(ctx).await? };
     let Outcome::Warned(why) = outcome else { return Ok(outcome) };
-    Err(Report::new(
+    Err(Failure::new(
         FailureKind::Denied,
         format!("the application did not recover after {}: {why}", chosen.remedy),
     )
-    .hint(format!("check the pods and events in namespace {}", chosen.budget.namespace)))
+    .with_hint(format!("check the pods and events in namespace {}", chosen.budget.namespace)))
 }
 
-async fn wait_until_created(job: &Job) -> StepEnding {
+async fn wait_until_created(ctx: &StepContext) -> StepResult {
     let deadline = Instant::now() + CREATE_TIMEOUT;
     loop {
-        let facts = facts(job).await?;
+        let facts = fetch_facts(ctx).await?;
         let Some(why) = missing_pods(&facts) else {
             let (key, healthy) = (&facts.budget.key, facts.healthy());
             let (expected, spec) = (facts.budget.expected, facts.spec);
@@ -40,7 +41,7 @@ async fn wait_until_created(job: &Job) -> StepEnding {
         if Instant::now() >= deadline {
             return Ok(Outcome::Warned(why));
         }
-        job.say(why);
+        ctx.set_status(why);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

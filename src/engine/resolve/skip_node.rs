@@ -1,11 +1,11 @@
 //! The `skip-node` remedy, which uncordons a node only if this user's pitstop cordoned it and nothing is draining it.
 
 use crate::domain::cluster::ClusterState;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::node::NodeRow;
 use crate::domain::remedy::ownership::foreign_cordon;
 use crate::domain::remedy::{Analysis, Condition, Met, Remedy};
-use crate::domain::report::{FailureKind, Report};
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
 use crate::engine::step::cordon;
 use crate::engine::{Settings, journal};
 
@@ -31,14 +31,14 @@ pub fn restrict_skips(analysis: &mut Analysis, cluster: &ClusterState, settings:
 }
 
 /// Checks the owner of the cordon once more, then uncordons the node.
-pub(in crate::engine) async fn skip_node(job: &Job) -> StepEnding {
-    let (name, backends) = (job.node()?, job.backends());
-    let node = job.patiently("reading the node", || backends.cluster.node_object(name)).await?;
+pub(in crate::engine) async fn skip_node(ctx: &StepContext) -> StepResult {
+    let (name, backends) = (ctx.node()?, ctx.backends());
+    let node = ctx.retry("reading the node", || backends.cluster.fetch_node_object(name)).await?;
     let obstacle =
         foreign_cordon(&node, &backends.settings.holder).or_else(|| active_run(&node, &backends.settings));
     if let Some(why) = obstacle.filter(|_| node.cordoned) {
-        return Err(Report::new(FailureKind::Denied, format!("cannot skip the node: {why}"))
-            .hint("stop the drain where it was started, or choose a remedy that unblocks it"));
+        return Err(Failure::new(FailureKind::Denied, format!("cannot skip the node: {why}"))
+            .with_hint("stop the drain where it was started, or choose a remedy that unblocks it"));
     }
-    cordon::uncordon(job).await
+    cordon::uncordon(ctx).await
 }

@@ -3,221 +3,236 @@
 //! A surge scales the owner up (or raises its autoscaler's minimum), evicts the targets and scales back down. A rollout
 //! restart has the owner replace all of its pods instead.
 
-use super::super::job::{Job, StepEnding};
+use super::super::context::{StepContext, StepResult};
 use super::wait::{self, BudgetCheck};
-use super::{ACCEPTS, PATIENCE, chosen, facts, moves};
+use super::{EVICTION_TIMEOUT, WAIT_TIMEOUT, eviction, fetch_facts, planned_resolution};
 use crate::backend::clock::{now, rfc3339};
 use crate::domain::budget::BudgetRow;
 use crate::domain::change::{Change, ObjectKey, TemporaryChange};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::remedy::facts::{Autoscaler, Workload};
-use crate::domain::remedy::{BudgetFacts, Remedy, analyse};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::remedy::{BudgetFacts, Remedy, analyze};
 use crate::domain::run::Outcome;
 use tokio::time::Instant;
 
 /// Returns the workload that owns the targets, or the PDB's only workload.
-fn workload(facts: &BudgetFacts) -> Result<Workload, Report> {
-    let workloads = facts.workloads.as_ref().map_err(|why| Report::new(FailureKind::Unexpected, why))?;
+fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
+    let workloads =
+        facts.workloads.as_ref().map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
     let of_target = facts.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
     of_target
-        .or_else(|| facts.only_workload())
+        .or_else(|| facts.single_workload())
         .cloned()
-        .ok_or_else(|| Report::new(FailureKind::Denied, "the pods have no workload that could be scaled"))
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "the pods have no workload that could be scaled"))
 }
 
 /// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
-pub(super) async fn surge(job: &Job) -> StepEnding {
-    let facts = facts(job).await?;
-    let key = chosen(job)?.budget.clone();
-    let targets = chosen(job)?.targets.clone();
+pub(super) async fn surge(ctx: &StepContext) -> StepResult {
+    let facts = fetch_facts(ctx).await?;
+    let key = planned_resolution(ctx)?.budget.clone();
+    let targets = planned_resolution(ctx)?.targets.clone();
     if facts.targets().next().is_none() {
         return Ok(Outcome::Done("the pods are gone already".to_owned()));
     }
-    let workload = workload(&facts)?;
-    let delta = analyse(&facts)
+    let workload = target_workload(&facts)?;
+    let delta = analyze(&facts)
         .offer(Remedy::Surge)
         .and_then(|offer| offer.surge)
-        .ok_or_else(|| Report::new(FailureKind::Denied, "more pods would not help any more"))?;
-    let borrowed = match &workload.autoscaler {
-        Ok(Some(autoscaler)) => raise(job, &workload, autoscaler, delta).await?,
-        _ => scale_up(job, &workload, delta).await?,
+        .ok_or_else(|| Failure::new(FailureKind::Denied, "more pods would not help any more"))?;
+    let temporary = match &workload.autoscaler {
+        Ok(Some(autoscaler)) => raise_min_replicas(ctx, &workload, autoscaler, delta).await?,
+        _ => scale_up(ctx, &workload, delta).await?,
     };
     for target in &targets {
-        wait::until(job, &key, PATIENCE, wait::room, || still_ours(job, &borrowed)).await?;
-        let words = moves::evict(job, target, ACCEPTS).await?;
-        job.note(words).await;
-        moves::gone(job, target, PATIENCE).await?;
+        wait::watch_budget_until(ctx, &key, WAIT_TIMEOUT, wait::check_disruption_allowed, || {
+            ensure_surge_intact(ctx, &temporary)
+        })
+        .await?;
+        let message = eviction::evict(ctx, target, EVICTION_TIMEOUT).await?;
+        ctx.note(message).await;
+        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
     }
-    let judge = |row: &BudgetRow| {
+    let evaluate = |row: &BudgetRow| {
         if row.is_current() && row.healthy >= row.expected && row.disrupted.is_empty() {
-            return BudgetCheck::Enough;
+            return BudgetCheck::Satisfied;
         }
-        BudgetCheck::NotYet(format!(
+        BudgetCheck::Pending(format!(
             "{} of {} pods are Ready; scaling back when all are",
             row.healthy, row.expected
         ))
     };
-    wait::until(job, &key, PATIENCE, judge, || still_ours(job, &borrowed)).await?;
-    Ok(Outcome::Done(format!("{} moved, the new ones are Ready", super::pods(targets.len()))))
+    wait::watch_budget_until(ctx, &key, WAIT_TIMEOUT, evaluate, || ensure_surge_intact(ctx, &temporary))
+        .await?;
+    Ok(Outcome::Done(format!("{} moved, the new ones are Ready", super::format_pod_count(targets.len()))))
 }
 
 /// Adds `delta` replicas to the workload and journals this as a temporary change.
-async fn scale_up(job: &Job, workload: &Workload, delta: i32) -> Result<TemporaryChange, Report> {
-    let cluster = &job.backends().cluster;
+async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
+    let cluster = &ctx.backends().cluster;
     let owner = &workload.key;
-    let was = job.patiently("reading the scale", || cluster.scale(owner)).await?;
+    let original = ctx.retry("reading the scale", || cluster.fetch_scale(owner)).await?;
     let change = TemporaryChange::OwnerScaled {
         owner: owner.clone(),
-        before: was.replicas,
-        ours: was.replicas + delta,
+        before: original.replicas,
+        ours: original.replicas + delta,
     };
-    job.borrow(change.clone()).await?;
-    let TemporaryChange::OwnerScaled { before, ours, .. } = &change else { return Ok(change) };
-    let borrow = Change::Borrow(change.clone());
-    job.patiently("scaling up", || async {
-        let seen = cluster.scale(owner).await?;
-        if seen.replicas == *ours {
+    ctx.record_temporary_change(change.clone()).await?;
+    let TemporaryChange::OwnerScaled { before, ours: surged, .. } = &change else { return Ok(change) };
+    let mutation = Change::Borrow(change.clone());
+    ctx.retry("scaling up", || async {
+        let current = cluster.fetch_scale(owner).await?;
+        if current.replicas == *surged {
             return Ok(());
         }
-        if seen.replicas != *before || seen.uid != owner.uid {
-            return Err(changed(owner, &seen.replicas.to_string()).into());
+        if current.replicas != *before || current.uid != owner.uid {
+            return Err(concurrent_change_failure(owner, &current.replicas.to_string()).into());
         }
-        let request = cluster.set_scale(owner, &seen, *ours, &borrow, job.permit());
-        job.change(&borrow, request).await.map(drop)
+        let request = cluster.set_scale(owner, &current, *surged, &mutation, ctx.permit());
+        ctx.apply_change(&mutation, request).await.map(drop)
     })
     .await?;
-    job.say(format!("{owner} is scaled from {before} to {ours}"));
+    ctx.set_status(format!("{owner} is scaled from {before} to {surged}"));
     Ok(change)
 }
 
 /// Raises the autoscaler's minimum, since the autoscaler would undo a direct scale-up.
-async fn raise(
-    job: &Job,
+async fn raise_min_replicas(
+    ctx: &StepContext,
     workload: &Workload,
     autoscaler: &Autoscaler,
     delta: i32,
-) -> Result<TemporaryChange, Report> {
-    let cluster = &job.backends().cluster;
+) -> Result<TemporaryChange, Failure> {
+    let cluster = &ctx.backends().cluster;
     let key = &autoscaler.key;
-    let replicas = job.patiently("reading the scale", || cluster.scale(&workload.key)).await?.replicas;
-    let was = job.patiently("reading the autoscaler", || cluster.bound(key)).await?;
-    let ours = replicas + delta;
-    let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: was.min, ours };
-    job.borrow(change.clone()).await?;
-    let borrow = Change::Borrow(change.clone());
-    job.patiently("raising the autoscaler's minimum", || async {
-        let seen = cluster.bound(key).await?;
-        if seen.min == Some(ours) {
+    let replicas = ctx.retry("reading the scale", || cluster.fetch_scale(&workload.key)).await?.replicas;
+    let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
+    let surged = replicas + delta;
+    let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged };
+    ctx.record_temporary_change(change.clone()).await?;
+    let mutation = Change::Borrow(change.clone());
+    ctx.retry("raising the autoscaler's minimum", || async {
+        let current = cluster.fetch_min_replicas(key).await?;
+        if current.min == Some(surged) {
             return Ok(());
         }
-        if seen.min != was.min || seen.uid != key.uid {
-            return Err(changed(key, &seen.min.unwrap_or(1).to_string()).into());
+        if current.min != original.min || current.uid != key.uid {
+            return Err(concurrent_change_failure(key, &current.min.unwrap_or(1).to_string()).into());
         }
-        let request = cluster.set_bound(key, &seen, Some(ours), &borrow, job.permit());
-        job.change(&borrow, request).await.map(drop)
+        let request = cluster.set_min_replicas(key, &current, Some(surged), &mutation, ctx.permit());
+        ctx.apply_change(&mutation, request).await.map(drop)
     })
     .await?;
-    job.say(format!("{key} keeps at least {ours}"));
+    ctx.set_status(format!("{key} keeps at least {surged}"));
     Ok(change)
 }
 
-fn changed(key: &ObjectKey, to: &str) -> Report {
-    Report::new(FailureKind::Refused, format!("somebody set {key} to {to} meanwhile"))
-        .hint("an autoscaler or a GitOps tool keeps it: suspend that first, or choose another remedy")
+fn concurrent_change_failure(key: &ObjectKey, value: &str) -> Failure {
+    Failure::new(FailureKind::Refused, format!("somebody set {key} to {value} meanwhile"))
+        .with_hint("an autoscaler or a GitOps tool keeps it: suspend that first, or choose another remedy")
 }
 
 /// Fails if another client has overwritten the surge. The remedy stops instead of reapplying it.
-async fn still_ours(job: &Job, change: &TemporaryChange) -> Result<(), Report> {
-    let cluster = &job.backends().cluster;
+async fn ensure_surge_intact(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
+    let cluster = &ctx.backends().cluster;
     match change {
-        TemporaryChange::OwnerScaled { owner, ours, .. } => {
-            let seen = job.patiently("reading the scale", || cluster.scale(owner)).await?;
-            if seen.replicas == *ours { Ok(()) } else { Err(changed(owner, &seen.replicas.to_string())) }
+        TemporaryChange::OwnerScaled { owner, ours: surged, .. } => {
+            let current = ctx.retry("reading the scale", || cluster.fetch_scale(owner)).await?;
+            if current.replicas == *surged {
+                Ok(())
+            } else {
+                Err(concurrent_change_failure(owner, &current.replicas.to_string()))
+            }
         }
-        TemporaryChange::HpaRaised { autoscaler, ours, .. } => {
-            let seen = job.patiently("reading the autoscaler", || cluster.bound(autoscaler)).await?;
-            let min = seen.min.unwrap_or(1);
-            if min == *ours { Ok(()) } else { Err(changed(autoscaler, &min.to_string())) }
+        TemporaryChange::HpaRaised { autoscaler, ours: surged, .. } => {
+            let current =
+                ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(autoscaler)).await?;
+            let min = current.min.unwrap_or(1);
+            if min == *surged { Ok(()) } else { Err(concurrent_change_failure(autoscaler, &min.to_string())) }
         }
         TemporaryChange::BudgetChanged { .. } | TemporaryChange::NodesMarked { .. } => Ok(()),
     }
 }
 
 /// Restarts the rollout and waits until it is complete and the target pods are gone.
-pub(super) async fn restart(job: &Job) -> StepEnding {
-    let first = facts(job).await?;
-    if first.targets().next().is_none() && !chosen(job)?.targets.is_empty() {
+pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
+    let initial = fetch_facts(ctx).await?;
+    if initial.targets().next().is_none() && !planned_resolution(ctx)?.targets.is_empty() {
         return Ok(Outcome::Done("the pods are gone already".to_owned()));
     }
-    let workload = workload(&first)?;
+    let workload = target_workload(&initial)?;
     let key = workload.key.clone();
     // If an earlier attempt already started a rollout, wait for it instead of starting another.
-    if is_complete(&workload) {
-        let stamp = rfc3339(now());
-        let cluster = &job.backends().cluster;
+    if is_rollout_complete(&workload) {
+        let timestamp = rfc3339(now());
+        let cluster = &ctx.backends().cluster;
         let change = Change::Restart(key.clone());
-        job.patiently("restarting the rollout", || async {
-            let request = cluster.restart_rollout(&key, &stamp, &change, job.permit());
-            job.change(&change, request).await
+        ctx.retry("restarting the rollout", || async {
+            let request = cluster.restart_rollout(&key, &timestamp, &change, ctx.permit());
+            ctx.apply_change(&change, request).await
         })
         .await?;
     }
-    rolled_out(job, &workload).await?;
-    for target in &chosen(job)?.targets {
-        moves::gone(job, target, PATIENCE).await?;
+    wait_for_rollout(ctx, &workload).await?;
+    for target in &planned_resolution(ctx)?.targets {
+        eviction::wait_for_deletion(ctx, target, WAIT_TIMEOUT).await?;
     }
     Ok(Outcome::Done(format!("{key} was rolled out again; its pods have left the node")))
 }
 
 /// Returns whether the rollout is complete in the sense of `kubectl rollout status`: the status reflects the current
 /// spec, and all replicas are updated and available.
-fn is_complete(workload: &Workload) -> bool {
-    let (rollout, wanted) = (&workload.rollout, workload.replicas.unwrap_or(1));
+fn is_rollout_complete(workload: &Workload) -> bool {
+    let (rollout, desired) = (&workload.rollout, workload.replicas.unwrap_or(1));
     rollout.observed >= rollout.generation
-        && rollout.updated == wanted
-        && rollout.replicas == wanted
-        && rollout.available == wanted
+        && rollout.updated == desired
+        && rollout.replicas == desired
+        && rollout.available == desired
 }
 
 /// Polls until the rollout completes. Fails if it stops progressing or times out.
-async fn rolled_out(job: &Job, before: &Workload) -> Result<(), Report> {
-    let end = Instant::now() + PATIENCE;
+async fn wait_for_rollout(ctx: &StepContext, before: &Workload) -> Result<(), Failure> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let owner = crate::domain::pod::Owner {
         api_version: before.key.api_version.clone().into(),
         kind: before.key.kind.clone().into(),
         name: before.key.name.clone().into(),
         uid: before.key.uid.clone().into(),
     };
-    let cluster = &job.backends().cluster;
+    let cluster = &ctx.backends().cluster;
     loop {
-        let seen =
-            job.patiently("reading the rollout", || cluster.workload(&before.key.namespace, &owner)).await?;
-        let rollout = &seen.rollout;
-        let is_new = rollout.generation > before.rollout.generation || !is_complete(before);
-        if is_new && is_complete(&seen) {
+        let current = ctx
+            .retry("reading the rollout", || cluster.fetch_workload(&before.key.namespace, &owner))
+            .await?;
+        let rollout = &current.rollout;
+        let is_new = rollout.generation > before.rollout.generation || !is_rollout_complete(before);
+        if is_new && is_rollout_complete(&current) {
             return Ok(());
         }
-        let words = format!(
+        let message = format!(
             "{}: {} of {} updated, {} available",
-            seen.key,
+            current.key,
             rollout.updated,
-            seen.replicas.unwrap_or(1),
+            current.replicas.unwrap_or(1),
             rollout.available
         );
         if let Some((false, reason)) = &rollout.progressing {
-            return Err(Report::new(FailureKind::Refused, format!("{} is stuck: {reason}", seen.key))
-                .because(words)
-                .hint(crate::cmd!("kubectl -n {} rollout undo {}", seen.key.namespace, seen.word())));
+            return Err(Failure::new(FailureKind::Refused, format!("{} is stuck: {reason}", current.key))
+                .with_cause(message)
+                .with_hint(crate::cmd!(
+                    "kubectl -n {} rollout undo {}",
+                    current.key.namespace,
+                    current.kubectl_name()
+                )));
         }
-        if Instant::now() >= end {
-            return Err(Report::new(FailureKind::Timeout, "the rollout did not end").because(words));
+        if Instant::now() >= deadline {
+            return Err(Failure::new(FailureKind::Timeout, "the rollout did not end").with_cause(message));
         }
-        job.say(words);
+        ctx.set_status(message);
         tokio::select! {
-            () = job.cancel.cancelled() => {
-                return Err(Report::new(FailureKind::Cancelled, "stopped while the rollout went on"));
+            () = ctx.cancel.cancelled() => {
+                return Err(Failure::new(FailureKind::Cancelled, "stopped while the rollout went on"));
             }
-            () = tokio::time::sleep(job.backends().settings.timing.poll) => {}
+            () = tokio::time::sleep(ctx.backends().settings.timing.poll) => {}
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its duration.
 
-use super::estimate::{RollEstimate, estimate};
+use super::estimate::{RollEstimate, estimate_roll};
 use crate::backend::clock::now;
 use crate::backend::error::Error;
 use crate::domain::forecast::{Expectation, Forecast, findings};
@@ -9,15 +9,17 @@ use crate::domain::ids::NodeName;
 use crate::domain::plan::Plan;
 use crate::domain::roll::{Roll, RollAction, RollGroup};
 use crate::domain::run::{Outcome, PodForecast, Progress, RunChange};
-use crate::engine::forecast::{DrainForecast, counts, forecast_in_waves, line, words};
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::forecast::{
+    DrainForecast, describe_pod, forecast_in_waves, format_pod_line, summarize_pods,
+};
 use crate::engine::settings::Backends;
-use crate::engine::step::predict::refused;
+use crate::engine::step::predict::ensure_pods_movable;
 use crate::engine::step::upgrade::pending_nodes;
 use std::collections::BTreeSet;
 
 /// Maximum number of blocked pods or nodes to list.
-const NAMED: usize = 12;
+const MAX_LISTED: usize = 12;
 
 /// The predicted drains and duration of a roll.
 #[derive(Debug, Clone)]
@@ -28,33 +30,33 @@ pub struct RollForecast {
 }
 
 /// Groups the nodes of `roll` into batches that are unavailable at the same time.
-fn waves(roll: &Roll) -> Vec<Vec<NodeName>> {
+fn group_into_waves(roll: &Roll) -> Vec<Vec<NodeName>> {
     if roll.options.action == RollAction::DrainOnly {
         // Drained nodes stay cordoned, so they all end up unavailable together.
-        return vec![roll.turns.iter().map(|turn| turn.node.clone()).collect()];
+        return vec![roll.nodes.iter().map(|entry| entry.node.clone()).collect()];
     }
-    let workers = roll.turns.iter().filter(|turn| turn.group != RollGroup::ControlPlane).count();
-    let together = roll.options.max_unavailable.of(workers);
+    let workers = roll.nodes.iter().filter(|entry| entry.group != RollGroup::ControlPlane).count();
+    let concurrency = roll.options.max_unavailable.resolve(workers);
     let mut waves: Vec<(RollGroup, Vec<NodeName>)> = Vec::new();
-    for turn in &roll.turns {
+    for entry in &roll.nodes {
         match waves.last_mut() {
             Some((RollGroup::Workers, nodes))
-                if turn.group == RollGroup::Workers && nodes.len() < together =>
+                if entry.group == RollGroup::Workers && nodes.len() < concurrency =>
             {
-                nodes.push(turn.node.clone());
+                nodes.push(entry.node.clone());
             }
-            _ => waves.push((turn.group, vec![turn.node.clone()])),
+            _ => waves.push((entry.group, vec![entry.node.clone()])),
         }
     }
     waves.into_iter().map(|(_, nodes)| nodes).collect()
 }
 
 /// Forecasts the roll in `plan`. Returns `None` if the plan is not a roll.
-pub async fn roll_forecast(backends: &Backends, plan: &Plan) -> Result<Option<RollForecast>, Error> {
+pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<RollForecast>, Error> {
     let Some(roll) = &plan.roll else { return Ok(None) };
     let roll = without_skipped(backends, plan, roll).await?;
-    let forecast = forecast_in_waves(&backends.cluster, &waves(&roll), &plan.drain).await?;
-    let estimate = estimate(&backends.settings, &roll, now());
+    let forecast = forecast_in_waves(&backends.cluster, &group_into_waves(&roll), &plan.drain).await?;
+    let estimate = estimate_roll(&backends.settings, &roll, now());
     Ok(Some(RollForecast { forecast, estimate }))
 }
 
@@ -65,71 +67,78 @@ pub(in crate::engine) async fn without_skipped(
     roll: &Roll,
 ) -> Result<Roll, Error> {
     let pending: BTreeSet<NodeName> = pending_nodes(backends, plan).await?.into_iter().collect();
-    let turns = roll.turns.iter().filter(|turn| pending.contains(&turn.node)).cloned().collect();
-    Ok(Roll { turns, ..roll.clone() })
+    let turns = roll.nodes.iter().filter(|entry| pending.contains(&entry.node)).cloned().collect();
+    Ok(Roll { nodes: turns, ..roll.clone() })
 }
 
 /// Runs the prediction step of a roll.
 ///
 /// Fails before any change is made if a pod cannot be moved with the given options. Pods blocked by a PDB are only
 /// reported.
-pub(in crate::engine) async fn predict(job: &Job) -> StepEnding {
-    job.say("reading nodes, pods and budgets");
-    let read = || roll_forecast(job.backends(), &job.shared.plan);
+pub(in crate::engine) async fn predict(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading nodes, pods and budgets");
+    let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
     let Some(RollForecast { forecast, estimate }) =
-        job.patiently("reading nodes, pods and budgets", read).await?
+        ctx.retry("reading nodes, pods and budgets", read).await?
     else {
-        return Ok(Outcome::needless("this is not a roll"));
+        return Ok(Outcome::not_needed("this is not a roll"));
     };
     for text in &forecast.notes {
-        job.warn(text.clone()).await;
+        ctx.warn(text.clone()).await;
     }
     let pods: Vec<&Forecast> = forecast.nodes.iter().flat_map(|node| &node.pods).collect();
-    let told = |pod: &&Forecast| PodForecast { pod: pod.pod.clone(), words: words(pod) };
+    let to_pod_forecast =
+        |pod: &&Forecast| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) };
     let change = RunChange::Forecast {
-        step: job.index,
-        pods: pods.iter().filter(|pod| matters(pod)).map(told).collect(),
+        step: ctx.index,
+        pods: pods.iter().filter(|pod| is_notable(pod)).map(to_pod_forecast).collect(),
     };
-    job.shared.events.emit(change).await;
+    ctx.shared.events.emit(change).await;
     let all: Vec<Forecast> = pods.into_iter().cloned().collect();
-    refused(&all)?;
-    Ok(judged(job, &all, &forecast, &estimate).await)
+    ensure_pods_movable(&all)?;
+    Ok(evaluate_forecast(ctx, &all, &forecast, &estimate).await)
 }
 
 /// Returns whether a pod needs its own line because it neither simply moves nor stays.
-fn matters(pod: &Forecast) -> bool {
+fn is_notable(pod: &Forecast) -> bool {
     !matches!(pod.expectation, Expectation::Moves | Expectation::Stays)
 }
 
 /// Logs the blocked pods and returns the step outcome, which is a warning unless every finding is accepted.
-async fn judged(job: &Job, all: &[Forecast], forecast: &DrainForecast, estimate: &RollEstimate) -> Outcome {
+async fn evaluate_forecast(
+    ctx: &StepContext,
+    all: &[Forecast],
+    forecast: &DrainForecast,
+    estimate: &RollEstimate,
+) -> Outcome {
     let blocked: BTreeSet<&NodeName> =
         forecast.nodes.iter().filter(|node| node.verdict.is_blocked()).map(|node| &node.node).collect();
-    let mut parts = vec![counts(all), estimate.words.clone()];
+    let mut parts = vec![summarize_pods(all), estimate.summary.clone()];
     parts.extend(estimate.window.clone());
     let mut items = Vec::new();
     for node in forecast.nodes.iter().filter(|node| blocked.contains(&node.node)) {
         for pod in node.pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Blocked { .. })) {
-            items.push(format!("{}: {}", node.node, line(pod)));
+            items.push(format!("{}: {}", node.node, format_pod_line(pod)));
         }
     }
-    for text in items.iter().take(NAMED) {
-        job.warn(text.clone()).await;
+    for text in items.iter().take(MAX_LISTED) {
+        ctx.warn(text.clone()).await;
     }
-    job.progress(Progress { text: counts(all), items: items.clone(), ..Progress::default() });
+    ctx.progress(Progress { text: summarize_pods(all), items: items.clone(), ..Progress::default() });
     if !blocked.is_empty() {
-        let names: Vec<&str> = blocked.iter().take(NAMED).map(|node| node.as_str()).collect();
+        let names: Vec<&str> = blocked.iter().take(MAX_LISTED).map(|node| node.as_str()).collect();
         let more = blocked.len().saturating_sub(names.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         parts.insert(0, format!("blocked as it is now: {}{more}", names.join(", ")));
     }
-    let mut is_fine = estimate.fits || job.accepts(&GateId::NoWindow, &estimate.words).await;
+    let mut all_accepted =
+        estimate.fits || ctx.is_finding_accepted(&GateId::NoWindow, &estimate.summary).await;
     for (name, evidence) in findings(&forecast.nodes) {
-        is_fine &= job.accepts(&name, &evidence).await;
+        all_accepted &= ctx.is_finding_accepted(&name, &evidence).await;
         if !matches!(name, GateId::DrainBlocked | GateId::DrainUnclear) {
             parts.push(evidence);
         }
     }
-    let words = parts.join("; ");
-    if is_fine { Outcome::Done(words) } else { Outcome::Warned(words) }
+    let message = parts.join("; ");
+    if all_accepted { Outcome::Done(message) } else { Outcome::Warned(message) }
 }

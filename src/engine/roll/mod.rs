@@ -4,39 +4,39 @@
 //! node runs, handles their events and forwards commands to them. Cluster health is checked before each node starts,
 //! and again by the checks of the node's own run.
 
-mod child;
-mod earlier;
+mod commands;
 mod estimate;
+mod events;
 mod forecast;
-mod heard;
-mod open;
-mod orders;
-mod put_off;
+mod node_run;
+mod postponed;
 mod recheck;
 mod remaining;
-mod turns;
+mod resume;
+mod schedule;
+mod state;
 mod undo;
 
-pub use estimate::{RollEstimate, estimate};
-pub use forecast::{RollForecast, roll_forecast};
+pub use estimate::{RollEstimate, estimate_roll};
+pub use forecast::{RollForecast, forecast_roll};
 pub(super) use forecast::{predict, without_skipped};
-pub(super) use undo::put_back_turn;
+pub(super) use undo::undo_node_run;
 
 use super::driver::{Driver, probe_alarm};
 use crate::backend::clock::now;
 use crate::domain::plan::StepKind;
-use crate::domain::roll::{RollAction, RollGroup, TurnView};
+use crate::domain::roll::{NodeRunView, RollAction, RollGroup};
 use crate::domain::run::{RunChange, RunState, RunView, StepState};
 use crate::domain::time::Stamp;
-use earlier::HowLeft;
+use resume::ResumePriority;
+use state::NodeRuns;
 use std::time::Duration;
-use turns::Turns;
 
 /// How the per-node phase of a roll ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RollStep {
+pub(super) enum RollOutcome {
     /// Every node run has ended. The flag is set if any of them failed.
-    Over(bool),
+    Finished(bool),
     /// The roll must be undone. The active node runs have already undone their changes.
     Aborted,
     /// A node run failed and no user is available to decide how to continue.
@@ -46,45 +46,45 @@ pub(super) enum RollStep {
 
 impl Driver {
     /// Drives the node runs until they have all ended or the roll stops.
-    pub(super) async fn turns(&mut self) -> RollStep {
-        let mut turns = self.begin_turns().await;
-        let mut is_listening = true;
+    pub(super) async fn run_nodes(&mut self) -> RollOutcome {
+        let mut runs = self.resume_node_runs().await;
+        let mut accepts_commands = true;
         let mut wake = None;
         loop {
-            if std::mem::take(&mut turns.is_due) {
-                wake = self.open(&mut turns).await;
+            if std::mem::take(&mut runs.needs_scheduling) {
+                wake = self.schedule_node_runs(&mut runs).await;
             }
-            if let Some(end) = self.end_of_turns(&turns, is_listening) {
-                self.pace(&mut turns, String::new(), None, None).await;
-                return end;
+            if let Some(outcome) = self.roll_outcome(&runs, accepts_commands) {
+                self.publish_wait_status(&mut runs, String::new(), None, None).await;
+                return outcome;
             }
-            self.show_state(&turns).await;
+            self.publish_state(&runs).await;
             tokio::select! {
                 biased;
-                () = self.cancel.cancelled() => return self.interrupt_turns(turns).await,
-                () = self.shared.hand_over.cancelled(), if !turns.is_handing => turns.hand_over(),
-                order = self.orders.recv(), if is_listening => {
-                    turns.is_due = true;
-                    if let Some(order) = order {
-                        self.turn_order(&mut turns, order).await;
+                () = self.cancel.cancelled() => return self.interrupt_node_runs(runs).await,
+                () = self.shared.hand_over.cancelled(), if !runs.is_handing_over => runs.hand_over(),
+                command = self.commands.recv(), if accepts_commands => {
+                    runs.needs_scheduling = true;
+                    if let Some(command) = command {
+                        self.handle_roll_command(&mut runs, command).await;
                     } else {
-                        is_listening = false;
+                        accepts_commands = false;
                         // No more commands can arrive, so leave the waiting runs in their current state.
-                        for child in turns.active.values_mut().filter(|child| child.is_stuck()) {
-                            child.aim = turns::TurnAim::Leave;
+                        for child in runs.active.values_mut().filter(|child| child.is_stuck()) {
+                            child.disposition = state::Disposition::Detach;
                             child.commands = None;
                         }
                     }
                 }
-                Some((step, word)) = turns.heard.recv() => {
-                    self.heard(&mut turns, step, word, is_listening).await;
+                Some((step, message)) = runs.receiver.recv() => {
+                    self.handle_node_message(&mut runs, step, message, accepts_commands).await;
                 }
-                why = probe_alarm(&mut self.beside) => {
-                    let at = turns.active.keys().next().copied().or(self.first_queued()).unwrap_or(0);
-                    self.alarmed(at, why).await;
-                    turns.is_due = true;
+                reason = probe_alarm(&mut self.probes) => {
+                    let index = runs.active.keys().next().copied().or(self.first_queued()).unwrap_or(0);
+                    self.handle_alarm(index, reason).await;
+                    runs.needs_scheduling = true;
                 }
-                () = until(wake) => turns.is_due = true,
+                () = sleep_until_wake(wake) => runs.needs_scheduling = true,
             }
         }
     }
@@ -92,80 +92,88 @@ impl Driver {
     /// Resumes the node runs of an earlier process that cannot wait.
     ///
     /// The other runs that it started stay at the head of the queue and pass the usual checks before they resume.
-    async fn begin_turns(&mut self) -> Turns {
-        let mut turns = Turns::new();
+    async fn resume_node_runs(&mut self) -> NodeRuns {
+        let mut runs = NodeRuns::new();
         let view = self.shared.events.view();
-        let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return turns };
+        let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return runs };
         // If another worker had started, the earlier process was already past the canary.
-        turns.is_released =
-            roll.turns.iter().any(|turn| turn.group == RollGroup::Workers && turn.began.is_some());
-        turns.siblings.restore(self.shared.checkpoint());
-        let mut asked: Vec<&TurnView> = Vec::new();
-        for turn in roll.turns.iter().filter(|turn| turn.run.is_some() && roll.queue.contains(&turn.step)) {
-            match self.how_left(turn) {
-                HowLeft::Queued => {}
-                HowLeft::Asked => asked.push(turn),
-                HowLeft::AtOnce => self.begin_turn(&mut turns, turn.step).await,
+        runs.is_past_canary = roll
+            .node_runs
+            .iter()
+            .any(|node_run| node_run.group == RollGroup::Workers && node_run.began.is_some());
+        runs.siblings.restore(self.shared.checkpoint());
+        let mut committed: Vec<&NodeRunView> = Vec::new();
+        for node_run in roll
+            .node_runs
+            .iter()
+            .filter(|node_run| node_run.run.is_some() && roll.queue.contains(&node_run.step))
+        {
+            match self.resume_priority(node_run) {
+                ResumePriority::Queued => {}
+                ResumePriority::Committed => committed.push(node_run),
+                ResumePriority::Immediate => self.start_node_run(&mut runs, node_run.step).await,
             }
         }
         // Resume one group at a time, and one node at a time outside the worker group.
-        let group = asked.iter().map(|turn| turn.group).min();
-        let most = if group == Some(RollGroup::Workers) { usize::MAX } else { 1 };
-        for turn in asked.iter().filter(|turn| Some(turn.group) == group).take(most) {
-            self.begin_turn(&mut turns, turn.step).await;
+        let group = committed.iter().map(|node_run| node_run.group).min();
+        let max_concurrent = if group == Some(RollGroup::Workers) { usize::MAX } else { 1 };
+        for node_run in committed.iter().filter(|node_run| Some(node_run.group) == group).take(max_concurrent)
+        {
+            self.start_node_run(&mut runs, node_run.step).await;
         }
-        self.schedule_recheck(&mut turns).await;
-        turns
+        self.schedule_recheck(&mut runs).await;
+        runs
     }
 
     /// Returns the outcome of the per-node phase, or `None` if it has not ended.
-    fn end_of_turns(&self, turns: &Turns, is_listening: bool) -> Option<RollStep> {
-        if !turns.active.is_empty() {
+    fn roll_outcome(&self, runs: &NodeRuns, accepts_commands: bool) -> Option<RollOutcome> {
+        if !runs.active.is_empty() {
             return None;
         }
-        if turns.is_ending {
-            return Some(RollStep::Aborted);
+        if runs.is_aborting {
+            return Some(RollOutcome::Aborted);
         }
-        let is_flawed = !turns.failed.is_empty();
-        if is_flawed && !self.keeps_going() {
-            return Some(RollStep::Failed);
+        let has_failures = !runs.failed.is_empty();
+        if has_failures && !self.continues_after_failure() {
+            return Some(RollOutcome::Failed);
         }
         let is_empty =
-            self.shared.events.look(|view| view.roll.as_ref().is_none_or(|roll| roll.queue.is_empty()));
+            self.shared.events.with_view(|view| view.roll.as_ref().is_none_or(|roll| roll.queue.is_empty()));
         if is_empty.unwrap_or(true) {
-            return Some(RollStep::Over(is_flawed));
+            return Some(RollOutcome::Finished(has_failures));
         }
-        if turns.is_handing {
-            return Some(RollStep::Interrupted);
+        if runs.is_handing_over {
+            return Some(RollOutcome::Interrupted);
         }
-        let waits = matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));
-        (!is_listening && waits).then_some(RollStep::Interrupted)
+        let is_waiting = matches!(self.state, Some((RunState::Waiting | RunState::Paused, _)));
+        (!accepts_commands && is_waiting).then_some(RollOutcome::Interrupted)
     }
 
     /// Returns whether the remaining nodes continue after a failure.
     ///
     /// In an upgrade they do so only once the control plane is done, because a kubelet must never be newer than an API
     /// server.
-    fn keeps_going(&self) -> bool {
+    fn continues_after_failure(&self) -> bool {
         let Some(roll) = &self.shared.plan.roll else { return false };
         let is_upgrade = matches!(roll.options.action, RollAction::Upgrade(_));
-        roll.options.keep_going && !(is_upgrade && self.has_planes_left())
+        roll.options.keep_going && !(is_upgrade && self.has_pending_control_planes())
     }
 
-    fn has_planes_left(&self) -> bool {
-        let is_left = |view: &RunView, turn: &TurnView| {
-            let state = view.steps.get(turn.step).map(|step| &step.state);
-            turn.group == RollGroup::ControlPlane && !state.is_some_and(StepState::is_done)
+    fn has_pending_control_planes(&self) -> bool {
+        let is_pending = |view: &RunView, node_run: &NodeRunView| {
+            let state = view.steps.get(node_run.step).map(|step| &step.state);
+            node_run.group == RollGroup::ControlPlane && !state.is_some_and(StepState::is_done)
         };
-        let look =
-            |view: &RunView| view.roll.iter().flat_map(|roll| &roll.turns).any(|turn| is_left(view, turn));
-        self.shared.events.look(look).unwrap_or(true)
+        let any_pending = |view: &RunView| {
+            view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node_run| is_pending(view, node_run))
+        };
+        self.shared.events.with_view(any_pending).unwrap_or(true)
     }
 
     /// Derives the roll's state from its node runs and publishes it.
-    async fn show_state(&mut self, turns: &Turns) {
-        let next = turns.paced.as_ref().and_then(|(.., next)| *next);
-        let state = match turns.stuck().map(|(_, child)| child.state()) {
+    async fn publish_state(&mut self, runs: &NodeRuns) {
+        let next = runs.wait_status.as_ref().and_then(|(.., next)| *next);
+        let state = match runs.first_stuck().map(|(_, child)| child.state()) {
             Some(RunState::Failed) => RunState::Failed,
             Some(_) if self.is_paused => RunState::Paused,
             Some(_) => RunState::Waiting,
@@ -173,44 +181,50 @@ impl Driver {
             None if next.is_some() => RunState::Waiting,
             None => RunState::Running,
         };
-        self.enter(state).await;
+        self.set_state(state).await;
     }
 
     /// Publishes what the roll is waiting for, unless that is unchanged.
-    async fn pace(&mut self, turns: &mut Turns, text: String, until: Option<Stamp>, next: Option<usize>) {
-        let told = (text, until, next);
-        if turns.paced.as_ref() == Some(&told) {
+    async fn publish_wait_status(
+        &mut self,
+        runs: &mut NodeRuns,
+        text: String,
+        until: Option<Stamp>,
+        next: Option<usize>,
+    ) {
+        let status = (text, until, next);
+        if runs.wait_status.as_ref() == Some(&status) {
             return;
         }
-        let (text, until, next) = told.clone();
-        turns.paced = Some(told);
+        let (text, until, next) = status.clone();
+        runs.wait_status = Some(status);
         self.shared.events.emit(RunChange::Paced { text, until, next }).await;
     }
 
     /// Cancels the active node runs and waits for them to exit.
-    async fn interrupt_turns(&mut self, mut turns: Turns) -> RollStep {
-        for child in turns.active.values_mut() {
-            child.aim = turns::TurnAim::Leave;
+    async fn interrupt_node_runs(&mut self, mut runs: NodeRuns) -> RollOutcome {
+        for child in runs.active.values_mut() {
+            child.disposition = state::Disposition::Detach;
             child.cancel.cancel();
         }
-        while !turns.active.is_empty() {
-            let Some((step, word)) = turns.heard.recv().await else { break };
-            self.heard(&mut turns, step, word, false).await;
+        while !runs.active.is_empty() {
+            let Some((step, message)) = runs.receiver.recv().await else { break };
+            self.handle_node_message(&mut runs, step, message, false).await;
         }
-        RollStep::Interrupted
+        RollOutcome::Interrupted
     }
 
     /// Returns the index of the first step after the per-node steps that start at `first`.
-    pub(super) fn behind_turns(&self, first: usize) -> usize {
+    pub(super) fn step_after_node_runs(&self, first: usize) -> usize {
         let steps = self.shared.plan.steps.iter().skip(first);
-        first + steps.take_while(|step| step.kind == StepKind::Turn).count()
+        first + steps.take_while(|step| step.kind == StepKind::NodeRun).count()
     }
 }
 
 /// Sleeps until `wake`, or forever if it is `None`.
-async fn until(wake: Option<Stamp>) {
+async fn sleep_until_wake(wake: Option<Stamp>) {
     match wake {
-        Some(at) => tokio::time::sleep(at.since(now()).max(Duration::from_millis(1))).await,
+        Some(deadline) => tokio::time::sleep(deadline.since(now()).max(Duration::from_millis(1))).await,
         None => std::future::pending().await,
     }
 }

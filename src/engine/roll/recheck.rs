@@ -3,19 +3,19 @@
 //! The run of that node is finished, and its journal may be missing on this machine. The roll therefore keeps the baseline of
 //! the applications in its own checkpoint and repeats the node's final checks itself.
 
-use super::turns::Turns;
+use super::state::NodeRuns;
 use crate::backend::clock::now;
-use crate::domain::checklist::worse;
+use crate::domain::checklist::regressions;
 use crate::domain::gate::{Gate, GateGroup, GateId, Verdict};
 use crate::domain::plan::StepKind;
-use crate::domain::roll::{RollGroup, TurnView};
+use crate::domain::roll::{NodeRunView, RollGroup};
 use crate::domain::run::{Outcome, RunChange, RunView, StepState, StepView};
 use crate::domain::time::Stamp;
-use crate::engine::checklist::count_after;
+use crate::engine::checklist::recount;
+use crate::engine::context::StepContext;
 use crate::engine::driver::Driver;
-use crate::engine::gate::{GateInput, GatePhase, ReadingPurpose, judge, read_at};
-use crate::engine::job::Job;
-use crate::engine::step::aftermath;
+use crate::engine::gate::{CheckPurpose, GateInput, GatePhase, evaluate_checks, gate_names};
+use crate::engine::step::workload_recovery;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -47,30 +47,30 @@ fn has_warned(step: &StepView) -> bool {
 /// Whether a queued node is partly drained. Its pods may be unable to start until it is finished, so it goes first.
 fn has_unfinished_drain(view: &RunView) -> bool {
     let Some(roll) = &view.roll else { return false };
-    let runs = roll.queue.iter().filter_map(|step| roll.turn(*step)?.child.as_deref());
+    let runs = roll.queue.iter().filter_map(|step| roll.node_run(*step)?.child.as_deref());
     runs.flat_map(|run| &run.steps)
-        .any(|step| step.asked || (step.step.kind == StepKind::Drain && step.attempts > 0))
+        .any(|step| step.request_sent || (step.step.kind == StepKind::Drain && step.attempts > 0))
 }
 
 impl Driver {
     /// Writes the baseline of the applications to the roll's checkpoint if a node has added to it.
-    pub(super) async fn save_baseline(&self, turns: &Turns, step: usize) {
+    pub(super) async fn save_baseline(&self, turns: &NodeRuns, step: usize) {
         let Some((apps, endpoints)) = turns.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
         else {
             return;
         };
         if let Err(report) = self.shared.save(|saved| (saved.apps, saved.endpoints) = (apps, endpoints)) {
-            self.shared.events.emit(RunChange::Noted { step, text: report.line(), warn: true }).await;
+            self.shared.events.emit(RunChange::Noted { step, text: report.to_line(), warn: true }).await;
         }
     }
 
     /// Copies the open findings of a finished node to its step in the roll, so that the user can accept them by name.
-    pub(super) async fn copy_findings(&self, turns: &Turns, step: usize) {
+    pub(super) async fn copy_findings(&self, turns: &NodeRuns, step: usize) {
         let Some(view) = turns.active.get(&step).and_then(|node| node.view.as_ref()) else { return };
-        let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::Aftermath);
+        let is_final_check = |kind| matches!(kind, StepKind::Settle | StepKind::WorkloadRecovery);
         let checks = view.steps.iter().filter(|one| has_warned(one) && is_final_check(one.step.kind));
         let is_open_finding =
-            |gate: &&Gate| !gate.verdict.is_open() && gate.name.group() == GateGroup::Finding;
+            |gate: &&Gate| !gate.verdict.allows_progress() && gate.name.group() == GateGroup::Finding;
         let findings: Vec<Gate> =
             checks.flat_map(|one| &one.gates).filter(is_open_finding).cloned().collect();
         for gate in findings {
@@ -79,18 +79,18 @@ impl Driver {
     }
 
     /// Schedules the check if a node ended with a warning in an earlier process. With `--keep-going` no warning stops the roll.
-    pub(super) async fn schedule_recheck(&self, turns: &mut Turns) {
+    pub(super) async fn schedule_recheck(&self, turns: &mut NodeRuns) {
         let find = |view: &RunView| {
-            let all = view.roll.iter().flat_map(|roll| &roll.turns);
-            let mut warned: Vec<&TurnView> =
+            let all = view.roll.iter().flat_map(|roll| &roll.node_runs);
+            let mut warned: Vec<&NodeRunView> =
                 all.filter(|turn| view.steps.get(turn.step).is_some_and(has_warned)).collect();
             warned.sort_by_key(|turn| turn.ended);
             warned.iter().map(|turn| turn.step).collect::<Vec<usize>>()
         };
-        let warned = self.shared.events.look(find).unwrap_or_default();
-        let Some(&step) = warned.last().filter(|_| !self.keeps_going()) else { return };
+        let warned = self.shared.events.with_view(find).unwrap_or_default();
+        let Some(&step) = warned.last().filter(|_| !self.continues_after_failure()) else { return };
         // Older releases kept the baseline only in the journal of each node.
-        for mut record in warned.iter().filter_map(|step| self.earlier(*step).ok().flatten()) {
+        for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
             turns.siblings.raise_baseline(&mut record.checkpoint.apps);
         }
         self.save_baseline(turns, step).await;
@@ -98,7 +98,7 @@ impl Driver {
     }
 
     /// Runs the scheduled check. `Break` means that no node may start now, and holds the time of the next reading.
-    pub(super) async fn recheck_warnings(&mut self, turns: &mut Turns) -> ControlFlow<Option<Stamp>> {
+    pub(super) async fn recheck_warnings(&mut self, turns: &mut NodeRuns) -> ControlFlow<Option<Stamp>> {
         let (step, since) = match turns.recheck {
             ResumeCheck::NotNeeded | ResumeCheck::Passed => return ControlFlow::Continue(()),
             ResumeCheck::Failed { .. } if turns.confirmed.is_some() || self.is_automatic => {
@@ -108,14 +108,14 @@ impl Driver {
             ResumeCheck::Failed { step } => (step, None),
             ResumeCheck::Pending { step, since } => (step, Some(since.unwrap_or_else(Instant::now))),
         };
-        if self.shared.events.look(has_unfinished_drain).unwrap_or_default() {
+        if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
             return ControlFlow::Continue(());
         }
-        let Some(job) = self.job(step).filter(|_| turns.active.is_empty()) else {
-            self.pace(turns, String::new(), None, None).await;
+        let Some(ctx) = self.step_context(step).filter(|_| turns.active.is_empty()) else {
+            self.publish_wait_status(turns, String::new(), None, None).await;
             return ControlFlow::Break(None);
         };
-        let Some(findings) = self.cancel.run_until_cancelled(open_findings(job)).await else {
+        let Some(findings) = self.cancel.run_until_cancelled(open_findings(ctx)).await else {
             return ControlFlow::Break(None);
         };
         if findings.is_empty() {
@@ -125,7 +125,7 @@ impl Driver {
         let why = format!("the cluster has not recovered from an earlier node: {}", findings.join("; "));
         if since.is_some_and(|since| since.elapsed() < GRACE_PERIOD) {
             turns.recheck = ResumeCheck::Pending { step, since };
-            self.pace(turns, why, None, None).await;
+            self.publish_wait_status(turns, why, None, None).await;
             return ControlFlow::Break(Some(now().plus(POLL_INTERVAL)));
         }
         turns.recheck = ResumeCheck::Failed { step };
@@ -135,24 +135,24 @@ impl Driver {
         if since.is_some() {
             self.shared.events.emit(RunChange::Held { step: next.unwrap_or(step), why: why.clone() }).await;
         }
-        self.pace(turns, why, None, next).await;
+        self.publish_wait_status(turns, why, None, next).await;
         ControlFlow::Break(None)
     }
 }
 
 /// Repeats the final checks of a node once, and describes each finding that is neither cleared nor accepted.
-async fn open_findings(mut job: Job) -> Vec<String> {
-    job.step.kind = StepKind::Aftermath;
-    let read = tokio::time::timeout(READ_TIMEOUT, aftermath::check(&job)).await;
+async fn open_findings(mut ctx: StepContext) -> Vec<String> {
+    ctx.step.kind = StepKind::WorkloadRecovery;
+    let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(&ctx)).await;
     let applications = match read {
         Ok(Ok(gate)) => gate,
-        Ok(Err(report)) => GateId::Applications.gate(Verdict::Unknown, report.line(), now()),
+        Ok(Err(report)) => GateId::Applications.gate(Verdict::Unknown, report.to_line(), now()),
         Err(_) => GateId::Applications.gate(Verdict::Unknown, "timed out listing pods".to_owned(), now()),
     };
     let mut open = Vec::new();
-    for gate in [applications, last_check(&job).await] {
+    for gate in [applications, last_check(&ctx).await] {
         let description = format!("{}: {}", gate.name, gate.evidence);
-        if !job.weighs(gate).await {
+        if !ctx.submit_gate(gate).await {
             open.push(description);
         }
     }
@@ -160,22 +160,23 @@ async fn open_findings(mut job: Job) -> Vec<String> {
 }
 
 /// Evaluates the gates of a node's last check for the whole cluster, against the baseline from before the first node.
-async fn last_check(job: &Job) -> Gate {
-    let baseline = Box::new(job.checkpoint().baseline);
-    let purpose = ReadingPurpose::Between { is_turn: true, baseline, steady: None, beside: BTreeSet::new() };
-    let scene = GateInput::read(job.backends(), None, purpose).await;
+async fn last_check(ctx: &StepContext) -> Gate {
+    let baseline = Box::new(ctx.checkpoint().baseline);
+    let purpose =
+        CheckPurpose::Between { is_node_run: true, baseline, steady: None, concurrent: BTreeSet::new() };
+    let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     // As in the last check of a worker, etcd is not checked unless the roll includes a control-plane node.
-    let turns = job.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.turns);
-    let names = read_at(GatePhase::Settle, turns.iter().any(|turn| turn.group == RollGroup::ControlPlane));
-    let weigh = |gate| job.shared.accepted.weigh(gate, StepKind::Settle);
-    let mut failed: Vec<Gate> = judge(&scene).into_iter().map(weigh).collect();
-    failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.is_open());
+    let turns = ctx.shared.plan.roll.as_ref().map_or(&[][..], |roll| &roll.nodes);
+    let names = gate_names(GatePhase::Settle, turns.iter().any(|turn| turn.group == RollGroup::ControlPlane));
+    let weigh = |gate| ctx.shared.accepted.apply(gate, StepKind::Settle);
+    let mut failed: Vec<Gate> = evaluate_checks(&input).into_iter().map(weigh).collect();
+    failed.retain(|gate| names.contains(&gate.name) && !gate.verdict.allows_progress());
     let mut problems: Vec<String> =
         failed.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
-    if let Some(before) = job.checkpoint().components {
-        match count_after(job.backends(), &before).await {
-            Ok(components) => problems.extend(worse(&components)),
-            Err(report) => problems.push(format!("could not count the components: {}", report.line())),
+    if let Some(before) = ctx.checkpoint().components {
+        match recount(ctx.backends(), &before).await {
+            Ok(components) => problems.extend(regressions(&components)),
+            Err(report) => problems.push(format!("could not count the components: {}", report.to_line())),
         }
     }
     if problems.is_empty() {

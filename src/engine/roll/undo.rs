@@ -1,49 +1,49 @@
 //! Undoes an unfinished node run under the roll's lock.
 
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::run::{Outcome, RunChange, RunState};
-use crate::engine::driver::take_over_within;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::driver::take_over_node_run;
 use crate::engine::journal;
 use crate::engine::roll_context::RollState;
 use std::sync::Arc;
 
 /// Takes over the unfinished run of the step's node, if any, and executes its undo steps.
-pub(in crate::engine) async fn put_back_turn(job: &Job) -> StepEnding {
-    let node = job.node()?;
-    let turn = job.shared.events.look(|view| {
+pub(in crate::engine) async fn undo_node_run(ctx: &StepContext) -> StepResult {
+    let node = ctx.node()?;
+    let node_run = ctx.shared.events.with_view(|view| {
         let roll = view.roll.as_ref()?;
-        let turn = roll.turns.iter().find(|turn| turn.node == *node)?;
-        Some((turn.step, turn.run.clone()?))
+        let node_run = roll.node_runs.iter().find(|node_run| node_run.node == *node)?;
+        Some((node_run.step, node_run.run.clone()?))
     });
-    let Some((step, run)) = turn.flatten() else {
-        return Ok(Outcome::needless(format!("no run of {node} left anything")));
+    let Some((step, run)) = node_run.flatten() else {
+        return Ok(Outcome::not_needed(format!("no run of {node} left anything")));
     };
-    let state_dir = &job.backends().settings.state_dir;
-    let record = journal::turn(&journal::directory(state_dir), &run)?.filter(|record| {
+    let state_dir = &ctx.backends().settings.state_dir;
+    let record = journal::read_node_run(&journal::directory(state_dir), &run)?.filter(|record| {
         record.view.is_some() && !matches!(record.state(), RunState::Done | RunState::Aborted)
     });
     let Some(record) = record else {
-        return Ok(Outcome::needless(format!("run {run} left nothing")));
+        return Ok(Outcome::not_needed(format!("run {run} left nothing")));
     };
-    let of_roll = job.shared.of_roll(Arc::<RollState>::default());
-    let permit = job.shared.turn_permit(node)?;
-    let op = job.shared.events.op();
-    let mut child = take_over_within(job.backends().clone(), &record, permit, op, of_roll, true)?;
+    let roll_context = ctx.shared.roll_context(Arc::<RollState>::default());
+    let permit = ctx.shared.node_run_permit(node)?;
+    let op = ctx.shared.events.op();
+    let mut child = take_over_node_run(ctx.backends().clone(), &record, permit, op, roll_context, true)?;
     let _stop = child.cancel.clone().drop_guard();
-    let mut left = None;
+    let mut leftovers = None;
     while let Some(event) = child.events.recv().await {
-        if let RunChange::Finished { state, left: words, .. } = &event.change {
-            left = Some((*state, words.clone()));
+        if let RunChange::Finished { state, left: items, .. } = &event.change {
+            leftovers = Some((*state, items.clone()));
         }
-        job.shared.events.emit(RunChange::Child { step, child: Box::new(event) }).await;
+        ctx.shared.events.emit(RunChange::Child { step, child: Box::new(event) }).await;
     }
-    match left {
-        Some((RunState::Aborted, left)) if left.is_empty() => {
+    match leftovers {
+        Some((RunState::Aborted, leftovers)) if leftovers.is_empty() => {
             Ok(Outcome::Done(format!("{node} is as it was found")))
         }
-        Some((RunState::Aborted, left)) => Ok(Outcome::Warned(left.join("; "))),
-        _ => Err(Report::new(FailureKind::Refused, format!("run {run} could not be undone"))
-            .hint(crate::cmd!("pitstop runs show {}", run))),
+        Some((RunState::Aborted, leftovers)) => Ok(Outcome::Warned(leftovers.join("; "))),
+        _ => Err(Failure::new(FailureKind::Refused, format!("run {run} could not be undone"))
+            .with_hint(crate::cmd!("pitstop runs show {}", run))),
     }
 }

@@ -5,13 +5,13 @@ use crate::domain::config::DrainOptions;
 use crate::domain::ids::NodeName;
 use crate::domain::lock::LockChoice;
 use crate::domain::plan::{Kind, Plan};
-use crate::domain::run::{Outcome, RunChange, RunCommand, RunState, Skip, StepState, StepView};
-use crate::domain::time::brief;
+use crate::domain::run::{Outcome, RunChange, RunCommand, RunState, SkipReason, StepState, StepView};
+use crate::domain::time::format_duration;
 use crate::engine::journal::{self, Record};
 
 /// Lists the nodes, progress, options and accepted checks of an imported journal and of its unfinished node runs.
 pub(super) fn describe(record: &Record, plan: &Plan, spec: &RunSpec) -> Vec<String> {
-    let action = record.view.as_ref().map(|view| view.doing()).unwrap_or_default();
+    let action = record.view.as_ref().map(|view| view.operation_name()).unwrap_or_default();
     let (nodes, holder) = (NodeName::list(&plan.nodes), &record.last_header().holder);
     let subject = [action, nodes].join(" ");
     let mut lines = vec![format!("from the in-cluster copy, last run by {holder}: {}", subject.trim_end())];
@@ -26,7 +26,7 @@ pub(super) fn describe(record: &Record, plan: &Plan, spec: &RunSpec) -> Vec<Stri
             .filter_map(|lost| Some(format!("address of the lost node: {}", lost.row.address.as_ref()?))),
     );
     let is_unfinished = |child: &Record| !matches!(child.state(), RunState::Done | RunState::Aborted);
-    for child in journal::turns(record).into_iter().filter(is_unfinished) {
+    for child in journal::read_node_runs(record).into_iter().filter(is_unfinished) {
         let node = NodeName::list(&child.header.nodes);
         lines.extend(progress(&child).into_iter().map(|line| format!("{node}: {line}")));
     }
@@ -53,10 +53,11 @@ fn options(plan: &Plan, spec: &RunSpec) -> Vec<String> {
     let mut options: Vec<String> =
         flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
     options.extend(roll.map(|roll| {
-        let (control_plane, node) = (brief(roll.control_plane_interval), brief(roll.node_interval));
+        let (control_plane, node) =
+            (format_duration(roll.control_plane_interval), format_duration(roll.node_interval));
         format!("--max-unavailable {}, pauses of {control_plane} and {node}", roll.max_unavailable)
     }));
-    options.extend(plan.next_boot.map(|device| format!("--next-boot {}", device.word())));
+    options.extend(plan.next_boot.map(|device| format!("--next-boot {}", device.as_str())));
     options
 }
 
@@ -73,18 +74,21 @@ fn progress(record: &Record) -> Vec<String> {
         // Only the applicability of these steps is not verified.
         (Some(_), _) => record.header.kind == Kind::Defrag,
         (None, state) => {
-            matches!(state, StepState::Ended(Outcome::Skipped(Skip::LeftOut | Skip::Needless(_)), _))
+            matches!(
+                state,
+                StepState::Ended(Outcome::Skipped(SkipReason::LeftOut | SkipReason::NotNeeded(_)), _)
+            )
         }
     };
     let decisions = record.events.iter().filter_map(|event| match &event.change {
-        RunChange::Decided { order: RunCommand::Accept { gate, reason, .. }, by, .. } => {
+        RunChange::Decided { command: RunCommand::Accept { gate, reason, .. }, by, .. } => {
             Some(format!("accepted check: {gate} ({reason}), by {by}"))
         }
         RunChange::Decided {
-            order: RunCommand::Settle(pause) | RunCommand::Interval { quiet: pause, .. },
+            command: RunCommand::Settle(pause) | RunCommand::Interval { quiet: pause, .. },
             by,
             ..
-        } => Some(format!("pause changed to {} by {by}", brief(*pause))),
+        } => Some(format!("pause changed to {} by {by}", format_duration(*pause))),
         _ => None,
     });
     let steps =

@@ -4,11 +4,11 @@ use super::invalid_copy;
 use super::rebuild::{MAX_DURATION, planned_control_planes, rebuild, rebuild_steps};
 use crate::domain::change::{Change, TemporaryChange};
 use crate::domain::cluster::ClusterState;
+use crate::domain::failure::Failure;
 use crate::domain::ids::{NodeName, RunId};
 use crate::domain::plan::{Plan, StepKind};
-use crate::domain::report::Report;
 use crate::domain::roll::RollAction;
-use crate::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, Skip, StepState};
+use crate::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, SkipReason, StepState};
 use crate::engine::driver::run_id_prefix;
 use crate::engine::journal::{self, Record};
 use crate::engine::settings::Backends;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_ATTEMPTS: u32 = 100_000;
 
 /// Verifies an imported journal and the journals of its nodes, without contacting the cluster.
-pub(super) fn verify(record: &Record, backends: &Backends) -> Result<(), Report> {
+pub(super) fn verify(record: &Record, backends: &Backends) -> Result<(), Failure> {
     let invalid = |reason: String| invalid_copy(record, &reason);
     check_journal(record).map_err(invalid)?;
     rebuild_steps(record, None, backends)?;
@@ -28,8 +28,8 @@ pub(super) fn verify(record: &Record, backends: &Backends) -> Result<(), Report>
     }
     let directory = journal::directory(&backends.settings.state_dir);
     for (run, node) in children {
-        let local = journal::turn(&directory, run)?;
-        let copied = record.copy.as_ref().map(|copy| copy.turn(run)).transpose()?.flatten();
+        let local = journal::read_node_run(&directory, run)?;
+        let copied = record.copy.as_ref().map(|copy| copy.node_run(run)).transpose()?.flatten();
         for child in local.iter().chain(&copied) {
             let header = &child.header;
             if header.parent.as_ref() != Some(&record.header.run)
@@ -53,13 +53,13 @@ pub(super) fn verify(record: &Record, backends: &Backends) -> Result<(), Report>
 fn child_runs(record: &Record) -> Result<BTreeMap<&RunId, &NodeName>, String> {
     let turn_node = |index: &usize| {
         let step = record.plan().and_then(|plan| plan.steps.get(*index));
-        let node = step.filter(|step| step.kind == StepKind::Turn).and_then(|step| step.node.as_ref());
+        let node = step.filter(|step| step.kind == StepKind::NodeRun).and_then(|step| step.node.as_ref());
         node.ok_or_else(|| format!("step index {index} is not a node of a roll"))
     };
     let mut children = BTreeMap::new();
     for event in &record.events {
         match &event.change {
-            RunChange::TurnBegan { step, run } => {
+            RunChange::NodeRunStarted { step, run } => {
                 let node = turn_node(step)?;
                 if !journal::is_run_id(run) || children.insert(run, node).is_some_and(|other| other != node) {
                     return Err(format!("{:?} is not a valid run ID for {node}", run.as_str()));
@@ -85,7 +85,7 @@ fn check_journal(record: &Record) -> Result<(), String> {
     // The user selects a run by its ID, so the ID must describe the run.
     let is_same_run = run.as_str().starts_with(&run_id_prefix(plan))
         && record.events.iter().all(|event| event.run == *run)
-        && std::iter::once(&record.header).chain(&record.later).all(|header| {
+        && std::iter::once(&record.header).chain(&record.later_headers).all(|header| {
             (&header.run, header.kind, &header.nodes, &header.parent)
                 == (run, plan.kind, &plan.nodes, &plan.parent)
         });
@@ -94,7 +94,7 @@ fn check_journal(record: &Record) -> Result<(), String> {
     }
     let checkpoint = &record.checkpoint;
     let saved = checkpoint.node.iter().chain(checkpoint.lost.iter().map(|lost| &lost.row));
-    let tainted = checkpoint.borrowed.iter().flat_map(|change| match change {
+    let tainted = checkpoint.pending_reverts.iter().flat_map(|change| match change {
         TemporaryChange::NodesMarked { nodes } => nodes.as_slice(),
         _ => &[],
     });
@@ -118,7 +118,7 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
             RunChange::StepStarted { .. } => return Err("an attempt count is out of range".to_owned()),
             RunChange::StepEnded { step, outcome, .. } => (*step, Some(outcome)),
             RunChange::Decided {
-                order: RunCommand::Settle(quiet) | RunCommand::Interval { quiet, .. },
+                command: RunCommand::Settle(quiet) | RunCommand::Interval { quiet, .. },
                 ..
             } if *quiet > MAX_DURATION => return Err("a duration is out of range".to_owned()),
             _ => continue,
@@ -127,14 +127,14 @@ fn check_order(record: &Record, plan: &Plan) -> Result<(), String> {
         let Some(step) = plan.steps.get(index) else { continue };
         let has_change = || record.changes.iter().any(|announced| announced.step == index);
         let is_possible = match outcome {
-            None => (0..index).all(|at| passed.contains(&at) || plan.steps[at].kind == StepKind::Turn),
+            None => (0..index).all(|at| passed.contains(&at) || plan.steps[at].kind == StepKind::NodeRun),
             Some(Outcome::Done(_) | Outcome::Warned(_)) if step.kind == StepKind::Patch => {
                 // The copy of a finished node run omits its changes.
                 started.contains(&index) && (has_change() || record.state() == RunState::Done)
             }
             Some(Outcome::Done(_) | Outcome::Warned(_)) => started.contains(&index),
-            Some(Outcome::Skipped(Skip::LeftOut)) => step.may_skip,
-            Some(Outcome::Skipped(Skip::Needless(_))) => {
+            Some(Outcome::Skipped(SkipReason::LeftOut)) => step.may_skip,
+            Some(Outcome::Skipped(SkipReason::NotNeeded(_))) => {
                 started.contains(&index) || step.not_applicable.is_some()
             }
             Some(Outcome::Failed(_) | Outcome::Aborted) => continue,
@@ -154,7 +154,7 @@ pub fn check_against_cluster(
     record: &Record,
     backends: &Backends,
     cluster: &ClusterState,
-) -> Result<(), Report> {
+) -> Result<(), Failure> {
     let (Some(plan), Some(view), true) = (record.plan(), &record.view, record.is_imported()) else {
         return Ok(());
     };
@@ -169,7 +169,7 @@ pub fn check_against_cluster(
         return invalid(format!("it treats the control-plane node {node} as a worker"));
     }
     // An etcd-only host looks like a worker while etcd is unreachable, and so may a node that is being replaced.
-    let mut untouched = view.roll.iter().flat_map(|roll| &roll.turns).filter(|turn| turn.run.is_none());
+    let mut untouched = view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|turn| turn.run.is_none());
     let is_worker = |node: &NodeName| cluster.nodes.contains_key(node) && !actual.contains(node);
     if let Some(turn) = untouched.find(|turn| planned.contains(&turn.node) && is_worker(&turn.node))
         && cluster.etcd.as_ref().is_some_and(|etcd| etcd.leader().is_some())
@@ -189,7 +189,7 @@ pub fn check_against_cluster(
 
 fn rebooted_nodes(view: &RunView) -> impl Iterator<Item = &NodeName> {
     let is_reboot_roll = view.roll.as_ref().is_some_and(|roll| roll.options.action == RollAction::Reboot);
-    let kind = if is_reboot_roll { StepKind::Turn } else { StepKind::Back };
+    let kind = if is_reboot_roll { StepKind::NodeRun } else { StepKind::Back };
     let done = view.steps.iter().filter(move |step| {
         step.step.kind == kind && !step.is_undo && matches!(step.state, StepState::Ended(Outcome::Done(_), _))
     });

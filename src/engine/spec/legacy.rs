@@ -5,8 +5,8 @@
 use super::RunSpec;
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use crate::domain::change::Change;
-use crate::domain::plan::{Kind, Plan, SHORT, Step, StepKind};
-use crate::domain::secret::REMOVED;
+use crate::domain::plan::{Kind, Plan, SHORT_TIMEOUT, Step, StepKind};
+use crate::domain::secret::REDACTED;
 use crate::domain::shell;
 use crate::engine::journal::{self, Record};
 use crate::engine::settings::Backends;
@@ -19,17 +19,17 @@ const FIRST_RELEASE: &str = "0.1.0";
 pub(super) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpec {
     let mut spec = RunSpec::capture(plan, backends);
     if plan.steps.iter().any(|step| step.kind == StepKind::Settle) {
-        spec.settle = backends.settings.timing.quiet_of(plan);
+        spec.settle = backends.settings.timing.planned_settle_period(plan);
         spec.settle_control_plane = spec.settle;
     }
-    let children = journal::turns(record);
+    let children = journal::read_node_runs(record);
     let records = || std::iter::once(record).chain(&children);
     let find = |kind: StepKind| {
         records().filter_map(Record::plan).flat_map(|plan| &plan.steps).find(|step| step.kind == kind)
     };
     let mut set = |slot: SpecSlot, args: Option<SpecArgs>, timeout: Option<Duration>| {
         let local = spec.values.remove(&slot).map(|value| value.timeout);
-        let timeout = timeout.or(local).unwrap_or(SHORT);
+        let timeout = timeout.or(local).unwrap_or(SHORT_TIMEOUT);
         spec.values.extend(args.map(|args| (slot, SpecValue { args, timeout })));
     };
     let displayed = |step: &Step| SpecArgs::Displayed(step.command.clone());
@@ -38,7 +38,7 @@ pub(super) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpe
     // Only a step that runs a command may be skipped.
     set(SpecSlot::Provision, find(StepKind::Provision).filter(|step| step.may_skip).map(displayed), None);
     if SpecSlot::used_by(plan).any(|slot| slot == SpecSlot::Command) {
-        set(SpecSlot::Command, find(StepKind::Turn).or(find(StepKind::Command)).map(displayed), None);
+        set(SpecSlot::Command, find(StepKind::NodeRun).or(find(StepKind::Command)).map(displayed), None);
     }
     if let Some(flags) = records().find_map(kubeadm_flags) {
         set(SpecSlot::KubeadmFlags, Some(SpecArgs::Displayed(flags)), None);
@@ -46,7 +46,7 @@ pub(super) fn infer(record: &Record, plan: &Plan, backends: &Backends) -> RunSpe
     if let Some(reboot) = find(StepKind::Reboot) {
         let patch = find(StepKind::Patch);
         let args = patch.map(|step| patch_args(step, &record.header.program));
-        set(SpecSlot::Patch, args, patch.map(|step| step.timeout.saturating_sub(SHORT)));
+        set(SpecSlot::Patch, args, patch.map(|step| step.timeout.saturating_sub(SHORT_TIMEOUT)));
         set(SpecSlot::Reboot, reboot.what.starts_with("have ").then(|| displayed(reboot)), None);
         spec.manual_reboot = reboot.command.starts_with('#');
     }
@@ -58,7 +58,7 @@ pub(super) fn adapt_steps(record: &Record, steps: &mut Vec<Step>) {
     if record.header.program != FIRST_RELEASE || record.header.kind == Kind::Resolve {
         return;
     }
-    steps.retain(|step| step.kind != StepKind::Aftermath);
+    steps.retain(|step| step.kind != StepKind::WorkloadRecovery);
     let position = |kind: StepKind| steps.iter().position(|step| step.kind == kind);
     if let (Some(versions), Some(fetch)) = (position(StepKind::Versions), position(StepKind::Fetch)) {
         steps[versions..fetch].rotate_left(1);
@@ -69,7 +69,8 @@ pub(super) fn adapt_steps(record: &Record, steps: &mut Vec<Step>) {
 fn patch_args(step: &Step, program: &str) -> SpecArgs {
     let remote = step.command.splitn(3, ' ').nth(2).unwrap_or_default();
     let argv = shell::split(remote).and_then(|args| shell::split(&args.join(" "))).unwrap_or_default();
-    let is_exact = program != FIRST_RELEASE && !remote.contains(REMOVED) && shell::remote(&argv) == remote;
+    let is_exact =
+        program != FIRST_RELEASE && !remote.contains(REDACTED) && shell::join_for_ssh(&argv) == remote;
     if is_exact { SpecArgs::Plain(argv) } else { SpecArgs::Displayed(remote.to_owned()) }
 }
 

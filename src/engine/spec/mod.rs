@@ -19,14 +19,14 @@ pub use restore::{approval_required, review};
 use super::journal::Record;
 use super::settings::{Backends, Settings};
 use crate::domain::checklist::ComponentSpec;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Plan, StepKind};
 use crate::domain::probe::{Budget, ProbePace, ProbeSpec, ProbeTarget};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::roll::RollAction;
 use crate::domain::shell;
-use crate::domain::text::clean;
+use crate::domain::text::sanitize;
 use crate::engine::service::RebootMethod;
 use serde::{Deserialize, Serialize};
 use slot::{SpecSlot, SpecValue};
@@ -71,24 +71,24 @@ impl StoredProbe {
     fn new(probe: &ProbeSpec) -> Self {
         Self {
             name: probe.name.clone(),
-            address: probe.target.shown(),
-            redacted: probe.target.plain().is_none(),
+            address: probe.target.redacted(),
+            redacted: probe.target.storable_address().is_none(),
             pace: probe.pace,
             budget: probe.budget,
             ca: probe.ca.as_ref().map(|path| path.display().to_string()),
-            from_flag: probe.is_by_hand,
+            from_flag: probe.is_ad_hoc,
         }
     }
 
     /// Returns `None` if the stored address is incomplete.
     fn to_probe(&self) -> Option<ProbeSpec> {
         Some(ProbeSpec {
-            name: clean(&self.name),
+            name: sanitize(&self.name),
             target: ProbeTarget::parse(&self.address).ok().filter(|_| !self.redacted)?,
             pace: self.pace,
             budget: self.budget,
             ca: self.ca.as_ref().map(PathBuf::from),
-            is_by_hand: self.from_flag,
+            is_ad_hoc: self.from_flag,
         })
     }
 }
@@ -102,7 +102,7 @@ impl RunSpec {
         Self {
             request: request_of(plan),
             values: SpecSlot::used_by(plan).filter_map(value).collect(),
-            manual_reboot: settings.service.executor == RebootMethod::Manual,
+            manual_reboot: settings.service.reboot_method == RebootMethod::Manual,
             bmc_nodes: plan.nodes.iter().filter(has_bmc).cloned().collect(),
             components: settings.components.clone(),
             probes: backends.probes.specs().map(StoredProbe::new).collect(),
@@ -123,7 +123,7 @@ impl RunSpec {
     /// Applies the settings that run no command and send no data.
     fn apply_options(&self, settings: &mut Settings) {
         if self.manual_reboot {
-            settings.service.executor = RebootMethod::Manual;
+            settings.service.reboot_method = RebootMethod::Manual;
         }
         settings.components = self.components.clone();
         settings.backup.max_age = settings.backup.max_age.or(self.backup_max_age);
@@ -164,7 +164,7 @@ fn request_of(plan: &Plan) -> Request {
 /// Returns the given step kinds of `plan`, plus the configurable steps that its node runs contain if a turn is among them.
 fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeSet<StepKind> {
     let mut kinds: BTreeSet<StepKind> = kinds.collect();
-    let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::Turn)) else { return kinds };
+    let Some(roll) = plan.roll.as_ref().filter(|_| kinds.contains(&StepKind::NodeRun)) else { return kinds };
     kinds.extend::<&[StepKind]>(match &roll.options.action {
         RollAction::Reboot => &[StepKind::Patch, StepKind::Reboot],
         RollAction::DrainOnly => &[],
@@ -178,10 +178,10 @@ fn with_node_steps(plan: &Plan, kinds: impl Iterator<Item = StepKind>) -> BTreeS
 }
 
 /// Builds the error for an in-cluster copy that fails verification.
-fn invalid_copy(record: &Record, reason: &str) -> Report {
+fn invalid_copy(record: &Record, reason: &str) -> Failure {
     let run = record.header.parent.as_ref().unwrap_or(&record.header.run);
     let message = format!("the in-cluster copy of run {run} is inconsistent: {reason}");
-    Report::new(FailureKind::Denied, escape(&message)).hint(
+    Failure::new(FailureKind::Denied, escape(&message)).with_hint(
 format!("check who edited the pitstop ConfigMap, and resume or abort the run on the machine that started it; to clean up \
          without it, use {} and {}", crate::cmd!("pitstop uncordon NODE"), crate::cmd!("pitstop runs unlock"))
     )
@@ -191,7 +191,7 @@ format!("check who edited the pitstop ConfigMap, and resume or abort the run on 
 fn escape(text: &str) -> String {
     let visible = |ch: char| {
         let text = ch.to_string();
-        if clean(&text) == text { text } else { ch.escape_default().to_string() }
+        if sanitize(&text) == text { text } else { ch.escape_default().to_string() }
     };
     text.chars().map(visible).collect()
 }

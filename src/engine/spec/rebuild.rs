@@ -6,17 +6,17 @@
 use super::slot::{SpecArgs, SpecSlot};
 use super::{RunSpec, invalid_copy, legacy, request_of};
 use crate::domain::cluster::ClusterState;
+use crate::domain::failure::Failure;
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
 use crate::domain::lock::LockChoice;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Plan, Step, StepKind};
-use crate::domain::report::Report;
 use crate::domain::roll::RollGroup;
 use crate::domain::shell;
-use crate::engine::facts::PlanInput;
 use crate::engine::journal::Record;
 use crate::engine::kinds;
+use crate::engine::plan_input::PlanInput;
 use crate::engine::settings::Backends;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(in crate::engine) fn rebuild_steps(
     record: &Record,
     roll: Option<&Record>,
     backends: &Backends,
-) -> Result<Vec<Step>, Report> {
+) -> Result<Vec<Step>, Failure> {
     rebuild(record, roll, backends, &BTreeSet::new()).map_err(|reason| invalid_copy(record, &reason))
 }
 
@@ -118,7 +118,7 @@ fn check_bounds(spec: &RunSpec) -> Result<(), String> {
 /// Returns the nodes that `plan` treats as control-plane or etcd nodes.
 pub(super) fn planned_control_planes(plan: &Plan) -> BTreeSet<NodeName> {
     if let Some(roll) = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll) {
-        let turns = roll.turns.iter().filter(|turn| turn.group == RollGroup::ControlPlane);
+        let turns = roll.nodes.iter().filter(|turn| turn.group == RollGroup::ControlPlane);
         return turns.map(|turn| turn.node.clone()).collect();
     }
     let is_parallel = plan.steps.iter().any(|step| step.kind == StepKind::Drain && step.node.is_none());
@@ -131,7 +131,7 @@ pub(super) fn planned_control_planes(plan: &Plan) -> BTreeSet<NodeName> {
     }
     let implies_role = |step: &&Step| match step.kind {
         StepKind::Backup => step.not_applicable.is_none(),
-        StepKind::Lock => !plan.kind.rules().goes_in_steps,
+        StepKind::Lock => !plan.kind.rules().confirms_each_step,
         StepKind::Drain => is_parallel,
         kind => kind == StepKind::Defragment,
     };
@@ -152,13 +152,13 @@ fn planning_input(
         NodeRow {
             roles: vec![role.to_owned()],
             address: live.and_then(|row| row.address.clone()),
-            ..NodeRow::named(node.clone())
+            ..NodeRow::placeholder(node.clone())
         }
     });
-    let mut facts = PlanInput::new(backends, ClusterState::of_nodes(others.chain(own)));
+    let mut facts = PlanInput::new(backends, ClusterState::from_nodes(others.chain(own)));
     facts.cluster.etcd_hosts = control_planes;
     // A node counts as a worker only if the control plane is known to be elsewhere. This address is never contacted.
-    facts.cluster.served_at(vec!["control-plane.invalid".to_owned()]);
+    facts.cluster.set_api_servers(vec!["control-plane.invalid".to_owned()]);
     // A migration is confirmed by typing the name of the context that it was started in.
     if let Some(context) = plan.steps.iter().find_map(|step| step.typed.clone()) {
         facts.settings.context = context;
@@ -177,7 +177,7 @@ fn run_steps(plan: &Plan, request: &Request, facts: &PlanInput) -> Result<Vec<St
     }
     let Some(roll) = &plan.roll else { return Ok(kinds::plan(request, facts).steps) };
     let is_unique = plan.nodes.iter().collect::<BTreeSet<_>>().len() == plan.nodes.len();
-    if roll.place.is_some() || !is_unique || !roll.turns.iter().map(|turn| &turn.node).eq(&plan.nodes) {
+    if roll.place.is_some() || !is_unique || !roll.nodes.iter().map(|turn| &turn.node).eq(&plan.nodes) {
         return Err("its node order does not match its specification".to_owned());
     }
     Ok(kinds::roll_in_order(request, facts, roll).steps)
@@ -187,7 +187,7 @@ fn node_run_steps(plan: &Plan, roll: &Record, facts: &PlanInput) -> Result<Vec<S
     let (Some(of), [node]) = (roll.plan(), plan.nodes.as_slice()) else {
         return Err("a node run does not have exactly one node".to_owned());
     };
-    let expected = kinds::child(of, &roll.header.run, node, facts);
+    let expected = kinds::plan_node_run(of, &roll.header.run, node, facts);
     let options =
         |plan: &Plan| (Request { outage: false, ..request_of(plan) }, plan.roll.clone(), plan.parent.clone());
     if options(plan) != options(&expected) || (plan.outage && !of.outage) {
@@ -206,7 +206,7 @@ fn difference(stored: &Step, expected: &Step, compares_commands: bool) -> Option
         ("node", stored.node != expected.node),
         ("applicability", stored.not_applicable.is_some() != expected.not_applicable.is_some()),
         ("confirmation", stored.may_skip != expected.may_skip || stored.typed != expected.typed),
-        ("change to undo", stored.puts_back != expected.puts_back),
+        ("change to undo", stored.reverts != expected.reverts),
         ("command", compares_commands && runs_command && has_other_command),
     ];
     fields.into_iter().find_map(|(field, differs)| differs.then_some(field))

@@ -3,15 +3,15 @@
 use super::slot::{SpecArgs, SpecSlot, SpecValue};
 use super::{RunSpec, StoredProbe, details, escape, history, invalid_copy, with_node_steps};
 use crate::domain::change::{Change, TemporaryChange};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::plan::{Plan, StepKind};
 use crate::domain::probe::{ProbePace, ProbeSpec, ProbeTarget};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::resume::OnResume;
 use crate::domain::review::TakeoverReview;
 use crate::domain::run::{Outcome, RunView, StepState};
-use crate::domain::undo::undo;
+use crate::domain::undo::plan_undo;
 use crate::engine::journal::{self, Record};
-use crate::engine::service::Patch;
+use crate::engine::service::CommandSpec;
 use crate::engine::settings::{Backends, Settings};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -30,12 +30,12 @@ pub(in crate::engine) struct RestoredSettings {
 ///
 /// # Errors
 /// Fails if the in-cluster copy is inconsistent, or if the run needs a value that only local configuration can supply.
-pub fn review(backends: &Backends, record: &Record, aborts: bool) -> Result<TakeoverReview, Report> {
+pub fn review(backends: &Backends, record: &Record, aborts: bool) -> Result<TakeoverReview, Failure> {
     restore(backends, record, aborts, BTreeSet::new()).map(|restored| restored.review)
 }
 
 /// Builds the error for a review that has not been approved.
-pub fn approval_required(record: &Record, review: &TakeoverReview) -> Report {
+pub fn approval_required(record: &Record, review: &TakeoverReview) -> Failure {
     let run = &record.header.run;
     let message = match record.approval {
         Some(_) => format!("the approval does not match what run {run} would do now"),
@@ -43,7 +43,7 @@ pub fn approval_required(record: &Record, review: &TakeoverReview) -> Report {
             "run {run} needs approval for values from its in-cluster copy that are not configured here"
         ),
     };
-    review.unapproved.iter().fold(Report::new(FailureKind::Denied, message), Report::because)
+    review.unapproved.iter().fold(Failure::new(FailureKind::Denied, message), Failure::with_cause)
 }
 
 /// Restores the settings of a run. `trusted` holds the digests of additional approved values.
@@ -52,9 +52,9 @@ pub(in crate::engine) fn restore(
     record: &Record,
     aborts: bool,
     mut trusted: BTreeSet<String>,
-) -> Result<RestoredSettings, Report> {
+) -> Result<RestoredSettings, Failure> {
     let (Some(plan), Some(view)) = (record.plan(), &record.view) else {
-        return Err(Report::new(FailureKind::Local, format!("{}: it holds no plan", record.path.display())));
+        return Err(Failure::new(FailureKind::Local, format!("{}: it holds no plan", record.path.display())));
     };
     if record.is_imported() {
         history::verify(record, backends)?;
@@ -95,10 +95,10 @@ fn is_own(record: &Record, settings: &Settings) -> bool {
 }
 
 /// Returns the digests that this machine's own journal of the run vouches for.
-fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<String>, Report> {
+fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<String>, Failure> {
     let directory = journal::directory(&backends.settings.state_dir);
     let replaced = match record.copy {
-        Some(_) => journal::turn(&directory, &record.header.run).ok().flatten(),
+        Some(_) => journal::read_node_run(&directory, &record.header.run).ok().flatten(),
         None => None,
     };
     if replaced.as_ref().is_some_and(|local| local.header.nodes != record.header.nodes) {
@@ -106,7 +106,7 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
     }
     let local = replaced.as_ref().unwrap_or(record);
     let mut trusted: BTreeSet<String> =
-        local.later.iter().flat_map(|header| header.approved.clone()).collect();
+        local.later_headers.iter().flat_map(|header| header.approved.clone()).collect();
     if let Some(spec) = local.header.spec.as_ref().filter(|_| !local.is_imported()) {
         trusted.extend(spec.values.iter().map(|(slot, value)| digest(&slot_item(*slot, value))));
         trusted.extend(spec.probes.iter().map(|probe| digest(&probe_item(probe))));
@@ -117,7 +117,7 @@ fn trusted_earlier(record: &Record, backends: &Backends) -> Result<BTreeSet<Stri
 /// Returns the kinds of the steps that still have to be started.
 fn pending_steps(record: &Record, plan: &Plan, view: &RunView, aborts: bool) -> BTreeSet<StepKind> {
     if aborts {
-        let kinds = undo(view).steps.into_iter().map(|step| step.kind);
+        let kinds = plan_undo(view).steps.into_iter().map(|step| step.kind);
         return kinds.filter(|kind| *kind == StepKind::After).collect();
     }
     // A patch that was started is only followed; one that failed would be started again.
@@ -184,7 +184,7 @@ impl SpecMerge<'_> {
         let is_pending = self.pending.contains(&slot.step());
         let matching = local.clone().filter(|local| value.is_some_and(|value| value.matches(&local.argv)));
         let chosen = match (value, matching) {
-            (Some(value), Some(local)) => Some(Patch { limit: value.timeout, ..local }),
+            (Some(value), Some(local)) => Some(CommandSpec { timeout: value.timeout, ..local }),
             (Some(value), None) => {
                 let is_complete = matches!(value.args, SpecArgs::Plain(_));
                 let item = slot_item(slot, value);
@@ -257,11 +257,11 @@ impl SpecMerge<'_> {
                 false,
             );
         }
-        let children = journal::turns(self.record);
+        let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
-        for change in records.flat_map(|record| &record.checkpoint.borrowed) {
+        for change in records.flat_map(|record| &record.checkpoint.pending_reverts) {
             if !matches!(change, TemporaryChange::NodesMarked { .. }) {
-                self.require(format!("undo a temporary change: {}", change.words()), false);
+                self.require(format!("undo a temporary change: {}", change.describe_with_command()), false);
             }
         }
     }
@@ -271,7 +271,7 @@ impl SpecMerge<'_> {
         let added: Vec<StoredProbe> = added.map(|target| StoredProbe::new(&ProbeSpec::new(target))).collect();
         let mut seen = BTreeSet::new();
         for stored in spec.probes.iter().chain(&added).filter(|stored| seen.insert(&stored.address)) {
-            if backends.probes.specs().any(|local| local.target.shown() == stored.address) {
+            if backends.probes.specs().any(|local| local.target.redacted() == stored.address) {
                 self.require(probe_item(stored), true);
             } else if let Some(probe) = stored.to_probe() {
                 self.require(probe_item(stored), false);
@@ -287,7 +287,7 @@ impl SpecMerge<'_> {
         }
     }
 
-    fn finish(mut self) -> Result<RestoredSettings, Report> {
+    fn finish(mut self) -> Result<RestoredSettings, Failure> {
         let run = &self.record.header.run;
         // A missing hook must not keep an abort from uncordoning; its step fails and is reported as not run.
         let is_same_lock = self
@@ -299,9 +299,9 @@ impl SpecMerge<'_> {
         let blocks = !(self.missing.is_empty() || self.aborts && is_same_lock);
         if blocks {
             let message = format!("run {run} needs settings that are missing or different on this machine");
-            let report = Report::new(FailureKind::Denied, message)
-                .hint("configure them as they were when the run started, then retry");
-            return Err(self.missing.iter().map(|line| escape(line)).fold(report, Report::because));
+            let failure = Failure::new(FailureKind::Denied, message)
+                .with_hint("configure them as they were when the run started, then retry");
+            return Err(self.missing.iter().map(|line| escape(line)).fold(failure, Failure::with_cause));
         }
         let review = &mut self.out.review;
         review.details.extend(self.missing.iter().map(|line| format!("cannot run the {line}")));

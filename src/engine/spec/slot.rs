@@ -4,10 +4,10 @@ use super::with_node_steps;
 use crate::backend::store::{S3Options, Upload};
 use crate::domain::plan::{Plan, StepKind};
 use crate::domain::roll::RollAction;
-use crate::domain::secret::{REMOVED, scrub};
+use crate::domain::secret::{REDACTED, redact};
 use crate::domain::shell;
 use crate::domain::text::matches_glob;
-use crate::engine::service::{Patch, RebootMethod};
+use crate::engine::service::{CommandSpec, RebootMethod};
 use crate::engine::settings::Settings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,14 +101,15 @@ impl SpecSlot {
     }
 
     /// Reads the value as arguments and a timeout, which is zero for slots that have none.
-    pub(super) fn get(self, settings: &Settings, plan: &Plan) -> Option<Patch> {
+    pub(super) fn get(self, settings: &Settings, plan: &Plan) -> Option<CommandSpec> {
         let (service, name) = (&settings.service, command_name(plan));
-        let list = |argv: Vec<String>| (!argv.is_empty()).then_some(Patch { argv, limit: Duration::ZERO });
+        let list =
+            |argv: Vec<String>| (!argv.is_empty()).then_some(CommandSpec { argv, timeout: Duration::ZERO });
         match self {
             Self::Patch => service.patch.clone(),
-            Self::Reboot => match &service.executor {
+            Self::Reboot => match &service.reboot_method {
                 RebootMethod::Command(argv) => {
-                    Some(Patch { argv: argv.clone(), limit: service.command_limit })
+                    Some(CommandSpec { argv: argv.clone(), timeout: service.command_timeout })
                 }
                 RebootMethod::Ssh | RebootMethod::Manual => None,
             },
@@ -131,15 +132,15 @@ impl SpecSlot {
         self,
         settings: &mut Settings,
         plan: &Plan,
-        value: Option<Patch>,
+        value: Option<CommandSpec>,
     ) -> Result<(), String> {
         let (service, backup, name) = (&mut settings.service, &mut settings.backup, command_name(plan));
         let argv = value.as_ref().map(|value| value.argv.clone());
         match self {
             Self::Patch => service.patch = value,
             Self::Reboot => {
-                service.command_limit = value.map_or(service.command_limit, |value| value.limit);
-                service.executor = argv.map_or(RebootMethod::Ssh, RebootMethod::Command);
+                service.command_timeout = value.map_or(service.command_timeout, |value| value.timeout);
+                service.reboot_method = argv.map_or(RebootMethod::Ssh, RebootMethod::Command);
             }
             Self::Command => set_entry(&mut service.commands, name, value),
             Self::CommandBefore => set_entry(&mut service.guards, name, argv),
@@ -177,13 +178,13 @@ fn set_entry<T>(map: &mut BTreeMap<String, T>, name: &str, value: Option<T>) {
 fn upload_args(upload: &Upload) -> Vec<String> {
     let options = [("--endpoint", &upload.s3.endpoint), ("--region", &upload.s3.region)];
     let options = options.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value.clone()?]));
-    std::iter::once(upload.to.to_string()).chain(options.flatten()).collect()
+    std::iter::once(upload.destination.to_string()).chain(options.flatten()).collect()
 }
 
 fn parse_upload(args: &[String], credentials: S3Options) -> Result<Upload, String> {
     let option = |flag: &str| args.iter().skip_while(|arg| *arg != flag).nth(1).cloned();
     Ok(Upload {
-        to: args.first().map_or("", String::as_str).parse()?,
+        destination: args.first().map_or("", String::as_str).parse()?,
         s3: S3Options { endpoint: option("--endpoint"), region: option("--region"), ..credentials },
     })
 }
@@ -208,30 +209,30 @@ pub(super) enum SpecArgs {
     Displayed(String),
 }
 
-fn redact(argv: &[String]) -> String {
-    scrub(&shell::line(argv.iter().map(|arg| scrub(arg))))
+fn redact_command(argv: &[String]) -> String {
+    redact(&shell::join(argv.iter().map(|arg| redact(arg))))
 }
 
 impl SpecValue {
-    pub(super) fn new(slot: SpecSlot, value: Patch) -> Self {
-        let redacted = redact(&value.argv);
-        let is_public = slot == SpecSlot::Recipients || redacted == shell::line(&value.argv);
+    pub(super) fn new(slot: SpecSlot, value: CommandSpec) -> Self {
+        let redacted = redact_command(&value.argv);
+        let is_public = slot == SpecSlot::Recipients || redacted == shell::join(&value.argv);
         let args = if is_public { SpecArgs::Plain(value.argv) } else { SpecArgs::Redacted(redacted) };
-        Self { args, timeout: value.limit }
+        Self { args, timeout: value.timeout }
     }
 
     /// Returns whether locally configured arguments are this value. Secrets may differ.
     pub(super) fn matches(&self, local: &[String]) -> bool {
         match &self.args {
             SpecArgs::Plain(argv) => argv == local,
-            SpecArgs::Redacted(line) => *line == redact(local),
+            SpecArgs::Redacted(line) => *line == redact_command(local),
             SpecArgs::Displayed(line) => {
                 let unquoted = |text: &str| text.replace(['\'', '\\'], "");
                 let placeholders = ["{node}", "{address}", "{role}", "{turn}", "{first}"];
                 let pattern = placeholders.iter().fold(local.join(" "), |text, name| text.replace(name, "*"));
                 let (line, pattern) = (unquoted(line), unquoted(&pattern));
                 // Quoting changes what counts as a secret, so compare only up to the first one.
-                match line.split_once(REMOVED) {
+                match line.split_once(REDACTED) {
                     Some((start, _)) => {
                         let prefix = |end: usize| matches_glob(&pattern[..end], start);
                         pattern.char_indices().map(|(end, _)| end).any(prefix)
@@ -245,19 +246,19 @@ impl SpecValue {
     /// Returns the value as a command line without secrets.
     pub(super) fn line(&self) -> String {
         match &self.args {
-            SpecArgs::Plain(argv) => shell::line(argv),
+            SpecArgs::Plain(argv) => shell::join(argv),
             SpecArgs::Redacted(line) | SpecArgs::Displayed(line) => line.clone(),
         }
     }
 
     /// Returns the value for planning. Arguments that are not `Plain` are incomplete and must not be executed.
-    pub(super) fn to_patch(&self) -> Patch {
+    pub(super) fn to_patch(&self) -> CommandSpec {
         let argv = match &self.args {
             SpecArgs::Plain(argv) => argv.clone(),
             SpecArgs::Redacted(line) | SpecArgs::Displayed(line) => {
                 shell::split(line).unwrap_or_else(|_| vec![line.clone()])
             }
         };
-        Patch { argv, limit: self.timeout }
+        CommandSpec { argv, timeout: self.timeout }
     }
 }

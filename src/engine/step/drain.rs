@@ -5,32 +5,32 @@ use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::run::Outcome;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
 
 /// Plans the drain of `node`.
 pub(in crate::engine) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
-    let how = if drain.disable_eviction { "delete the pods of" } else { "evict the pods of" };
+    let action = if drain.disable_eviction { "delete the pods of" } else { "evict the pods of" };
     let bypass =
         if drain.disable_eviction { ", bypassing their budgets" } else { ", as fast as budgets allow" };
     Step {
         timeout: drain.timeout,
         undo: Some("cannot be undone; the pods stay where they went".to_owned()),
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Drain,
             node,
-            format!("{how} {node}{bypass}, and wait until they are gone"),
+            format!("{action} {node}{bypass}, and wait until they are gone"),
             crate::cmd!("kubectl drain {} {}", node, *drain),
         )
     }
 }
 
 /// Plans a single step that drains several nodes concurrently.
-pub(in crate::engine) fn plan_together(nodes: &[NodeName], options: &DrainOptions) -> Step {
+pub(in crate::engine) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     let first = nodes.first().cloned().unwrap_or_else(|| NodeName::from(""));
-    let one = plan(&first, options);
+    let single = plan(&first, options);
     let rounds = nodes.len().div_ceil(options.parallel.max(1));
-    let how = if options.disable_eviction { "delete the pods of" } else { "evict the pods of" };
+    let action = if options.disable_eviction { "delete the pods of" } else { "evict the pods of" };
     let bypass = if options.disable_eviction {
         ", bypassing their budgets"
     } else {
@@ -40,23 +40,23 @@ pub(in crate::engine) fn plan_together(nodes: &[NodeName], options: &DrainOption
         node: None,
         timeout: options.timeout * u32::try_from(rounds).unwrap_or(u32::MAX),
         what: format!(
-            "{how} {}, up to {} nodes at the same time{bypass}, and wait until they are gone",
+            "{action} {}, up to {} nodes at the same time{bypass}, and wait until they are gone",
             names.join(", "),
             options.parallel
         ),
         command: crate::cmd!("kubectl drain {} {}", ..nodes, *options),
         undo: Some("cannot be undone; the pods stay where they went".to_owned()),
-        ..one
+        ..single
     }
 }
 
 /// Runs the drain and reports any pods left on the node as a finding.
-pub(super) async fn drain(job: &Job) -> StepEnding {
-    if let Some(outcome) = Box::pin(crate::engine::resolve::before_deletions(job)).await? {
+pub(super) async fn drain(ctx: &StepContext) -> StepResult {
+    if let Some(outcome) = Box::pin(crate::engine::resolve::check_before_deletions(ctx)).await? {
         return Ok(outcome);
     }
-    match crate::engine::drain::run(job).await? {
-        Outcome::Warned(words) => Ok(job.found(&GateId::PodsLeft, words).await),
+    match crate::engine::drain::run(ctx).await? {
+        Outcome::Warned(message) => Ok(ctx.finding_outcome(&GateId::PodsLeft, message).await),
         outcome => Ok(outcome),
     }
 }

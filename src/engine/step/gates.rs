@@ -1,188 +1,192 @@
 //! Helpers shared by the steps that run safety checks.
 
 use crate::backend::clock::now;
-use crate::domain::checklist::{summary, worse};
+use crate::domain::checklist::{regressions, summary};
 use crate::domain::etcd::space::nospace_alarm;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::gate::{Gate, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::StepKind;
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::RunChange;
-use crate::domain::text::count;
+use crate::domain::text::pluralize;
 use crate::domain::time::Stamp;
 use crate::engine::checklist;
-use crate::engine::gate::{Details, GateInput, ReadingPurpose, closed, is_misconfigured, lasts};
-use crate::engine::job::Job;
+use crate::engine::context::StepContext;
+use crate::engine::gate::{
+    CheckPurpose, DetailCache, GateInput, failed_gates, is_misconfigured, needs_intervention,
+};
 use crate::engine::prepare::checks::{StepChecks, before_change};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Returns the checks of the current step, with the failures that were accepted for this run.
-pub(super) fn checks(job: &Job) -> StepChecks<'_> {
-    let (plan, accepted) = (&job.shared.plan, &job.shared.accepted);
-    StepChecks { backends: job.backends(), plan, step: &job.step, accepted, siblings: job.shared.siblings() }
+pub(super) fn checks(ctx: &StepContext) -> StepChecks<'_> {
+    let (plan, accepted) = (&ctx.shared.plan, &ctx.shared.accepted);
+    StepChecks { backends: ctx.backends(), plan, step: &ctx.step, accepted, siblings: ctx.shared.siblings() }
 }
 
 /// Reads the cluster, evaluates all checks for the step's node and publishes the results.
 ///
 /// The etcd hashes are compared only once every other check passes.
-pub(super) async fn look(
-    job: &Job,
-    purpose: ReadingPurpose,
-    details: &mut Details,
-) -> Result<(GateInput, Vec<Gate>), Report> {
-    let (scene, gates) = checks(job).read(purpose, details).await?;
-    let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.until(job.deadline)).collect();
+pub(super) async fn evaluate_checks(
+    ctx: &StepContext,
+    purpose: CheckPurpose,
+    details: &mut DetailCache,
+) -> Result<(GateInput, Vec<Gate>), Failure> {
+    let (input, gates) = checks(ctx).read(purpose, details).await?;
+    let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.with_deadline(ctx.deadline)).collect();
     for gate in &gates {
-        job.show(gate.clone()).await;
+        ctx.emit_gate(gate.clone()).await;
     }
-    Ok((scene, gates))
+    Ok((input, gates))
 }
 
 /// Formats a summary such as `11 gates passed, 1 accepted`, with `qualifier` inserted after "passed". Inapplicable
 /// checks are not counted.
-pub(super) fn open_gates(gates: &[Gate], how: &str) -> String {
+pub(super) fn summarize_passed(gates: &[Gate], qualifier: &str) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Passed).count();
     let accepted = gates.iter().filter(|gate| matches!(gate.verdict, Verdict::Accepted(_))).count();
     let accepted = if accepted == 0 { String::new() } else { format!(", {accepted} accepted") };
-    format!("{} passed{how}{accepted}", count(passed, "gate"))
+    format!("{} passed{qualifier}{accepted}", pluralize(passed, "gate"))
 }
 
 /// Returns the step's failure if any check did not pass.
-pub(in crate::engine) fn not_passed(gates: &[Gate]) -> Option<Report> {
-    let closed = closed(gates);
-    if closed.is_empty() {
+pub(in crate::engine) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
+    let failing = failed_gates(gates);
+    if failing.is_empty() {
         return None;
     }
-    let message = reasons(&closed);
+    let message = summarize_failing(&failing);
     let cause = |gate: &&Gate| {
-        let is_told = message.contains(&gate.evidence);
-        if is_told { gate.name.to_string() } else { format!("{}: {}", gate.name, gate.evidence) }
+        let is_in_message = message.contains(&gate.evidence);
+        if is_in_message { gate.name.to_string() } else { format!("{}: {}", gate.name, gate.evidence) }
     };
-    let causes: Vec<String> = closed.iter().map(cause).collect();
-    let report = causes.iter().fold(Report::new(FailureKind::Denied, message), Report::because);
-    let offenders = closed.iter().flat_map(|gate| &gate.offenders);
-    let cure = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
+    let causes: Vec<String> = failing.iter().map(cause).collect();
+    let failure = causes.iter().fold(Failure::new(FailureKind::Denied, message), Failure::with_cause);
+    let offenders = failing.iter().flat_map(|gate| &gate.offenders);
+    let hint = nospace_alarm(gates).into_iter().chain(offenders).find_map(|offender| offender.hint.clone());
     // A check with an unknown result already includes its own hint.
-    let is_answered = closed.iter().any(|gate| gate.verdict != Verdict::Unknown);
-    let cure = cure.or_else(|| is_answered.then(|| "fix that, then retry".to_owned()));
-    Some(match cure {
-        Some(cure) => report.hint(cure),
-        None => report,
+    let has_definite_failure = failing.iter().any(|gate| gate.verdict != Verdict::Unknown);
+    let hint = hint.or_else(|| has_definite_failure.then(|| "fix that, then retry".to_owned()));
+    Some(match hint {
+        Some(hint) => failure.with_hint(hint),
+        None => failure,
     })
 }
 
 /// Summarizes the failing checks in one line, for example `kube-scheduler is missing on cp-2`. The check names are left
 /// to the failure's causes.
-pub(super) fn reasons(closed: &[&Gate]) -> String {
-    if let Some(alarm) = nospace_alarm(closed.iter().copied()) {
-        return alarm.words();
+pub(super) fn summarize_failing(failing: &[&Gate]) -> String {
+    if let Some(alarm) = nospace_alarm(failing.iter().copied()) {
+        return alarm.describe();
     }
-    let of = |gate: &&Gate| gate.offenders.first().map_or_else(|| gate.evidence.clone(), Offender::words);
-    let mut all: Vec<String> = closed.iter().map(of).collect();
-    all.dedup();
-    let more = all.len().saturating_sub(NAMED);
-    all.truncate(NAMED);
+    let describe =
+        |gate: &&Gate| gate.offenders.first().map_or_else(|| gate.evidence.clone(), Offender::describe);
+    let mut messages: Vec<String> = failing.iter().map(describe).collect();
+    messages.dedup();
+    let more = messages.len().saturating_sub(MAX_LISTED);
+    messages.truncate(MAX_LISTED);
     let more = if more > 0 { format!("; and {more} more") } else { String::new() };
-    format!("{}{more}", all.join("; "))
+    format!("{}{more}", messages.join("; "))
 }
 
-const NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 /// How long the initial preflight waits for transient failures to clear.
-const PATIENCE: Duration = Duration::from_secs(15);
+const PREFLIGHT_GRACE: Duration = Duration::from_secs(15);
 /// How long checks wait for transient failures once the run has made changes. An API server may briefly lose etcd when
 /// the leader moves.
-pub(super) const PATIENCE_AFTER: Duration = Duration::from_mins(1);
+pub(super) const POST_CHANGE_GRACE: Duration = Duration::from_mins(1);
 
 /// Polls until all checks pass, failing early on a failure that is not transient.
 ///
 /// Returns the passing results with the time that their round started, which determines their age.
-pub(super) async fn pass(job: &Job) -> Result<(Stamp, GateInput, Vec<Gate>), Report> {
-    let is_first = job.step.kind == StepKind::Preflight && job.shared.plan.parent.is_none();
-    let end = Instant::now() + if is_first { PATIENCE } else { PATIENCE_AFTER };
-    let mut details = Details::default();
+pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, GateInput, Vec<Gate>), Failure> {
+    let is_first = ctx.step.kind == StepKind::Preflight && ctx.shared.plan.parent.is_none();
+    let deadline = Instant::now() + if is_first { PREFLIGHT_GRACE } else { POST_CHANGE_GRACE };
+    let mut details = DetailCache::default();
     loop {
-        let began = now();
-        let (scene, gates) = look(job, before(job), &mut details).await?;
-        is_there(job, &scene)?;
-        still_fits(job, &scene)?;
-        let closed = closed(&gates);
+        let started = now();
+        let (input, gates) = evaluate_checks(ctx, pre_service_purpose(ctx), &mut details).await?;
+        ensure_node_exists(ctx, &input)?;
+        ensure_plan_still_valid(ctx, &input)?;
+        let failing = failed_gates(&gates);
         // later in a run, a restarting API server or sshd may reject valid credentials for a moment
-        let is_permanent = |gate: &&Gate| lasts(gate) || is_first && is_misconfigured(gate, &scene);
-        let is_over = Instant::now() >= end || closed.iter().any(is_permanent);
-        match not_passed(&gates) {
-            None => return Ok((began, scene, gates)),
+        let is_permanent =
+            |gate: &&Gate| needs_intervention(gate) || is_first && is_misconfigured(gate, &input);
+        let should_fail = Instant::now() >= deadline || failing.iter().any(is_permanent);
+        match checks_failure(&gates) {
+            None => return Ok((started, input, gates)),
             // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and its new
             // pods may still be starting.
-            Some(report) if is_over && !super::upgrade::has_begun(job) => return Err(report),
-            Some(_) => show_closed(job, &closed),
+            Some(failure) if should_fail && !super::upgrade::has_kubeadm_started(ctx) => return Err(failure),
+            Some(_) => report_failing(ctx, &failing),
         }
-        tokio::time::sleep(job.backends().settings.timing.poll).await;
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     }
 }
 
 /// Fails if the plan skips the backup or the leader transfer although the node now hosts a control plane or an etcd
 /// member.
-pub(super) fn still_fits(job: &Job, scene: &GateInput) -> Result<(), Report> {
-    let passes_over = |kind: StepKind| {
-        job.shared
+pub(super) fn ensure_plan_still_valid(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let skips = |kind: StepKind| {
+        ctx.shared
             .plan
             .steps
             .iter()
-            .any(|step| step.kind == kind && step.node == job.step.node && step.not_applicable.is_some())
+            .any(|step| step.kind == kind && step.node == ctx.step.node && step.not_applicable.is_some())
     };
-    let is_short = passes_over(StepKind::Backup) || passes_over(StepKind::MoveLeader);
-    if !(scene.is_master && is_short) {
+    let skips_etcd_steps = skips(StepKind::Backup) || skips(StepKind::MoveLeader);
+    if !(input.is_control_plane && skips_etcd_steps) {
         return Ok(());
     }
-    let words =
-        format!("{} hosts a control plane or an etcd member, but this plan has no backup of it", job.node()?);
-    Err(Report::new(FailureKind::Denied, words).hint("abort, then start again with a new plan"))
+    let message =
+        format!("{} hosts a control plane or an etcd member, but this plan has no backup of it", ctx.node()?);
+    Err(Failure::new(FailureKind::Denied, message).with_hint("abort, then start again with a new plan"))
 }
 
 /// Returns the purpose for checks that run before the node is serviced or replaced.
-pub(super) fn before(job: &Job) -> ReadingPurpose {
-    before_change(&job.shared.plan, Some(job.shared.lock_run().clone()), job.shared.renewer().is_some())
+pub(super) fn pre_service_purpose(ctx: &StepContext) -> CheckPurpose {
+    before_change(&ctx.shared.plan, Some(ctx.shared.lock_owner().clone()), ctx.shared.renewer().is_some())
 }
 
 /// Recounts the components and returns a summary. Fails if any has fewer pods than before or the counts cannot be
 /// compared.
-pub(super) async fn count_after(job: &Job) -> Result<String, String> {
-    let Some(before) = job.checkpoint().components else {
+pub(super) async fn recount_components(ctx: &StepContext) -> Result<String, String> {
+    let Some(before) = ctx.checkpoint().components else {
         return Err(
             "the applications were not counted before, so there is nothing to compare with".to_owned()
         );
     };
-    let counted = checklist::count_after(job.backends(), &before).await;
+    let counted = checklist::recount(ctx.backends(), &before).await;
     let components =
-        counted.map_err(|why| format!("the applications could not be counted: {}", why.line()))?;
-    let (worse, words) = (worse(&components), summary(&components));
-    job.shared.events.emit(RunChange::Counted { step: job.index, components }).await;
-    if worse.is_empty() { Ok(words) } else { Err(format!("fewer than before: {}", worse.join("; "))) }
+        counted.map_err(|failure| format!("the applications could not be counted: {}", failure.to_line()))?;
+    let (worse, overview) = (regressions(&components), summary(&components));
+    ctx.shared.events.emit(RunChange::Counted { step: ctx.index, components }).await;
+    if worse.is_empty() { Ok(overview) } else { Err(format!("fewer than before: {}", worse.join("; "))) }
 }
 
 /// Fails if the nodes were listed successfully and the step's node is not among them.
-pub(super) fn is_there(job: &Job, scene: &GateInput) -> Result<(), Report> {
-    let node = job.node()?;
-    if scene.nodes().is_ok() && scene.target().is_none() {
-        Err(super::node_check::gone(node))
+pub(super) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let node = ctx.node()?;
+    if input.nodes().is_ok() && input.target().is_none() {
+        Err(super::node_check::deleted_failure(node))
     } else {
         Ok(())
     }
 }
 
 /// Reports the failing checks as progress.
-pub(super) fn show_closed(job: &Job, closed: &[&Gate]) {
-    let names: Vec<&str> = closed.iter().map(|gate| gate.name.as_str()).collect();
-    let text = format!("{} not passed yet: {}", count(closed.len(), "gate"), names.join(", "));
-    job.say(text);
+pub(super) fn report_failing(ctx: &StepContext, failing: &[&Gate]) {
+    let names: Vec<&str> = failing.iter().map(|gate| gate.name.as_str()).collect();
+    let text = format!("{} not passed yet: {}", pluralize(failing.len(), "gate"), names.join(", "));
+    ctx.set_status(text);
 }
 
 /// Returns the other nodes of the roll whose runs are in progress.
-pub(super) fn beside(job: &Job) -> BTreeSet<NodeName> {
-    let mut nodes = job.shared.siblings.as_ref().map(|siblings| siblings.under_way()).unwrap_or_default();
-    if let Some(own) = &job.step.node {
+pub(super) fn concurrent_nodes(ctx: &StepContext) -> BTreeSet<NodeName> {
+    let mut nodes = ctx.shared.siblings.as_ref().map(|siblings| siblings.active_nodes()).unwrap_or_default();
+    if let Some(own) = &ctx.step.node {
         nodes.remove(own);
     }
     nodes

@@ -1,27 +1,29 @@
 //! Runs all checks before anything is changed and records the baseline that the node's return is compared with.
 
-use super::gates::{PATIENCE_AFTER, checks, not_passed, open_gates, pass};
+use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
 use crate::domain::checklist::summary;
 use crate::domain::etcd::EtcdView;
-use crate::domain::finding::findings;
+use crate::domain::failure::Failure;
+use crate::domain::finding::collect_findings;
 use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::{Kind, Step, StepKind};
-use crate::domain::report::Report;
 use crate::domain::run::{Outcome, RunChange};
 use crate::engine::checklist;
 use crate::engine::checkpoint::{LostNode, MemberBefore};
-use crate::engine::gate::{Details, GateInput, GatePhase, baseline_of, manifests, out_of_order, read_at};
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::gate::{
+    DetailCache, GateInput, GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems,
+};
 use crate::engine::settings::Timing;
 
 /// Plans the preflight step for `node`.
-pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
-    let etcd = if is_master { "; etcdctl endpoint status --cluster -w table" } else { "" };
+pub(in crate::engine) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let etcd = if is_control_plane { "; etcdctl endpoint status --cluster -w table" } else { "" };
     Step {
-        gates: read_at(GatePhase::Before, is_master),
-        timeout: timing.gates() + PATIENCE_AFTER,
-        ..Step::on(
+        gates: gate_names(GatePhase::Before, is_control_plane),
+        timeout: timing.checks_timeout() + POST_CHANGE_GRACE,
+        ..Step::for_node(
             StepKind::Preflight,
             node,
             format!("check every gate before {node} is touched"),
@@ -35,98 +37,101 @@ pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing)
 }
 
 /// Runs the checks and the command guard, and saves the baseline.
-pub(super) async fn preflight(job: &Job) -> StepEnding {
-    job.say("reading every gate");
-    let (_, scene, mut gates) = pass(job).await?;
+pub(super) async fn run_preflight(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading every gate");
+    let (_, input, mut gates) = wait_until_passing(ctx).await?;
     // a resumed roll may have a node that is down for its reboot
-    if job.checkpoint().node_uid.is_none()
-        && let Some(hosts) = checks(job).later_hosts(&scene).await?
+    if ctx.checkpoint().node_uid.is_none()
+        && let Some(hosts) = checks(ctx).later_hosts(&input).await?
     {
-        job.show(hosts.clone()).await;
+        ctx.emit_gate(hosts.clone()).await;
         gates.push(hosts);
-        not_passed(&gates).map_or(Ok(()), Err)?;
+        checks_failure(&gates).map_or(Ok(()), Err)?;
     }
-    let address = |node: &NodeName| scene.cluster.nodes.get(node)?.address.clone();
-    let allowed = super::command::guard(job.backends(), &job.shared.plan, address).await?;
-    if job.checkpoint().node_uid.is_none() && job.shared.plan.parent.is_none() {
-        tell_apart(job, &scene).await;
+    let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
+    let guard_output = super::command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
+    if ctx.checkpoint().node_uid.is_none() && ctx.shared.plan.parent.is_none() {
+        report_existing_problems(ctx, &input).await;
     }
-    save(job, &scene)?;
+    save_baseline(ctx, &input)?;
     // Within a roll, the roll itself limits how many workers may be unavailable.
-    let away = if job.shared.plan.parent.is_some() { Vec::new() } else { workers_away(&scene) };
-    let mut passed = format!("{}; {}", open_gates(&gates, ""), count_before(job, &scene).await?);
-    passed.extend(allowed.into_iter().flat_map(|said| ["; ".to_owned(), said]));
-    if away.is_empty() {
+    let unready = if ctx.shared.plan.parent.is_some() { Vec::new() } else { unready_workers(&input) };
+    let mut passed = format!("{}; {}", summarize_passed(&gates, ""), count_components(ctx, &input).await?);
+    passed.extend(guard_output.into_iter().flat_map(|output| ["; ".to_owned(), output]));
+    if unready.is_empty() {
         return Ok(Outcome::Done(passed));
     }
-    Ok(job.found(&GateId::NodesAway, format!("{passed}; not Ready already: {}", away.join(", "))).await)
+    Ok(ctx
+        .finding_outcome(&GateId::NodesAway, format!("{passed}; not Ready already: {}", unready.join(", ")))
+        .await)
 }
 
 /// Logs the problems that exist before the run, which later checks ignore.
-async fn tell_apart(job: &Job, scene: &GateInput) {
-    let mut gates = out_of_order(scene);
-    Details::default().add(&job.backends().cluster, &mut gates).await;
-    for finding in findings(&gates, scene.clock) {
-        job.warn(format!("already so, and ignored from here on: {}", finding.line(scene.clock))).await;
+async fn report_existing_problems(ctx: &StepContext, input: &GateInput) {
+    let mut gates = preexisting_problems(input);
+    DetailCache::default().annotate(&ctx.backends().cluster, &mut gates).await;
+    for finding in collect_findings(&gates, input.clock) {
+        ctx.warn(format!("already so, and ignored from here on: {}", finding.line(input.clock))).await;
     }
 }
 
 /// Counts the components and returns a summary. A resumed run keeps the original counts.
-async fn count_before(job: &Job, scene: &GateInput) -> Result<String, Report> {
-    if let Some(known) = job.checkpoint().components {
-        return Ok(format!("before: {}", summary(&known)));
+async fn count_components(ctx: &StepContext, input: &GateInput) -> Result<String, Failure> {
+    if let Some(saved) = ctx.checkpoint().components {
+        return Ok(format!("before: {}", summary(&saved)));
     }
-    let components = match checklist::of(scene) {
+    let components = match checklist::count_from_input(input) {
         Ok(components) => components,
-        Err(report) => return Ok(format!("the checklist could not be gone through: {}", report.line())),
+        Err(failure) => return Ok(format!("the checklist could not be gone through: {}", failure.to_line())),
     };
-    job.save(|checkpoint| checkpoint.components = Some(components.clone()))?;
-    let words = summary(&components);
-    job.shared.events.emit(RunChange::Counted { step: job.index, components }).await;
-    Ok(words)
+    ctx.save(|checkpoint| checkpoint.components = Some(components.clone()))?;
+    let message = summary(&components);
+    ctx.shared.events.emit(RunChange::Counted { step: ctx.index, components }).await;
+    Ok(message)
 }
 
-fn workers_away(scene: &GateInput) -> Vec<String> {
-    scene
+fn unready_workers(input: &GateInput) -> Vec<String> {
+    input
         .cluster
         .nodes
         .values()
-        .filter(|row| !row.is_control_plane() && !row.is_ready() && scene.node.as_ref() != Some(&row.name))
+        .filter(|row| !row.is_control_plane() && !row.is_ready() && input.node.as_ref() != Some(&row.name))
         .map(|row| row.name.0.clone().into())
         .collect()
 }
 
 /// Saves the state that the node's return is compared with. A resumed run keeps the original baseline.
-fn save(job: &Job, scene: &GateInput) -> Result<(), Report> {
-    let uid = scene.target().map(|row| row.uid.clone());
-    if job.checkpoint().node_uid.is_some() {
+fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let uid = input.target().map(|row| row.uid.clone());
+    if ctx.checkpoint().node_uid.is_some() {
         return Ok(());
     }
-    let view = scene.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
-    let on_node = |view: &EtcdView| before_of(view, scene.node.as_ref()?);
+    let view = input.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
+    let on_node = |view: &EtcdView| member_baseline(view, input.node.as_ref()?);
     let member = view.and_then(on_node);
-    let beside: Vec<MemberBefore> = view.iter().flat_map(|view| &view.others).filter_map(on_node).collect();
-    let members = member.iter().chain(&beside).cloned().collect();
-    let row = scene.target().filter(|_| job.shared.plan.kind == Kind::Replace);
-    let lost = row.map(|row| LostNode { row: row.clone(), members, is_asked: false, is_made: false });
-    let of_roll = job.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
-    let known = of_roll.unwrap_or_else(|| baseline_of(scene));
-    let manifests = manifests(scene.cluster.pods());
-    let boot = scene.target().map(|row| row.boot_id.clone()).filter(|boot| !boot.is_empty());
-    job.save(|checkpoint| {
+    let extra_members: Vec<MemberBefore> =
+        view.iter().flat_map(|view| &view.others).filter_map(on_node).collect();
+    let members = member.iter().chain(&extra_members).cloned().collect();
+    let row = input.target().filter(|_| ctx.shared.plan.kind == Kind::Replace);
+    let lost = row.map(|row| LostNode { row: row.clone(), members, is_requested: false, is_made: false });
+    let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
+    let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
+    let manifests = manifest_hashes(input.cluster.pods());
+    let boot = input.target().map(|row| row.boot_id.clone()).filter(|boot| !boot.is_empty());
+    ctx.save(|checkpoint| {
         checkpoint.node_uid = uid;
         checkpoint.lost = lost;
         checkpoint.boot_at_start = boot;
         checkpoint.member_before = member;
-        checkpoint.members_beside = beside;
-        checkpoint.baseline = known;
+        checkpoint.other_members = extra_members;
+        checkpoint.baseline = baseline;
         checkpoint.manifests = manifests;
     })
 }
 
 /// Returns the current state of the etcd member on `node`, for comparison after the reboot.
-pub(super) fn before_of(view: &EtcdView, node: &NodeName) -> Option<MemberBefore> {
-    let row = view.on_node(node)?;
+pub(super) fn member_baseline(view: &EtcdView, node: &NodeName) -> Option<MemberBefore> {
+    let row = view.member_on(node)?;
     let statuses = view.members.iter().filter_map(|member| member.status.as_ref());
     Some(MemberBefore {
         id: row.id,

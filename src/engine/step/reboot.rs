@@ -1,36 +1,39 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
-use super::patch::log;
-use super::presence::{boot_now, is_by_host};
+use super::boot_id::{fetch_boot_id, has_ssh};
+use super::patch::log_output;
 use super::reboot_check;
 use crate::backend::clock::now;
 use crate::backend::error::Error;
-use crate::backend::host::{Hosts, RebootAnswer};
+use crate::backend::host::{Hosts, RebootResponse};
 use crate::backend::local;
 use crate::domain::change::Change;
-use crate::domain::guard::{AWAY, is_outage};
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::guard::{OUTAGE_IMPACT, causes_outage};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
-use crate::domain::plan::{SHORT, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::plan::{SHORT_TIMEOUT, Step, StepKind};
 use crate::domain::run::{Outcome, Progress};
-use crate::domain::time::{Stamp, brief, clock};
-use crate::engine::facts::PlanInput;
-use crate::engine::job::{Job, StepEnding};
+use crate::domain::time::{Stamp, format_duration, format_timer};
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::plan_input::PlanInput;
 use crate::engine::service::RebootMethod;
 use crate::engine::settings::Settings;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// How long a shutdown can be blocked before systemd forces the reboot (`JobTimeoutSec` of `reboot.target`).
-const HELD: Duration = Duration::from_mins(32);
+const FORCED_REBOOT_TIMEOUT: Duration = Duration::from_mins(32);
 
 /// Plans the step that requests the reboot of `node`.
-pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
-    let (settings, service) = (&facts.settings, &facts.settings.service);
-    let outage =
-        if is_outage(node, &facts.cluster) { format!(". Until it is back {AWAY}") } else { String::new() };
-    let what = match &service.executor {
+pub(in crate::engine) fn plan(node: &NodeName, input: &PlanInput) -> Step {
+    let (settings, service) = (&input.settings, &input.settings.service);
+    let outage = if causes_outage(node, &input.cluster) {
+        format!(". Until it is back {OUTAGE_IMPACT}")
+    } else {
+        String::new()
+    };
+    let what = match &service.reboot_method {
         RebootMethod::Ssh => format!("ask the host of {node} to reboot, once"),
         RebootMethod::Command(argv) => {
             format!("have {node} rebooted by {}, once", argv.first().map_or("", String::as_str))
@@ -40,39 +43,48 @@ pub(in crate::engine) fn plan(node: &NodeName, facts: &PlanInput) -> Step {
         }
     };
     // Allow time to wait out an earlier request with an unknown result before sending another.
-    let timeout = SHORT
-        + settings.timing.gone
-        + if service.executor == RebootMethod::Ssh { Duration::ZERO } else { service.command_limit };
+    let timeout = SHORT_TIMEOUT
+        + settings.timing.shutdown_timeout
+        + if service.reboot_method == RebootMethod::Ssh { Duration::ZERO } else { service.command_timeout };
     Step {
         timeout,
         undo: Some("cannot be undone".to_owned()),
-        ..Step::on(StepKind::Reboot, node, what + &outage, service.executor.words(node, facts.address(node)))
+        ..Step::for_node(
+            StepKind::Reboot,
+            node,
+            what + &outage,
+            service.reboot_method.command_line(node, input.address(node)),
+        )
     }
 }
 
 /// Plans the step that waits for `node` to go down.
-pub(in crate::engine) fn plan_down(node: &NodeName, settings: &Settings) -> Step {
+pub(in crate::engine) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
     let timing = &settings.timing;
     // Allow extra time for the user to reach the machine.
-    let by_hand = settings.service.executor == RebootMethod::Manual;
-    let timeout = if by_hand { timing.gone + timing.back } else { timing.gone };
+    let is_manual = settings.service.reboot_method == RebootMethod::Manual;
+    let timeout =
+        if is_manual { timing.shutdown_timeout + timing.boot_timeout } else { timing.shutdown_timeout };
     Step {
         timeout,
         may_skip: true,
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Down,
             node,
-            format!("{node} stops answering within {} (or has a new boot id already)", brief(timeout)),
+            format!(
+                "{node} stops answering within {} (or has a new boot id already)",
+                format_duration(timeout)
+            ),
             crate::cmd!("ssh {} cat /proc/sys/kernel/random/boot_id", node),
         )
     }
 }
 
 /// Returns the SSH backend, or fails if SSH is not configured.
-pub(super) fn hosts(job: &Job) -> Result<&Hosts, Report> {
-    job.backends().hosts.as_ref().ok_or_else(|| {
-        Report::new(FailureKind::Local, "the host cannot be reached: SSH is not configured")
-            .hint("see [cluster.X.ssh] in the configuration")
+pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
+    ctx.backends().hosts.as_ref().ok_or_else(|| {
+        Failure::new(FailureKind::Local, "the host cannot be reached: SSH is not configured")
+            .with_hint("see [cluster.X.ssh] in the configuration")
     })
 }
 
@@ -81,21 +93,21 @@ pub(super) fn hosts(job: &Job) -> Result<&Hosts, Report> {
 /// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and the boot
 /// ID has changed, the host has rebooted and gets no second request, whatever the response was. The same applies to a
 /// host that was rebooted externally since the run started.
-pub(super) async fn reboot(job: &Job) -> StepEnding {
-    let executor = job.backends().settings.service.executor.clone();
-    if executor == RebootMethod::Ssh {
-        hosts(job)?;
+pub(super) async fn request_reboot(ctx: &StepContext) -> StepResult {
+    let method = ctx.backends().settings.service.reboot_method.clone();
+    if method == RebootMethod::Ssh {
+        require_hosts(ctx)?;
     }
-    if let Some(words) = reboot_check::by_request(job).await? {
-        return Ok(Outcome::Done(words));
+    if let Some(message) = reboot_check::resolve_pending_request(ctx).await? {
+        return Ok(Outcome::Done(message));
     }
-    let row = read_node(job).await?;
-    let boot = job.patiently("reading the boot id", || boot_now(job, &row)).await?;
-    if let Some(ending) = reboot_check::since_the_start(job, &row, &boot).await? {
-        return Ok(ending);
+    let row = fetch_node(ctx).await?;
+    let boot = ctx.retry("reading the boot id", || fetch_boot_id(ctx, &row)).await?;
+    if let Some(outcome) = reboot_check::detect_completed_reboot(ctx, &row, &boot).await? {
+        return Ok(outcome);
     }
     if !row.boot_id.is_empty() && row.boot_id != boot {
-        return Err(Report::new(
+        return Err(Failure::new(
             FailureKind::Identity,
             format!(
                 "the host says boot {boot}, the node {} says {}: not the same machine",
@@ -103,144 +115,148 @@ pub(super) async fn reboot(job: &Job) -> StepEnding {
             ),
         ));
     }
-    super::recheck::still_open(job).await?;
+    super::recheck::recheck_if_stale(ctx).await?;
     // The check results may be 15s old, so read the node again.
-    super::node_check::look(job).await?;
-    let (before, heartbeat, seen) = (boot.clone(), row.heartbeat, row.clone());
+    super::node_check::recheck_node(ctx).await?;
+    let (before, heartbeat, node_before) = (boot.clone(), row.heartbeat, row.clone());
     let change = Change::Reboot(row.name.clone());
-    let go = job.begin_irreversible(&change, |checkpoint| {
-        checkpoint.node = Some(seen);
+    let before_send = ctx.begin_irreversible(&change, |checkpoint| {
+        checkpoint.node = Some(node_before);
         checkpoint.boot_before = Some(before);
         checkpoint.heartbeat_before = heartbeat;
         checkpoint.reboot_requested = Some(now());
     });
-    let answer = ask(job, &executor, &row, go).await;
-    job.answered(&change, &answer);
-    requested(job, &executor, answer, &row, &boot).await
+    let response = send_reboot_request(ctx, &method, &row, before_send).await;
+    ctx.record_result(&change, &response);
+    handle_reboot_response(ctx, &method, response, &row, &boot).await
 }
 
 /// Converts the response to a reboot request into the step's result.
-async fn requested(
-    job: &Job,
-    executor: &RebootMethod,
-    answer: Result<RebootAnswer, Error>,
+async fn handle_reboot_response(
+    ctx: &StepContext,
+    method: &RebootMethod,
+    response: Result<RebootResponse, Error>,
     row: &NodeRow,
     boot: &str,
-) -> StepEnding {
-    match answer {
-        Ok(_) if *executor == RebootMethod::Manual => {
-            let words = format!("reboot {} now, by hand (it was in boot {boot})", row.name);
-            job.warn(words.clone()).await;
-            Ok(Outcome::Done(words))
+) -> StepResult {
+    match response {
+        Ok(_) if *method == RebootMethod::Manual => {
+            let message = format!("reboot {} now, by hand (it was in boot {boot})", row.name);
+            ctx.warn(message.clone()).await;
+            Ok(Outcome::Done(message))
         }
-        Ok(RebootAnswer::Requested { status: Some(_) }) => {
+        Ok(RebootResponse::Requested { status: Some(_) }) => {
             Ok(Outcome::Done(format!("{} accepted the reboot (boot {boot})", row.name)))
         }
-        Ok(RebootAnswer::Requested { status: None }) => {
+        Ok(RebootResponse::Requested { status: None }) => {
             Ok(Outcome::Done(format!("{} cut the connection after the request (boot {boot})", row.name)))
         }
         // failed before the request was sent
-        Err(error) if job.checkpoint().reboot_requested.is_none() => Err(error.into()),
-        Err(error) if error.kind.is_passing() => Err(refused(error)),
+        Err(error) if ctx.checkpoint().reboot_requested.is_none() => Err(error.into()),
+        Err(error) if error.kind.is_transient() => Err(request_failure(error)),
         // A failed command may still have sent the request, for example if the connection dropped afterwards.
-        Err(error) if matches!(executor, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {
-            Err(Report::from(error).hint("the request may have arrived. A retry checks the boot id first"))
+        Err(error) if matches!(method, RebootMethod::Command(_)) && error.kind == FailureKind::Refused => {
+            Err(Failure::from(error)
+                .with_hint("the request may have arrived. A retry checks the boot id first"))
         }
         Err(error) => {
             // The request was definitely rejected, so no reboot is pending.
-            job.save(|checkpoint| checkpoint.reboot_requested = None)?;
-            Err(refused(error))
+            ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
+            Err(request_failure(error))
         }
     }
 }
 
 /// Sends the reboot request with the configured method. Nothing is sent until `before_send` succeeds.
-async fn ask(
-    job: &Job,
-    executor: &RebootMethod,
+async fn send_reboot_request(
+    ctx: &StepContext,
+    method: &RebootMethod,
     row: &NodeRow,
-    go: impl Future<Output = Result<(), Error>> + Send,
-) -> Result<RebootAnswer, Error> {
-    match executor {
-        RebootMethod::Ssh => hosts(job)?.reboot(row, job.permit(), go).await,
+    before_send: impl Future<Output = Result<(), Error>> + Send,
+) -> Result<RebootResponse, Error> {
+    match method {
+        RebootMethod::Ssh => require_hosts(ctx)?.reboot(row, ctx.permit(), before_send).await,
         RebootMethod::Manual => {
-            job.permit().check(&Change::Reboot(row.name.clone()))?;
-            go.await.map(|()| RebootAnswer::Requested { status: None })
+            ctx.permit().check(&Change::Reboot(row.name.clone()))?;
+            before_send.await.map(|()| RebootResponse::Requested { status: None })
         }
         RebootMethod::Command(template) => {
-            job.permit().check(&Change::Reboot(row.name.clone()))?;
-            let argv = local::fill(template, row.name.as_str(), row.address.as_deref())?;
-            go.await?;
-            let (tell, told) = mpsc::channel(64);
-            let limit = job.backends().settings.service.command_limit;
-            let (status, (_, last)) =
-                futures::join!(local::run(&argv, || limit + job.extra(), tell), log(job, told));
+            ctx.permit().check(&Change::Reboot(row.name.clone()))?;
+            let argv = local::expand_template(template, row.name.as_str(), row.address.as_deref())?;
+            before_send.await?;
+            let (sender, receiver) = mpsc::channel(64);
+            let timeout = ctx.backends().settings.service.command_timeout;
+            let (status, (_, last_line)) = futures::join!(
+                local::run(&argv, || timeout + ctx.extra_time(), sender),
+                log_output(ctx, receiver)
+            );
             match status? {
-                0 => Ok(RebootAnswer::Requested { status: Some(0) }),
+                0 => Ok(RebootResponse::Requested { status: Some(0) }),
                 status => Err(Error::new(
                     FailureKind::Refused,
                     "reboot",
                     row.name.as_str(),
                     format!("{} ended with status {status}", argv[0]),
                 )
-                .because(last)),
+                .because(last_line)),
             }
         }
     }
 }
 
 /// Fetches the step's node, retrying transient errors.
-pub(super) async fn read_node(job: &Job) -> Result<NodeRow, Report> {
-    let node = job.node()?;
-    job.patiently("reading the node", || job.backends().cluster.node(node)).await
+pub(super) async fn fetch_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
+    let node = ctx.node()?;
+    ctx.retry("reading the node", || ctx.backends().cluster.fetch_node(node)).await
 }
 
 /// Converts a failed request into a failure. After a transient error, the request may still have arrived.
-fn refused(error: Error) -> Report {
-    if error.kind.is_passing() {
-        return Report::from(error).hint("the request may have arrived. A retry checks the boot id first");
+fn request_failure(error: Error) -> Failure {
+    if error.kind.is_transient() {
+        return Failure::from(error)
+            .with_hint("the request may have arrived. A retry checks the boot id first");
     }
     error.into()
 }
 
 /// Polls until the host stops responding or reports a new boot ID.
-pub(super) async fn down(job: &Job) -> StepEnding {
-    let checkpoint = job.checkpoint();
+pub(super) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
+    let checkpoint = ctx.checkpoint();
     let before = checkpoint.boot_before.unwrap_or_default();
-    let row = last_known(job).await?;
-    let began = now();
+    let row = last_known_node(ctx).await?;
+    let started = now();
     loop {
-        if let Some(ending) = by_its_kubelet(job, &row, began).await {
-            return Ok(ending);
+        if let Some(outcome) = detect_shutdown_via_api(ctx, &row, started).await {
+            return Ok(outcome);
         }
-        match boot_now(job, &row).await {
+        match fetch_boot_id(ctx, &row).await {
             Ok(boot) if boot != before => {
                 return Ok(Outcome::Done(format!("{} runs boot {boot} already", row.name)));
             }
-            Ok(_) => still_there(job, &row, now().since(began)).await,
+            Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
-            Err(error) if error.kind.is_passing() && is_by_host(job) => {
+            Err(error) if error.kind.is_transient() && has_ssh(ctx) => {
                 return Ok(Outcome::Done(format!(
                     "{} stopped answering after {}",
                     row.name,
-                    brief(now().since(began))
+                    format_duration(now().since(started))
                 )));
             }
             // A different host key means a different host.
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
             // A host that is shutting down refuses logins for a while (`pam_nologin`).
             Err(error) => {
-                let passed = clock(now().since(began));
+                let elapsed = format_timer(now().since(started));
                 let text = match error.kind {
                     FailureKind::Unauthorized | FailureKind::Forbidden => {
-                        format!("{} refuses logins: going down, {passed}", row.name)
+                        format!("{} refuses logins: going down, {elapsed}", row.name)
                     }
-                    _ => format!("{}: {error}, {passed}", row.name),
+                    _ => format!("{}: {error}, {elapsed}", row.name),
                 };
-                job.progress(Progress { text, ..Progress::default() });
+                ctx.progress(Progress { text, ..Progress::default() });
             }
         }
-        tokio::time::sleep(job.backends().settings.timing.poll).await;
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     }
 }
 
@@ -248,21 +264,21 @@ pub(super) async fn down(job: &Job) -> StepEnding {
 ///
 /// A visibly blocked shutdown gets until systemd forces the reboot. Otherwise the timeout is tripled, because not every
 /// cause of delay is visible.
-async fn still_there(job: &Job, row: &NodeRow, passed: Duration) {
+async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
     let name = &row.name;
-    let is_by_hand = job.backends().settings.service.executor == RebootMethod::Manual;
-    let waits = match &job.backends().hosts {
-        Some(hosts) if !is_by_hand => hosts.held_by(row).await.ok().flatten(),
+    let is_manual = ctx.backends().settings.service.reboot_method == RebootMethod::Manual;
+    let blocker = match &ctx.backends().hosts {
+        Some(hosts) if !is_manual => hosts.describe_shutdown_delay(row).await.ok().flatten(),
         _ => None,
     };
-    let at = clock(passed);
-    job.say(match &waits {
-        Some(waits) => format!("{name} is going down, {at}: {waits}"),
-        None if is_by_hand => format!("reboot {name} now, by hand: it has not rebooted yet, {at}"),
-        None => format!("{name} has not rebooted yet, {at}"),
+    let elapsed_text = format_timer(elapsed);
+    ctx.set_status(match &blocker {
+        Some(blocker) => format!("{name} is going down, {elapsed_text}: {blocker}"),
+        None if is_manual => format!("reboot {name} now, by hand: it has not rebooted yet, {elapsed_text}"),
+        None => format!("{name} has not rebooted yet, {elapsed_text}"),
     });
-    if !is_by_hand {
-        job.allow(if waits.is_some() { HELD } else { job.step.timeout * 3 });
+    if !is_manual {
+        ctx.extend_to(if blocker.is_some() { FORCED_REBOOT_TIMEOUT } else { ctx.step.timeout * 3 });
     }
 }
 
@@ -270,21 +286,23 @@ async fn still_there(job: &Job, row: &NodeRow, passed: Duration) {
 ///
 /// A reboot shorter than the kubelet's grace period is never observed this way. The step is then skipped, and the next
 /// one waits for the node's return.
-async fn by_its_kubelet(job: &Job, row: &NodeRow, began: Stamp) -> Option<Outcome> {
-    if is_by_host(job) {
+async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stamp) -> Option<Outcome> {
+    if has_ssh(ctx) {
         return None;
     }
-    let (passed, timing) = (now().since(began), &job.backends().settings.timing);
-    match job.backends().cluster.node(&row.name).await {
-        Ok(node) if !node.is_ready() => {
-            Some(Outcome::Done(format!("{} is not Ready any more, after {}", row.name, brief(passed))))
-        }
-        _ if passed + timing.poll * 3 >= job.step.timeout => {
-            let words = format!(
+    let (elapsed, timing) = (now().since(started), &ctx.backends().settings.timing);
+    match ctx.backends().cluster.fetch_node(&row.name).await {
+        Ok(node) if !node.is_ready() => Some(Outcome::Done(format!(
+            "{} is not Ready any more, after {}",
+            row.name,
+            format_duration(elapsed)
+        ))),
+        _ if elapsed + timing.poll * 3 >= ctx.step.timeout => {
+            let message = format!(
                 "{} was not seen going down, as there is no SSH: the next step waits for its return",
                 row.name
             );
-            Some(Outcome::needless(words))
+            Some(Outcome::not_needed(message))
         }
         _ => None,
     }
@@ -292,9 +310,9 @@ async fn by_its_kubelet(job: &Job, row: &NodeRow, began: Stamp) -> Option<Outcom
 
 /// Returns the node as recorded before the reboot, since the API may now be unavailable. Fetches it if none was
 /// recorded.
-pub(super) async fn last_known(job: &Job) -> Result<NodeRow, Report> {
-    match job.checkpoint().node {
+pub(super) async fn last_known_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
+    match ctx.checkpoint().node {
         Some(row) => Ok(row),
-        None => read_node(job).await,
+        None => fetch_node(ctx).await,
     }
 }

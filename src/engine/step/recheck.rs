@@ -1,102 +1,117 @@
 //! Reruns all checks just before a host is rebooted or anything is removed.
 
-use super::gates::{PATIENCE_AFTER, beside, open_gates, pass};
+use super::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
 use crate::backend::clock::now;
 use crate::domain::boot::ContainerStarts;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
-use crate::domain::time::{Stamp, brief};
+use crate::domain::time::{Stamp, format_duration};
+use crate::engine::context::{StepContext, StepResult};
 use crate::engine::gate::GateInput;
-use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Timing;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the recheck step for `node`.
-pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
-    let first = super::preflight::plan(node, is_master, timing);
-    Step { kind: StepKind::Recheck, what: format!("check every gate again before {node} reboots"), ..first }
+pub(in crate::engine) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let preflight = super::preflight::plan(node, is_control_plane, timing);
+    Step {
+        kind: StepKind::Recheck,
+        what: format!("check every gate again before {node} reboots"),
+        ..preflight
+    }
 }
 
 /// How long check results remain valid.
-const FRESH: Duration = Duration::from_secs(15);
+const MAX_RESULT_AGE: Duration = Duration::from_secs(15);
 
 /// How far in the future a timestamp may be before the clock is assumed to have been set back.
-const JITTER: Duration = Duration::from_secs(1);
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when the checks
 /// ran.
-pub(super) async fn recheck(job: &Job) -> StepEnding {
-    job.say("reading every gate again");
-    let end = Instant::now() + PATIENCE_AFTER;
-    let (began, scene, gates) = loop {
-        let read = pass(job).await?;
-        match has_room(job, &read.1) {
-            Ok(()) => break read,
-            Err(report) if Instant::now() >= end => return Err(report),
+pub(super) async fn run_recheck(ctx: &StepContext) -> StepResult {
+    ctx.set_status("reading every gate again");
+    let deadline = Instant::now() + POST_CHANGE_GRACE;
+    let (started, input, gates) = loop {
+        let results = wait_until_passing(ctx).await?;
+        match ensure_within_quota(ctx, &results.1) {
+            Ok(()) => break results,
+            Err(failure) if Instant::now() >= deadline => return Err(failure),
             // A kubelet may have lost contact with its API server only briefly.
-            Err(report) => job.say(report.message),
+            Err(failure) => ctx.set_status(failure.message),
         }
-        tokio::time::sleep(job.backends().settings.timing.poll).await;
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     };
-    match scene.target() {
+    match input.target() {
         // A lost node was never cordoned.
-        Some(row) if job.shared.plan.kind == Kind::Replace => super::node_check::same(job, row)?,
-        Some(row) => super::node_check::check(job, row).await?,
+        Some(row) if ctx.shared.plan.kind == Kind::Replace => super::node_check::ensure_same_node(ctx, row)?,
+        Some(row) => super::node_check::ensure_unchanged(ctx, row).await?,
         None => {}
     }
-    super::backup::still_recent(job)?;
-    let view = scene.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
-    let leads = super::leader::still_elsewhere(job, view).await?;
-    let containers = scene.target().and_then(|row| ContainerStarts::record(row, scene.cluster.pods().all()));
-    job.save(|checkpoint| (checkpoint.rechecked, checkpoint.containers_before) = (Some(began), containers))?;
-    let passed = open_gates(&gates, " again");
-    Ok(Outcome::Done(leads.into_iter().fold(passed, |words, more| words + "; " + &more)))
+    super::backup::ensure_snapshot_recent(ctx)?;
+    let view = input.etcd.as_ref().and_then(|samples| samples.second.as_ref().ok());
+    let leader_note = super::leader::ensure_not_leader(ctx, view).await?;
+    let containers = input.target().and_then(|row| ContainerStarts::record(row, input.cluster.pods().all()));
+    ctx.save(|checkpoint| {
+        (checkpoint.rechecked, checkpoint.containers_before) = (Some(started), containers)
+    })?;
+    let passed = summarize_passed(&gates, " again");
+    Ok(Outcome::Done(leader_note.into_iter().fold(passed, |message, note| message + "; " + &note)))
 }
 
 /// In a roll, fails if workers have become NotReady since it started and servicing this node would exceed the
 /// max-unavailable quota.
-fn has_room(job: &Job, scene: &GateInput) -> Result<(), Report> {
-    let plan = &job.shared.plan;
+fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    let plan = &ctx.shared.plan;
     let (Some(roll), Ok(nodes), false) =
-        (&plan.roll, scene.nodes(), scene.is_master || plan.parent.is_none())
+        (&plan.roll, input.nodes(), input.is_control_plane || plan.parent.is_none())
     else {
         return Ok(());
     };
-    let (node, beside, before) = (job.node()?, beside(job), job.checkpoint().baseline.nodes);
+    let (node, concurrent, baseline) = (ctx.node()?, concurrent_nodes(ctx), ctx.checkpoint().baseline.nodes);
     let workers = || nodes.values().filter(|row| !row.is_control_plane());
     let is_known =
-        |row: &NodeRow| row.name == *node || beside.contains(&row.name) || before.contains(&row.name);
-    let mut gone = workers().filter(|row| !row.is_ready() && !is_known(row));
-    let most = roll.options.max_unavailable.of(workers().count());
-    let Some(first) = gone.next().filter(|_| beside.len() + 2 + gone.count() > most) else { return Ok(()) };
-    let words = format!(
-        "{} has gone since the run began: with {node} more than {most} at a time would be away",
-        first.name
+        |row: &NodeRow| row.name == *node || concurrent.contains(&row.name) || baseline.contains(&row.name);
+    let mut unready = workers().filter(|row| !row.is_ready() && !is_known(row));
+    let max_unavailable = roll.options.max_unavailable.resolve(workers().count());
+    let Some(first_unready) =
+        unready.next().filter(|_| concurrent.len() + 2 + unready.count() > max_unavailable)
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} has gone since the run began: with {node} more than {max_unavailable} at a time would be away",
+        first_unready.name
     );
-    Err(Report::new(FailureKind::Denied, words).hint(format!("bring {} back, then retry", first.name)))
+    Err(Failure::new(FailureKind::Denied, message)
+        .with_hint(format!("bring {} back, then retry", first_unready.name)))
 }
 
-fn is_fresh(read: Option<Stamp>, now: Stamp) -> bool {
-    read.is_some_and(|at| at.since(now) <= JITTER && now.since(at) <= FRESH)
+fn is_fresh(checked_at: Option<Stamp>, now: Stamp) -> bool {
+    checked_at.is_some_and(|timestamp| {
+        timestamp.since(now) <= CLOCK_TOLERANCE && now.since(timestamp) <= MAX_RESULT_AGE
+    })
 }
 
 /// Reruns the checks if their results have expired, for example while the user was deciding whether to reboot.
-pub(super) async fn still_open(job: &Job) -> Result<(), Report> {
-    let (read, now) = (job.checkpoint().rechecked, now());
-    if is_fresh(read, now) {
+pub(super) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
+    let (checked_at, now) = (ctx.checkpoint().rechecked, now());
+    if is_fresh(checked_at, now) {
         return Ok(());
     }
-    let words = match read {
-        Some(at) if at <= now => format!("were read {} ago", brief(now.since(at))),
+    let age = match checked_at {
+        Some(timestamp) if timestamp <= now => {
+            format!("were read {} ago", format_duration(now.since(timestamp)))
+        }
         Some(_) => "were read before the clock was set back".to_owned(),
         None => "were not read".to_owned(),
     };
-    job.note(format!("the gates {words}: reading them once more")).await;
-    Box::pin(recheck(job)).await.map(|_| ())
+    ctx.note(format!("the gates {age}: reading them once more")).await;
+    Box::pin(run_recheck(ctx)).await.map(|_| ())
 }
 
 #[cfg(test)]
@@ -104,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reading_is_fresh_for_a_while_and_not_from_the_future() {
+    fn results_are_stale_when_old_or_in_the_future() {
         let now = Stamp(100_000);
         assert!(is_fresh(Some(Stamp(85_000)), now));
         assert!(!is_fresh(Some(Stamp(84_999)), now));

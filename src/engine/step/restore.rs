@@ -1,30 +1,30 @@
 //! Reverts a run's temporary changes. A value is restored only if it is still the one that the run set.
 
 use crate::domain::change::TemporaryChange;
-use crate::domain::report::Report;
+use crate::domain::failure::Failure;
 use crate::domain::run::Outcome;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
 use crate::engine::resolve;
 
 /// Reverts the step's own change or, if it has none, all of the run's temporary changes in reverse order.
-pub(super) async fn restore(job: &Job) -> StepEnding {
-    let borrowed = match &job.step.puts_back {
+pub(super) async fn revert_changes(ctx: &StepContext) -> StepResult {
+    let changes = match &ctx.step.reverts {
         Some(change) => vec![TemporaryChange::clone(change)],
-        None => job.checkpoint().borrowed,
+        None => ctx.checkpoint().pending_reverts,
     };
-    let mut words = Vec::new();
-    for change in borrowed.iter().rev() {
-        words.push(put_back(job, change).await?);
+    let mut messages = Vec::new();
+    for change in changes.iter().rev() {
+        messages.push(revert_change(ctx, change).await?);
     }
-    if words.is_empty() {
-        return Ok(Outcome::needless("nothing to restore"));
+    if messages.is_empty() {
+        return Ok(Outcome::not_needed("nothing to restore"));
     }
-    Ok(Outcome::Done(words.join("; ")))
+    Ok(Outcome::Done(messages.join("; ")))
 }
 
-async fn put_back(job: &Job, change: &TemporaryChange) -> Result<String, Report> {
-    let TemporaryChange::NodesMarked { nodes } = change else { return resolve::put_back(job, change).await };
-    let words = job.patiently("taking marks away", || super::marks::take_marks(job, nodes)).await?;
-    job.returned(change).await?;
-    Ok(words)
+async fn revert_change(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
+    let TemporaryChange::NodesMarked { nodes } = change else { return resolve::revert(ctx, change).await };
+    let message = ctx.retry("taking marks away", || super::taint::untaint_nodes(ctx, nodes)).await?;
+    ctx.mark_reverted(change).await?;
+    Ok(message)
 }

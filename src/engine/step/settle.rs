@@ -1,85 +1,92 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
-use super::gates::{beside, count_after, look, open_gates};
+use super::gates::{concurrent_nodes, evaluate_checks, recount_components, summarize_passed};
 use crate::backend::clock::now;
 use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
 use crate::domain::run::{Outcome, Progress};
-use crate::domain::time::brief;
-use crate::engine::gate::{Details, GateInput, ReadingPurpose, closed};
-use crate::engine::job::{Job, StepEnding};
+use crate::domain::time::format_duration;
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::gate::{CheckPurpose, DetailCache, GateInput, failed_gates};
 use crate::engine::settings::Timing;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the settle step for `node`.
-pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
-    let quiet = timing.quiet(is_master);
+pub(in crate::engine) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
+    let period = timing.settle_period(is_control_plane);
     Step {
-        timeout: quiet + timing.gates(),
+        timeout: period + timing.checks_timeout(),
         may_skip: true,
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Settle,
             node,
-            format!("wait {}, then check {node} and the control plane again", brief(quiet)),
+            format!("wait {}, then check {node} and the control plane again", format_duration(period)),
             crate::cmd!("kubectl get nodes; kubectl get pods -A"),
         )
     }
 }
 
 /// How long the final checks wait for transient failures to clear.
-const PATIENCE: Duration = Duration::from_secs(20);
+const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
 
 /// Waits for the settle period, then runs the final checks and recounts the components. Problems are reported as a
 /// finding.
-pub(super) async fn settle(job: &Job) -> StepEnding {
-    debug_assert_eq!(job.step.kind, StepKind::Settle);
-    rest(job).await;
-    let (begun, mut details) = (Instant::now(), Details::default());
-    let (scene, gates) = loop {
-        let purpose = ReadingPurpose::Settle { checkpoint: Box::new(job.checkpoint()), beside: beside(job) };
-        let (scene, gates) = look(job, purpose, &mut details).await?;
-        if closed(&gates).is_empty() || begun.elapsed() >= PATIENCE {
-            break (scene, gates);
+pub(super) async fn settle(ctx: &StepContext) -> StepResult {
+    debug_assert_eq!(ctx.step.kind, StepKind::Settle);
+    wait_settle_period(ctx).await;
+    let (started, mut details) = (Instant::now(), DetailCache::default());
+    let (input, gates) = loop {
+        let purpose = CheckPurpose::Settle {
+            checkpoint: Box::new(ctx.checkpoint()),
+            concurrent: concurrent_nodes(ctx),
+        };
+        let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        if failed_gates(&gates).is_empty() || started.elapsed() >= FINAL_CHECK_GRACE {
+            break (input, gates);
         }
-        tokio::time::sleep(job.backends().settings.timing.poll).await;
+        tokio::time::sleep(ctx.backends().settings.timing.poll).await;
     };
-    let closed = closed(&gates);
-    let node = job.node()?;
-    let schedulable = placing(&scene);
-    let counted = count_after(job).await;
-    let mut words: Vec<String> =
-        closed.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
+    let failing = failed_gates(&gates);
+    let node = ctx.node()?;
+    let schedulable = describe_scheduling(&input);
+    let counted = recount_components(ctx).await;
+    let mut problems: Vec<String> =
+        failing.iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect();
     match counted {
-        Ok(components) if closed.is_empty() => {
-            let passed = open_gates(&gates, "");
+        Ok(components) if failing.is_empty() => {
+            let passed = summarize_passed(&gates, "");
             return Ok(Outcome::Done(format!("{passed}; {components}; {node} is {schedulable}")));
         }
         Ok(_) => {}
-        Err(why) => words.push(why),
+        Err(problem) => problems.push(problem),
     }
-    Ok(job.found(&GateId::LastCheck, format!("{node} is {schedulable}, but {}", words.join("; "))).await)
+    Ok(ctx
+        .finding_outcome(&GateId::LastCheck, format!("{node} is {schedulable}, but {}", problems.join("; ")))
+        .await)
 }
 
 /// Sleeps for the settle period, which can be changed while it runs.
-async fn rest(job: &Job) {
-    let began = Instant::now();
-    let mut quiet = job.shared.settle.subscribe();
+async fn wait_settle_period(ctx: &StepContext) {
+    let started = Instant::now();
+    let mut period = ctx.shared.settle.subscribe();
     loop {
-        let span = *quiet.borrow_and_update();
-        let text = format!("waiting {} before the last check", brief(span));
-        let left = span.saturating_sub(began.elapsed());
-        job.progress(Progress { text, deadline: Some(now().plus(left)), ..Progress::default() });
+        let duration = *period.borrow_and_update();
+        let text = format!("waiting {} before the last check", format_duration(duration));
+        let remaining = duration.saturating_sub(started.elapsed());
+        ctx.progress(Progress { text, deadline: Some(now().plus(remaining)), ..Progress::default() });
         tokio::select! {
             biased;
-            () = tokio::time::sleep_until(began + span) => return,
-            Ok(()) = quiet.changed() => {}
+            () = tokio::time::sleep_until(started + duration) => return,
+            Ok(()) = period.changed() => {}
         }
     }
 }
 
-fn placing(scene: &GateInput) -> String {
-    scene.target().map_or_else(|| "in a state that could not be read".to_owned(), NodeRow::scheduling)
+fn describe_scheduling(input: &GateInput) -> String {
+    input
+        .target()
+        .map_or_else(|| "in a state that could not be read".to_owned(), NodeRow::describe_scheduling)
 }

@@ -1,95 +1,105 @@
 //! Verifies a node after its return by running the checks until they pass twice.
 
-use super::gates::{beside, is_there, look, open_gates, show_closed};
+use super::gates::{concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_passed};
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
-use crate::domain::time::{Stamp, brief};
+use crate::domain::time::{Stamp, format_duration};
+use crate::engine::context::{StepContext, StepResult};
 use crate::engine::gate::{
-    Details, GateInput, GatePhase, ReadingPurpose, Steady, closed, lost_data, read_at,
+    CheckPurpose, DetailCache, GateInput, GatePhase, StabilitySnapshot, detect_data_loss, failed_gates,
+    gate_names,
 };
-use crate::engine::job::{Job, StepEnding};
 use crate::engine::settings::Timing;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Plans the verification step for `node`.
-pub(in crate::engine) fn plan(node: &NodeName, is_master: bool, timing: &Timing) -> Step {
+pub(in crate::engine) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
     Step {
-        gates: read_at(GatePhase::Return, is_master),
-        timeout: timing.verify + timing.verify_interval,
+        gates: gate_names(GatePhase::Return, is_control_plane),
+        timeout: timing.verify_timeout + timing.verify_interval,
         unchecked: vec!["traffic through the node's own load balancer entry".to_owned()],
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Verify,
             node,
-            format!("all gates pass twice, {} apart", brief(timing.verify_interval)),
+            format!("all gates pass twice, {} apart", format_duration(timing.verify_interval)),
             crate::cmd!("kubectl get pods -n kube-system --field-selector spec.nodeName={}", node),
         )
     }
 }
 
 /// Runs the checks until they pass twice in a row and the node has been Ready for long enough.
-pub(super) async fn verify(job: &Job) -> StepEnding {
-    let Timing { verify_interval: pause, poll, .. } = job.backends().settings.timing;
+pub(super) async fn verify(ctx: &StepContext) -> StepResult {
+    let Timing { verify_interval: interval, poll, .. } = ctx.backends().settings.timing;
     let mut passed_since: Option<Instant> = None;
-    let mut steady: Option<Box<Steady>> = None;
-    let mut told: Option<String> = None;
-    let mut details = Details::default();
-    let mut timer = ReadyTimer::new(job.checkpoint().returned);
+    let mut steady: Option<Box<StabilitySnapshot>> = None;
+    let mut last_warning: Option<String> = None;
+    let mut details = DetailCache::default();
+    let mut timer = ReadyTimer::new(ctx.checkpoint().returned);
     loop {
-        let checkpoint = Box::new(job.checkpoint());
-        let purpose = ReadingPurpose::Return { checkpoint, steady: steady.clone(), beside: beside(job) };
+        let checkpoint = Box::new(ctx.checkpoint());
+        let purpose =
+            CheckPurpose::Return { checkpoint, steady: steady.clone(), concurrent: concurrent_nodes(ctx) };
         let began = Instant::now();
-        let (scene, gates) = look(job, purpose, &mut details).await?;
-        is_there(job, &scene)?;
-        timer.observe(scene.target());
-        if let Some(row) = scene.target() {
-            super::node_check::same(job, row)?;
-            if let Some(words) =
-                super::node_check::meanwhile(job, row).filter(|words| told.as_ref() != Some(words))
+        let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        ensure_node_exists(ctx, &input)?;
+        timer.observe(input.target());
+        if let Some(row) = input.target() {
+            super::node_check::ensure_same_node(ctx, row)?;
+            if let Some(message) = super::node_check::describe_external_change(ctx, row)
+                .filter(|message| last_warning.as_ref() != Some(message))
             {
-                job.warn(words.clone()).await;
-                told = Some(words);
+                ctx.warn(message.clone()).await;
+                last_warning = Some(message);
             }
         }
-        let closed = closed(&gates);
-        if closed.is_empty() {
-            let unproven = unproven(job, &scene, began.saturating_duration_since(timer.since));
+        let failing = failed_gates(&gates);
+        if failing.is_empty() {
+            let unproven =
+                remaining_stability_wait(ctx, &input, began.saturating_duration_since(timer.since));
             match passed_since {
-                Some(first) if first.elapsed() >= pause && unproven.is_none() => {
-                    let mut words = open_gates(&gates, &format!(" twice, {} apart", brief(first.elapsed())));
-                    if let Some(row) = scene.target()
-                        && let Some(changed) = super::command::prove(job, row)?
+                Some(first) if first.elapsed() >= interval && unproven.is_none() => {
+                    let mut message = summarize_passed(
+                        &gates,
+                        &format!(" twice, {} apart", format_duration(first.elapsed())),
+                    );
+                    if let Some(row) = input.target()
+                        && let Some(changed) = super::command::record_node_changes(ctx, row)?
                     {
-                        words = format!("{words}; {changed}");
+                        message = format!("{message}; {changed}");
                     }
                     // The node counts as stable from here on, so earlier transitions no longer matter.
-                    let since = scene.target().and_then(|row| row.ready_since);
-                    job.save(|checkpoint| checkpoint.returned = since)?;
-                    return Ok(match told {
-                        None => Outcome::Done(words),
-                        Some(meanwhile) => {
-                            job.found(&GateId::NodeChanged, format!("{words}; {meanwhile}")).await
+                    let since = input.target().and_then(|row| row.ready_since);
+                    ctx.save(|checkpoint| checkpoint.returned = since)?;
+                    return Ok(match last_warning {
+                        None => Outcome::Done(message),
+                        Some(external_change) => {
+                            ctx.finding_outcome(&GateId::NodeChanged, format!("{message}; {external_change}"))
+                                .await
                         }
                     });
                 }
                 Some(_) => {}
                 None => {
                     passed_since = Some(Instant::now());
-                    steady = Some(Box::new(Steady::of(&scene)));
+                    steady = Some(Box::new(StabilitySnapshot::capture(&input)));
                 }
             }
-            let (rest, why) = unproven.unwrap_or_default();
-            let rest = rest.saturating_sub(began.elapsed()).max(pause);
-            job.say(format!("all gates passed once; the second check follows within {}{why}", brief(rest)));
-            tokio::time::sleep(rest).await;
+            let (delay, reason) = unproven.unwrap_or_default();
+            let delay = delay.saturating_sub(began.elapsed()).max(interval);
+            ctx.set_status(format!(
+                "all gates passed once; the second check follows within {}{reason}",
+                format_duration(delay)
+            ));
+            tokio::time::sleep(delay).await;
         } else {
             (passed_since, steady) = (None, None);
-            show_closed(job, &closed);
-            has_its_data(&scene)?;
+            report_failing(ctx, &failing);
+            ensure_member_has_data(&input)?;
             tokio::time::sleep(poll).await;
         }
     }
@@ -121,9 +131,9 @@ impl ReadyTimer {
 
 /// Fails immediately if the etcd member came back without its data, since continuing would endanger the other members'
 /// data.
-fn has_its_data(scene: &GateInput) -> Result<(), Report> {
-    let Some(signs) = lost_data(scene) else { return Ok(()) };
-    Err(Report::new(FailureKind::Identity, signs).hint(
+fn ensure_member_has_data(input: &GateInput) -> Result<(), Failure> {
+    let Some(evidence) = detect_data_loss(input) else { return Ok(()) };
+    Err(Failure::new(FailureKind::Identity, evidence).with_hint(
         "leave the node cordoned; remove the old member and add this one as a learner before anything else",
     ))
 }
@@ -132,23 +142,33 @@ fn has_its_data(scene: &GateInput) -> Result<(), Report> {
 ///
 /// A flapping node can pass twice by chance. It must be Ready for three check intervals, or for twelve if it went
 /// NotReady after its return or was unstable before the run.
-fn unproven(job: &Job, scene: &GateInput, observed: Duration) -> Option<(Duration, String)> {
-    let pause = job.backends().settings.timing.verify_interval;
-    let (checkpoint, row) = (job.checkpoint(), scene.target()?);
-    let has_gone = row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
-    let (due, why) = match (has_gone, checkpoint.baseline.unsteady.contains(&row.name)) {
-        (true, _) => (pause * 12, "it was not Ready again after its return"),
-        (_, true) => (pause * 12, "it was unstable before"),
-        _ => (pause * 3, "it is back only now"),
+fn remaining_stability_wait(
+    ctx: &StepContext,
+    input: &GateInput,
+    observed: Duration,
+) -> Option<(Duration, String)> {
+    let interval = ctx.backends().settings.timing.verify_interval;
+    let (checkpoint, row) = (ctx.checkpoint(), input.target()?);
+    let has_flapped =
+        row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
+    let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
+        (true, _) => (interval * 12, "it was not Ready again after its return"),
+        (_, true) => (interval * 12, "it was unstable before"),
+        _ => (interval * 3, "it is back only now"),
     };
     // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves nothing then.
     let boot_before = checkpoint.boot_before.or(checkpoint.boot_at_start);
     let has_rebooted = boot_before.is_some_and(|before| before != row.boot_id);
-    let reported = row.ready_since.filter(|_| !has_rebooted).map(|since| scene.clock.since(since));
-    let lasts = observed.max(reported.unwrap_or_default());
-    let left = due.checked_sub(lasts).filter(|left| !left.is_zero())?;
+    let reported = row.ready_since.filter(|_| !has_rebooted).map(|since| input.clock.since(since));
+    let ready_for = observed.max(reported.unwrap_or_default());
+    let remaining = required.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
     Some((
-        left,
-        format!(": {} has been Ready for {}, and {} are needed: {why}", row.name, brief(lasts), brief(due)),
+        remaining,
+        format!(
+            ": {} has been Ready for {}, and {} are needed: {reason}",
+            row.name,
+            format_duration(ready_for),
+            format_duration(required)
+        ),
     ))
 }

@@ -1,6 +1,6 @@
 //! Contract tests for evictions without a PDB: the response, the effect on the pod and preconditions.
 
-use super::bench::{SOON, rule};
+use super::fixture::{WAIT_TIMEOUT, with_fixture};
 use pitstop::backend::kube::{Eviction, RefusalClass};
 use pitstop::domain::ids::PodKey;
 use pitstop::domain::plan::Kind;
@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 #[test]
-fn an_eviction_is_answered_with_201_and_marks_the_pod() {
-    rule(|bench| async move {
-        let key = bench.pod("a", "Running", true).await;
-        let answer =
-            bench.evict("a", &json!({"gracePeriodSeconds": 7, "preconditions": {"uid": key.uid}})).await;
-        answer.expect_ref(201);
-        assert_eq!((&answer.body["kind"], &answer.body["status"]), (&json!("Status"), &json!("Success")));
-        let pod = bench.read_pod("a").await.expect(200).body;
+fn eviction_returns_201_and_marks_pod_for_deletion() {
+    with_fixture(|fixture| async move {
+        let key = fixture.create_pod("a", "Running", true).await;
+        let response =
+            fixture.evict("a", &json!({"gracePeriodSeconds": 7, "preconditions": {"uid": key.uid}})).await;
+        response.assert_status(201);
+        assert_eq!((&response.body["kind"], &response.body["status"]), (&json!("Status"), &json!("Success")));
+        let pod = fixture.read_pod("a").await.expect_status(200).body;
         assert!(pod["metadata"]["deletionTimestamp"].is_string());
         assert_eq!(pod["metadata"]["deletionGracePeriodSeconds"], 7);
         let conditions = pod["status"]["conditions"].as_array().unwrap();
@@ -26,83 +26,88 @@ fn an_eviction_is_answered_with_201_and_marks_the_pod() {
 }
 
 #[test]
-fn a_dry_run_changes_nothing() {
-    rule(|bench| async move {
-        bench.pod("a", "Running", true).await;
-        let before = bench.read_pod("a").await.body;
-        bench.evict("a", &json!({"dryRun": ["All"]})).await.expect(201);
-        let after = bench.read_pod("a").await.body;
+fn dry_run_does_not_modify_pod() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Running", true).await;
+        let before = fixture.read_pod("a").await.body;
+        fixture.evict("a", &json!({"dryRun": ["All"]})).await.expect_status(201);
+        let after = fixture.read_pod("a").await.body;
         assert_eq!(before["metadata"]["resourceVersion"], after["metadata"]["resourceVersion"]);
         assert!(after["metadata"]["deletionTimestamp"].is_null());
     });
 }
 
 #[test]
-fn a_pod_of_another_uid_is_not_evicted() {
-    rule(|bench| async move {
-        let key = bench.pod("a", "Running", true).await;
-        let stranger = PodKey { uid: "00000000-0000-0000-0000-000000000000".into(), ..key };
-        let answer = bench.evict("a", &json!({"preconditions": {"uid": stranger.uid}})).await;
-        answer.expect_failure(409, "Conflict");
-        assert!(bench.read_pod("a").await.body["metadata"]["deletionTimestamp"].is_null());
-        let permit = bench.permit(Kind::Drain);
-        let error = bench.cluster.evict(&stranger, &bench.node_name(), None, &permit).await.unwrap_err();
+fn uid_mismatch_prevents_eviction() {
+    with_fixture(|fixture| async move {
+        let key = fixture.create_pod("a", "Running", true).await;
+        let wrong_key = PodKey { uid: "00000000-0000-0000-0000-000000000000".into(), ..key };
+        let response = fixture.evict("a", &json!({"preconditions": {"uid": wrong_key.uid}})).await;
+        response.assert_failure(409, "Conflict");
+        assert!(fixture.read_pod("a").await.body["metadata"]["deletionTimestamp"].is_null());
+        let permit = fixture.permit(Kind::Drain);
+        let error = fixture.cluster.evict(&wrong_key, &fixture.node_name(), None, &permit).await.unwrap_err();
         assert_eq!(error.refusal, Some(RefusalClass::Replaced), "{error}");
     });
 }
 
 #[test]
-fn an_absent_pod_is_gone() {
-    rule(|bench| async move {
-        let answer = bench.evict("nobody", &json!({})).await;
-        answer.expect_failure(404, "NotFound");
+fn evicting_missing_pod_reports_gone() {
+    with_fixture(|fixture| async move {
+        let response = fixture.evict("nobody", &json!({})).await;
+        response.assert_failure(404, "NotFound");
         let key =
-            PodKey { namespace: bench.namespace.clone().into(), name: "nobody".into(), uid: "u".into() };
-        let done = bench.cluster.evict(&key, &bench.node_name(), None, &bench.permit(Kind::Drain)).await;
-        assert_eq!(done, Ok(Eviction::Gone));
+            PodKey { namespace: fixture.namespace.clone().into(), name: "nobody".into(), uid: "u".into() };
+        let result =
+            fixture.cluster.evict(&key, &fixture.node_name(), None, &fixture.permit(Kind::Drain)).await;
+        assert_eq!(result, Ok(Eviction::Gone));
     });
 }
 
 #[test]
-fn a_body_for_another_pod_is_refused() {
-    rule(|bench| async move {
-        bench.pod("a", "Running", true).await;
+fn rejects_eviction_with_mismatched_name() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Running", true).await;
         let body = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "b"}});
-        let answer = bench.post(&format!("{}/a/eviction", bench.core("pods")), &body).await;
-        answer.expect_failure(400, "BadRequest");
+        let response = fixture.post(&format!("{}/a/eviction", fixture.core_path("pods")), &body).await;
+        response.assert_failure(400, "BadRequest");
     });
 }
 
 #[test]
-fn deletion_past_budgets_goes_the_same_way() {
-    rule(|bench| async move {
-        let key = bench.pod("a", "Running", true).await;
-        let (node, permit) = (bench.node_name(), bench.permit(Kind::Drain));
-        assert_eq!(bench.cluster.delete_pod(&key, &node, Some(9), &permit).await, Ok(Eviction::Accepted));
-        assert_eq!(bench.read_pod("a").await.body["metadata"]["deletionGracePeriodSeconds"], 9);
-        assert_eq!(bench.cluster.delete_pod(&key, &node, Some(0), &permit).await, Ok(Eviction::Accepted));
-        assert_eq!(bench.cluster.delete_pod(&key, &node, None, &permit).await, Ok(Eviction::Gone));
+fn delete_pod_honors_grace_period_and_reports_gone() {
+    with_fixture(|fixture| async move {
+        let key = fixture.create_pod("a", "Running", true).await;
+        let (node, permit) = (fixture.node_name(), fixture.permit(Kind::Drain));
+        assert_eq!(fixture.cluster.delete_pod(&key, &node, Some(9), &permit).await, Ok(Eviction::Accepted));
+        assert_eq!(fixture.read_pod("a").await.body["metadata"]["deletionGracePeriodSeconds"], 9);
+        assert_eq!(fixture.cluster.delete_pod(&key, &node, Some(0), &permit).await, Ok(Eviction::Accepted));
+        assert_eq!(fixture.cluster.delete_pod(&key, &node, None, &permit).await, Ok(Eviction::Gone));
     });
 }
 
 #[test]
-fn nothing_is_evicted_into_a_terminating_namespace() {
-    rule(|bench| async move {
-        let key = bench.pod("a", "Running", true).await;
-        bench.delete(&format!("/api/v1/namespaces/{}", bench.namespace), &json!({})).await;
+fn forbids_eviction_in_terminating_namespace() {
+    with_fixture(|fixture| async move {
+        let key = fixture.create_pod("a", "Running", true).await;
+        fixture.delete(&format!("/api/v1/namespaces/{}", fixture.namespace), &json!({})).await;
         // Admission sees the deletion after a short delay, so poll with harmless dry runs.
-        let begun = Instant::now();
-        let refused = loop {
-            let answer = bench.evict("a", &json!({"dryRun": ["All"]})).await;
-            if answer.code == 403 || begun.elapsed() > SOON {
-                break answer;
+        let start = Instant::now();
+        let rejection = loop {
+            let response = fixture.evict("a", &json!({"dryRun": ["All"]})).await;
+            if response.code == 403 || start.elapsed() > WAIT_TIMEOUT {
+                break response;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         };
-        refused.expect_failure(403, "Forbidden");
-        assert!(refused.causes().iter().any(|(kind, _)| kind == "NamespaceTerminating"), "{}", refused.text);
-        let permit = bench.permit(Kind::Drain);
-        let error = bench.cluster.evict(&key, &bench.node_name(), None, &permit).await.unwrap_err();
+        rejection.assert_failure(403, "Forbidden");
+        assert!(
+            rejection.causes().iter().any(|(kind, _)| kind == "NamespaceTerminating"),
+            "{}",
+            rejection.text
+        );
+        let permit = fixture.permit(Kind::Drain);
+        let error = fixture.cluster.evict(&key, &fixture.node_name(), None, &permit).await.unwrap_err();
         assert_eq!(error.refusal, Some(RefusalClass::NamespaceTerminating), "{error}");
     });
 }

@@ -1,13 +1,13 @@
 //! Contract tests for cordoning: the patch and its annotations, attribution and conflict detection.
 
-use super::bench::{Bench, rule};
+use super::fixture::{Fixture, with_fixture};
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::node::{CordonNote, NodeRow};
 use pitstop::domain::plan::Kind;
-use pitstop::domain::report::FailureKind;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-fn mark() -> CordonNote {
+fn cordon_note() -> CordonNote {
     CordonNote {
         run: Some("contract-run".into()),
         holder: "contract@test".into(),
@@ -17,39 +17,43 @@ fn mark() -> CordonNote {
     }
 }
 
-async fn row(bench: &Bench) -> NodeRow {
-    bench.cluster.node(&bench.node_name()).await.unwrap()
+async fn fetch_row(fixture: &Fixture) -> NodeRow {
+    fixture.cluster.fetch_node(&fixture.node_name()).await.unwrap()
 }
 
-async fn raw(bench: &Bench) -> Value {
-    bench.get(&format!("/api/v1/nodes/{}", bench.node)).await.expect(200).body
+async fn fetch_json(fixture: &Fixture) -> Value {
+    fixture.get(&format!("/api/v1/nodes/{}", fixture.node)).await.expect_status(200).body
 }
 
 #[test]
-fn a_cordon_is_noted_and_its_undoing_leaves_no_trace() {
-    rule(|bench| async move {
-        let before = row(&bench).await;
+fn cordon_adds_annotations_and_uncordon_removes_them() {
+    with_fixture(|fixture| async move {
+        let before = fetch_row(&fixture).await;
         assert!(!before.cordoned);
-        let permit = bench.permit(Kind::Reboot);
-        let after = bench.cluster.cordon(&before, &mark(), &permit, &CancellationToken::new()).await.unwrap();
+        let permit = fixture.permit(Kind::Reboot);
+        let after = fixture
+            .cluster
+            .cordon(&before, &cordon_note(), &permit, &CancellationToken::new())
+            .await
+            .unwrap();
         let note = after.cordon.clone().unwrap();
         assert_eq!((note.run, note.prior_cordoned), (Some("contract-run".into()), Some(false)));
-        let there = raw(&bench).await;
-        assert_eq!(there["spec"]["unschedulable"], true);
-        assert_eq!(there["metadata"]["annotations"]["pitstop.dev/holder"], "contract@test");
-        let back = bench.cluster.uncordon(&after, &permit, &CancellationToken::new()).await.unwrap();
-        assert!(!back.cordoned && back.cordon.is_none());
-        let there = raw(&bench).await;
-        assert!(there["spec"].get("unschedulable").is_none());
-        assert!(!there["metadata"]["annotations"].to_string().contains("pitstop.dev/"), "{there}");
+        let stored = fetch_json(&fixture).await;
+        assert_eq!(stored["spec"]["unschedulable"], true);
+        assert_eq!(stored["metadata"]["annotations"]["pitstop.dev/holder"], "contract@test");
+        let uncordoned = fixture.cluster.uncordon(&after, &permit, &CancellationToken::new()).await.unwrap();
+        assert!(!uncordoned.cordoned && uncordoned.cordon.is_none());
+        let stored = fetch_json(&fixture).await;
+        assert!(stored["spec"].get("unschedulable").is_none());
+        assert!(!stored["metadata"]["annotations"].to_string().contains("pitstop.dev/"), "{stored}");
     });
 }
 
 #[test]
-fn who_else_cordoned_is_known_by_the_field_manager() {
-    rule(|bench| async move {
-        let path = format!("/api/v1/nodes/{}?fieldManager=kubectl-cordon", bench.node);
-        bench
+fn attributes_foreign_cordon_to_field_manager() {
+    with_fixture(|fixture| async move {
+        let path = format!("/api/v1/nodes/{}?fieldManager=kubectl-cordon", fixture.node);
+        fixture
             .send(
                 "PATCH",
                 &path,
@@ -57,22 +61,22 @@ fn who_else_cordoned_is_known_by_the_field_manager() {
                 Some(&json!({"spec": {"unschedulable": true}})),
             )
             .await
-            .expect(200);
-        let note = row(&bench).await.cordon.unwrap();
+            .expect_status(200);
+        let note = fetch_row(&fixture).await.cordon.unwrap();
         assert_eq!((note.holder.as_str(), note.run), ("kubectl-cordon", None));
         assert!(note.since.is_some());
     });
 }
 
 #[test]
-fn a_cordon_that_was_not_seen_is_respected() {
-    rule(|bench| async move {
-        let before = row(&bench).await;
-        let path = format!("/api/v1/nodes/{}?fieldManager=kubectl-cordon", bench.node);
-        bench.merge(&path, &json!({"spec": {"unschedulable": true}})).await.expect(200);
-        let error = bench
+fn cordon_conflicts_with_concurrent_cordon() {
+    with_fixture(|fixture| async move {
+        let before = fetch_row(&fixture).await;
+        let path = format!("/api/v1/nodes/{}?fieldManager=kubectl-cordon", fixture.node);
+        fixture.merge_patch(&path, &json!({"spec": {"unschedulable": true}})).await.expect_status(200);
+        let error = fixture
             .cluster
-            .cordon(&before, &mark(), &bench.permit(Kind::Cordon), &CancellationToken::new())
+            .cordon(&before, &cordon_note(), &fixture.permit(Kind::Cordon), &CancellationToken::new())
             .await
             .unwrap_err();
         assert_eq!(error.kind, FailureKind::Conflict, "{error}");
@@ -81,30 +85,30 @@ fn a_cordon_that_was_not_seen_is_respected() {
 }
 
 #[test]
-fn a_node_of_the_same_name_is_another_node() {
-    rule(|bench| async move {
-        let before = row(&bench).await;
-        bench.delete(&format!("/api/v1/nodes/{}", bench.node), &json!({})).await.expect(200);
-        bench.node_object(&bench.node).await;
-        let error = bench
+fn cordon_conflicts_with_recreated_node() {
+    with_fixture(|fixture| async move {
+        let before = fetch_row(&fixture).await;
+        fixture.delete(&format!("/api/v1/nodes/{}", fixture.node), &json!({})).await.expect_status(200);
+        fixture.create_node(&fixture.node).await;
+        let error = fixture
             .cluster
-            .cordon(&before, &mark(), &bench.permit(Kind::Cordon), &CancellationToken::new())
+            .cordon(&before, &cordon_note(), &fixture.permit(Kind::Cordon), &CancellationToken::new())
             .await
             .unwrap_err();
         assert_eq!(error.kind, FailureKind::Conflict, "{error}");
-        assert!(raw(&bench).await["spec"].get("unschedulable").is_none());
+        assert!(fetch_json(&fixture).await["spec"].get("unschedulable").is_none());
     });
 }
 
 #[test]
-fn a_cordon_over_a_cordon_remembers_that_it_was_one() {
-    rule(|bench| async move {
-        let path = format!("/api/v1/nodes/{}?fieldManager=kubectl-cordon", bench.node);
-        bench.merge(&path, &json!({"spec": {"unschedulable": true}})).await.expect(200);
-        let before = row(&bench).await;
-        let after = bench
+fn cordon_records_prior_cordon() {
+    with_fixture(|fixture| async move {
+        let path = format!("/api/v1/nodes/{}?fieldManager=kubectl-cordon", fixture.node);
+        fixture.merge_patch(&path, &json!({"spec": {"unschedulable": true}})).await.expect_status(200);
+        let before = fetch_row(&fixture).await;
+        let after = fixture
             .cluster
-            .cordon(&before, &mark(), &bench.permit(Kind::Cordon), &CancellationToken::new())
+            .cordon(&before, &cordon_note(), &fixture.permit(Kind::Cordon), &CancellationToken::new())
             .await
             .unwrap();
         let note = after.cordon.unwrap();

@@ -1,6 +1,6 @@
 //! Contract tests for watches: ordering, resumption, bookmarks, expired versions and pitstop's streams built on them.
 
-use super::bench::{SOON, rule, unchecked};
+use super::fixture::{WAIT_TIMEOUT, report_unchecked, with_fixture};
 use futures::StreamExt as _;
 use pitstop::backend::kube::{Eviction, observe};
 use pitstop::domain::feed::{Delta, Liveness, Observation};
@@ -16,26 +16,27 @@ fn name(object: &Value) -> &str {
 }
 
 #[test]
-fn a_watch_tells_every_change_after_its_version_in_order() {
-    rule(|bench| async move {
-        bench.pod("before", "Pending", false).await;
-        let list = bench.get(&bench.core("pods")).await.expect(200);
+fn watch_delivers_later_changes_in_order() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("before", "Pending", false).await;
+        let list = fixture.get(&fixture.core_path("pods")).await.expect_status(200);
         let version = list.body["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
-        bench.pod("a", "Running", true).await;
-        bench
-            .delete(&format!("{}/a", bench.core("pods")), &json!({"gracePeriodSeconds": 0}))
+        fixture.create_pod("a", "Running", true).await;
+        fixture
+            .delete(&format!("{}/a", fixture.core_path("pods")), &json!({"gracePeriodSeconds": 0}))
             .await
-            .expect(200);
-        let query = format!("{}?watch=true&resourceVersion={version}&timeoutSeconds=30", bench.core("pods"));
-        let mut events = bench.watch(&query).await;
+            .expect_status(200);
+        let query =
+            format!("{}?watch=true&resourceVersion={version}&timeoutSeconds=30", fixture.core_path("pods"));
+        let mut events = fixture.watch(&query).await;
         let mut kinds = Vec::new();
-        let mut seen = version.parse::<u64>().unwrap();
+        let mut last_version = version.parse::<u64>().unwrap();
         loop {
-            let (kind, object) = timeout(SOON, events.next()).await.unwrap().unwrap();
+            let (kind, object) = timeout(WAIT_TIMEOUT, events.next()).await.unwrap().unwrap();
             assert_eq!(name(&object), "a", "the pod that was there before is not told again");
             let next = object["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap();
-            assert!(next > seen, "{next} after {seen}");
-            seen = next;
+            assert!(next > last_version, "{next} after {last_version}");
+            last_version = next;
             kinds.push(kind.clone());
             if kind == "DELETED" {
                 break;
@@ -47,58 +48,59 @@ fn a_watch_tells_every_change_after_its_version_in_order() {
 }
 
 #[test]
-fn a_selecting_watch_tells_of_leaving_the_selection() {
-    rule(|bench| async move {
-        bench.pod("a", "Pending", false).await;
-        let list = bench.get(&bench.core("pods")).await.expect(200);
+fn watch_sends_deleted_when_object_leaves_selector() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Pending", false).await;
+        let list = fixture.get(&fixture.core_path("pods")).await.expect_status(200);
         let version = list.body["metadata"]["resourceVersion"].as_str().unwrap();
         let query = format!(
             "{}?watch=true&labelSelector=name%3Da&resourceVersion={version}&timeoutSeconds=30",
-            bench.core("pods")
+            fixture.core_path("pods")
         );
-        let mut events = bench.watch(&query).await;
+        let mut events = fixture.watch(&query).await;
         let relabel = json!({"metadata": {"labels": {"name": "z"}}});
-        bench.merge(&format!("{}/a", bench.core("pods")), &relabel).await.expect(200);
-        let (kind, object) = timeout(SOON, events.next()).await.unwrap().unwrap();
+        fixture.merge_patch(&format!("{}/a", fixture.core_path("pods")), &relabel).await.expect_status(200);
+        let (kind, object) = timeout(WAIT_TIMEOUT, events.next()).await.unwrap().unwrap();
         assert_eq!((kind.as_str(), name(&object)), ("DELETED", "a"));
     });
 }
 
 #[test]
-fn a_watch_ends_at_its_timeout_and_its_bookmarks_carry_a_version() {
-    rule(|bench| async move {
-        let list = bench.get(&bench.core("pods")).await.expect(200);
+fn watch_ends_at_timeout_and_bookmarks_carry_version() {
+    with_fixture(|fixture| async move {
+        let list = fixture.get(&fixture.core_path("pods")).await.expect_status(200);
         let version = list.body["metadata"]["resourceVersion"].as_str().unwrap();
         let query = format!(
             "{}?watch=true&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds=4",
-            bench.core("pods")
+            fixture.core_path("pods")
         );
-        let events = bench.watch(&query).await;
-        let all: Vec<(String, Value)> = timeout(Duration::from_secs(30), events.collect()).await.unwrap();
-        for (kind, object) in &all {
+        let events = fixture.watch(&query).await;
+        let received: Vec<(String, Value)> =
+            timeout(Duration::from_secs(30), events.collect()).await.unwrap();
+        for (kind, object) in &received {
             assert_eq!(kind, "BOOKMARK", "nothing happened meanwhile");
             assert!(object["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().is_ok());
         }
-        if all.is_empty() {
-            unchecked("a bookmark (none came within 4 s)");
+        if received.is_empty() {
+            report_unchecked("a bookmark (none came within 4 s)");
         }
     });
 }
 
 #[test]
-fn a_version_of_long_ago_is_either_remembered_or_gone() {
-    rule(|bench| async move {
-        bench.pod("a", "Pending", false).await;
-        let path = format!("{}?watch=true&resourceVersion=1&timeoutSeconds=2", bench.core("pods"));
+fn old_resource_version_is_served_or_expired() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Pending", false).await;
+        let path = format!("{}?watch=true&resourceVersion=1&timeoutSeconds=2", fixture.core_path("pods"));
         let request = http::Request::get(&path).body(kube::client::Body::empty()).unwrap();
-        let head = bench.client.send(request).await.unwrap().status().as_u16();
-        if head == 410 {
-            bench.get(&path).await.expect_failure(410, "Expired");
+        let status = fixture.client.send(request).await.unwrap().status().as_u16();
+        if status == 410 {
+            fixture.get(&path).await.assert_failure(410, "Expired");
             return;
         }
-        assert_eq!(head, 200);
-        let mut events = bench.watch(&path).await;
-        match timeout(SOON, events.next()).await.unwrap() {
+        assert_eq!(status, 200);
+        let mut events = fixture.watch(&path).await;
+        match timeout(WAIT_TIMEOUT, events.next()).await.unwrap() {
             Some((kind, object)) if kind == "ERROR" => assert_eq!(object["code"], 410, "{object}"),
             Some((kind, object)) => assert_eq!((kind.as_str(), name(&object)), ("ADDED", "a")),
             None => panic!("neither an event nor a refusal"),
@@ -107,51 +109,53 @@ fn a_version_of_long_ago_is_either_remembered_or_gone() {
 }
 
 #[test]
-fn the_pods_of_a_node_are_followed_until_they_are_gone() {
-    rule(|bench| async move {
-        let key = bench.pod("a", "Running", true).await;
-        let node = bench.node_name();
-        let mut feed = bench.cluster.watch_node_pods(&node);
-        let first = timeout(SOON, feed.next()).await.unwrap().unwrap().unwrap();
+fn node_pod_watch_tracks_pod_until_deleted() {
+    with_fixture(|fixture| async move {
+        let key = fixture.create_pod("a", "Running", true).await;
+        let node = fixture.node_name();
+        let mut feed = fixture.cluster.watch_node_pods(&node);
+        let first = timeout(WAIT_TIMEOUT, feed.next()).await.unwrap().unwrap().unwrap();
         let Delta::Reset(pods) = first else { panic!("{first:?}") };
-        assert_eq!(bench.ours(pods).len(), 1);
-        let news = feed.filter_map(async |word| match word.unwrap() {
+        assert_eq!(fixture.own_pods(pods).len(), 1);
+        let updates = feed.filter_map(async |delta| match delta.unwrap() {
             Delta::Upsert(pod) => (pod.key == key).then_some((pod, true)),
             Delta::Remove(pod) => (pod.key == key).then_some((pod, false)),
             Delta::Reset(_) => None,
         });
-        let mut news = std::pin::pin!(news);
-        let done = bench.cluster.evict(&key, &node, Some(5), &bench.permit(Kind::Drain)).await;
-        assert_eq!(done, Ok(Eviction::Accepted));
+        let mut updates = std::pin::pin!(updates);
+        let result = fixture.cluster.evict(&key, &node, Some(5), &fixture.permit(Kind::Drain)).await;
+        assert_eq!(result, Ok(Eviction::Accepted));
         loop {
-            let (pod, is_there) = timeout(SOON, news.next()).await.unwrap().unwrap();
-            assert!(is_there, "nobody ended it");
+            let (pod, exists) = timeout(WAIT_TIMEOUT, updates.next()).await.unwrap().unwrap();
+            assert!(exists, "nobody ended it");
             if pod.deleting.is_some() {
                 assert_eq!(pod.grace_secs, 5);
                 break;
             }
         }
-        bench.delete(&format!("{}/a", bench.core("pods")), &json!({"gracePeriodSeconds": 0})).await;
-        while timeout(SOON, news.next()).await.unwrap().unwrap().1 {}
+        fixture.delete(&format!("{}/a", fixture.core_path("pods")), &json!({"gracePeriodSeconds": 0})).await;
+        while timeout(WAIT_TIMEOUT, updates.next()).await.unwrap().unwrap().1 {}
     });
 }
 
 #[test]
-fn the_observer_tells_of_everything_at_once() {
-    rule(|bench| async move {
-        bench.pod("a", "Running", true).await;
-        let mut from = observe(&bench.cluster, Generation(1), CancellationToken::new());
+fn observer_sends_initial_state_of_every_resource() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Running", true).await;
+        let mut observations = observe(&fixture.cluster, Generation(1), CancellationToken::new());
         let (mut nodes, mut pods, mut budgets, mut lock, mut version, mut live) =
             (false, false, false, false, false, false);
-        let all = async {
+        let receive_all = async {
             while !(nodes && pods && budgets && lock && version && live) {
-                match from.recv().await.unwrap() {
+                match observations.recv().await.unwrap() {
                     Observation::Nodes(Delta::Reset(rows)) => {
-                        nodes = rows.iter().any(|row| row.name.0 == bench.node);
+                        nodes = rows.iter().any(|row| row.name.0 == fixture.node);
                     }
                     Observation::Pods(batch) => {
                         pods |= batch.iter().any(|delta| match delta {
-                            Delta::Reset(rows) => rows.iter().any(|row| row.key.namespace == bench.namespace),
+                            Delta::Reset(rows) => {
+                                rows.iter().any(|row| row.key.namespace == fixture.namespace)
+                            }
                             _ => false,
                         });
                     }
@@ -163,6 +167,6 @@ fn the_observer_tells_of_everything_at_once() {
                 }
             }
         };
-        timeout(SOON, all).await.unwrap();
+        timeout(WAIT_TIMEOUT, receive_all).await.unwrap();
     });
 }

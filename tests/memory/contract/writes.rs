@@ -1,100 +1,103 @@
 //! Contract tests for writes: optimistic concurrency, preconditions and Leases.
 
-use super::bench::rule;
-use pitstop::backend::kube::{LeaseClaim, LeaseRefused};
+use super::fixture::with_fixture;
+use pitstop::backend::kube::{LeaseClaim, LeaseError};
 use pitstop::domain::plan::Kind;
 use serde_json::json;
 use std::time::Duration;
 
 #[test]
-fn a_patch_of_an_old_version_conflicts() {
-    rule(|bench| async move {
-        bench.pod("a", "Pending", false).await;
-        let path = format!("{}/a", bench.core("pods"));
-        let version = bench.get(&path).await.body["metadata"]["resourceVersion"].clone();
+fn patch_with_stale_version_conflicts() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Pending", false).await;
+        let path = format!("{}/a", fixture.core_path("pods"));
+        let version = fixture.get(&path).await.body["metadata"]["resourceVersion"].clone();
         let change =
             |value: &str| json!({"metadata": {"resourceVersion": version, "annotations": {"x": value}}});
-        let first = bench.merge(&path, &change("1")).await.expect(200);
+        let first = fixture.merge_patch(&path, &change("1")).await.expect_status(200);
         assert_ne!(first.body["metadata"]["resourceVersion"], version);
-        bench.merge(&path, &change("2")).await.expect_failure(409, "Conflict");
-        assert_eq!(bench.get(&path).await.body["metadata"]["annotations"]["x"], "1");
+        fixture.merge_patch(&path, &change("2")).await.assert_failure(409, "Conflict");
+        assert_eq!(fixture.get(&path).await.body["metadata"]["annotations"]["x"], "1");
     });
 }
 
 #[test]
-fn a_patch_of_another_uid_is_refused() {
-    rule(|bench| async move {
-        bench.pod("a", "Pending", false).await;
-        let path = format!("{}/a", bench.core("pods"));
+fn rejects_patch_with_wrong_uid() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Pending", false).await;
+        let path = format!("{}/a", fixture.core_path("pods"));
         let uid = "00000000-0000-0000-0000-000000000000";
         let change = json!({"metadata": {"uid": uid, "annotations": {"x": "1"}}});
-        let answer = bench.merge(&path, &change).await;
-        assert!(matches!(answer.code, 409 | 422), "{}", answer.text);
-        assert!(bench.get(&path).await.body["metadata"]["annotations"]["x"].is_null());
+        let response = fixture.merge_patch(&path, &change).await;
+        assert!(matches!(response.code, 409 | 422), "{}", response.text);
+        assert!(fixture.get(&path).await.body["metadata"]["annotations"]["x"].is_null());
     });
 }
 
 #[test]
-fn null_in_a_merge_patch_removes_and_what_is_absent_stays_absent() {
-    rule(|bench| async move {
-        bench.pod("a", "Pending", false).await;
-        let path = format!("{}/a", bench.core("pods"));
+fn merge_patch_null_removes_field() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Pending", false).await;
+        let path = format!("{}/a", fixture.core_path("pods"));
         let set = json!({"metadata": {"annotations": {"x": "1", "y": "2"}}});
-        bench.merge(&path, &set).await.expect(200);
+        fixture.merge_patch(&path, &set).await.expect_status(200);
         let unset = json!({"metadata": {"annotations": {"x": null, "never": null}}});
-        let after = bench.merge(&path, &unset).await.expect(200);
-        let notes = &after.body["metadata"]["annotations"];
-        assert_eq!((&notes["y"], notes.get("x"), notes.get("never")), (&json!("2"), None, None));
+        let after = fixture.merge_patch(&path, &unset).await.expect_status(200);
+        let annotations = &after.body["metadata"]["annotations"];
+        assert_eq!(
+            (&annotations["y"], annotations.get("x"), annotations.get("never")),
+            (&json!("2"), None, None)
+        );
     });
 }
 
 #[test]
-fn a_deletion_keeps_its_precondition() {
-    rule(|bench| async move {
-        let key = bench.pod("a", "Running", true).await;
-        let path = format!("{}/a", bench.core("pods"));
+fn delete_enforces_uid_precondition() {
+    with_fixture(|fixture| async move {
+        let key = fixture.create_pod("a", "Running", true).await;
+        let path = format!("{}/a", fixture.core_path("pods"));
         let wrong = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": "00000000-0000-0000-0000-000000000000"}});
-        bench.delete(&path, &wrong).await.expect_failure(409, "Conflict");
-        bench.get(&path).await.expect(200);
-        let right = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": key.uid}});
-        bench.delete(&path, &right).await.expect(200);
-        bench.get(&path).await.expect_failure(404, "NotFound");
+        fixture.delete(&path, &wrong).await.assert_failure(409, "Conflict");
+        fixture.get(&path).await.expect_status(200);
+        let correct = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": key.uid}});
+        fixture.delete(&path, &correct).await.expect_status(200);
+        fixture.get(&path).await.assert_failure(404, "NotFound");
     });
 }
 
 #[test]
-fn a_deletion_with_grace_marks_the_pod_and_leaves_it() {
-    rule(|bench| async move {
-        bench.pod("a", "Running", true).await;
-        let path = format!("{}/a", bench.core("pods"));
-        bench.delete(&path, &json!({"gracePeriodSeconds": 20})).await.expect(200);
-        let left = bench.get(&path).await.expect(200);
-        assert!(left.body["metadata"]["deletionTimestamp"].is_string());
-        assert_eq!(left.body["metadata"]["deletionGracePeriodSeconds"], 20);
+fn graceful_delete_marks_pod_without_removing_it() {
+    with_fixture(|fixture| async move {
+        fixture.create_pod("a", "Running", true).await;
+        let path = format!("{}/a", fixture.core_path("pods"));
+        fixture.delete(&path, &json!({"gracePeriodSeconds": 20})).await.expect_status(200);
+        let pod = fixture.get(&path).await.expect_status(200);
+        assert!(pod.body["metadata"]["deletionTimestamp"].is_string());
+        assert_eq!(pod.body["metadata"]["deletionGracePeriodSeconds"], 20);
     });
 }
 
 #[test]
-fn creating_what_exists_says_so() {
-    rule(|bench| async move {
+fn duplicate_create_returns_already_exists() {
+    with_fixture(|fixture| async move {
         let lease = json!({"metadata": {"name": "one"}, "spec": {"holderIdentity": "a"}});
-        bench.post(&bench.leases(), &lease).await.expect(201);
-        bench.post(&bench.leases(), &lease).await.expect_failure(409, "AlreadyExists");
+        fixture.post(&fixture.leases_path(), &lease).await.expect_status(201);
+        fixture.post(&fixture.leases_path(), &lease).await.assert_failure(409, "AlreadyExists");
     });
 }
 
 #[test]
-fn a_replacement_of_an_old_version_conflicts() {
-    rule(|bench| async move {
-        let made =
+fn replace_with_stale_version_conflicts() {
+    with_fixture(|fixture| async move {
+        let manifest =
             json!({"metadata": {"name": "one"}, "spec": {"holderIdentity": "a", "leaseDurationSeconds": 30}});
-        let mut lease = bench.post(&bench.leases(), &made).await.expect(201).body;
-        let path = format!("{}/one", bench.leases());
+        let mut lease = fixture.post(&fixture.leases_path(), &manifest).await.expect_status(201).body;
+        let path = format!("{}/one", fixture.leases_path());
         lease["spec"]["holderIdentity"] = json!("b");
-        bench.send("PUT", &path, "application/json", Some(&lease)).await.expect(200);
+        fixture.send("PUT", &path, "application/json", Some(&lease)).await.expect_status(200);
         lease["spec"]["holderIdentity"] = json!("c");
-        bench.send("PUT", &path, "application/json", Some(&lease)).await.expect_failure(409, "Conflict");
-        assert_eq!(bench.get(&path).await.body["spec"]["holderIdentity"], "b");
+        fixture.send("PUT", &path, "application/json", Some(&lease)).await.assert_failure(409, "Conflict");
+        assert_eq!(fixture.get(&path).await.body["spec"]["holderIdentity"], "b");
     });
 }
 
@@ -105,37 +108,39 @@ fn claim(namespace: &str, run: &str, adopt: bool) -> LeaseClaim {
         run: run.into(),
         step: "lock".into(),
         node: None,
-        lasts: Duration::from_secs(1),
+        duration: Duration::from_secs(1),
         adopt,
-        watched: None,
+        observed: None,
     }
 }
 
 #[test]
-fn the_maintenance_lease_has_one_holder() {
-    rule(|bench| async move {
-        let permit = bench.permit(Kind::Reboot);
-        let claim = |run: &str, adopt| claim(&bench.namespace, run, adopt);
-        assert_eq!(bench.cluster.lease_read(&bench.namespace).await.unwrap(), None);
-        let (one, two) = (claim("ann", false), claim("bob", false));
-        let (ann, bob) =
-            tokio::join!(bench.cluster.lease_take(&one, &permit), bench.cluster.lease_take(&two, &permit));
+fn maintenance_lease_has_single_holder() {
+    with_fixture(|fixture| async move {
+        let permit = fixture.permit(Kind::Reboot);
+        let claim = |run: &str, adopt| claim(&fixture.namespace, run, adopt);
+        assert_eq!(fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap(), None);
+        let (ann_claim, bob_claim) = (claim("ann", false), claim("bob", false));
+        let (ann, bob) = tokio::join!(
+            fixture.cluster.acquire_lease(&ann_claim, &permit),
+            fixture.cluster.acquire_lease(&bob_claim, &permit)
+        );
         assert!(ann.is_ok() != bob.is_ok(), "{ann:?} {bob:?}");
         let (mut held, other) = if let Ok(held) = ann { (held, "bob") } else { (bob.unwrap(), "ann") };
-        bench.cluster.lease_renew(&mut held, "drain", &permit).await.unwrap();
-        let row = bench.cluster.lease_read(&bench.namespace).await.unwrap().unwrap();
+        fixture.cluster.renew_lease(&mut held, "drain", &permit).await.unwrap();
+        let row = fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap().unwrap();
         assert_eq!((row.step.as_deref(), &row.holder), (Some("drain"), &held.claim.holder));
         // Let the 1s lease expire.
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        let refused = bench.cluster.lease_take(&claim(other, false), &permit).await;
-        assert!(matches!(refused, Err(LeaseRefused::Held(_))), "{refused:?}");
-        let watched = bench.cluster.lease_read(&bench.namespace).await.unwrap().map(Box::new);
-        let adopting = LeaseClaim { watched, ..claim(other, true) };
-        let adopted = bench.cluster.lease_take(&adopting, &permit).await.unwrap();
+        let refused = fixture.cluster.acquire_lease(&claim(other, false), &permit).await;
+        assert!(matches!(refused, Err(LeaseError::Held(_))), "{refused:?}");
+        let watched = fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap().map(Box::new);
+        let adopting = LeaseClaim { observed: watched, ..claim(other, true) };
+        let adopted = fixture.cluster.acquire_lease(&adopting, &permit).await.unwrap();
         assert!(adopted.adopted.is_some());
-        let lost = bench.cluster.lease_renew(&mut held, "reboot", &permit).await;
-        assert!(matches!(lost, Err(LeaseRefused::Held(_))), "{lost:?}");
-        bench.cluster.lease_release(&adopted, None, &permit).await.unwrap();
-        assert_eq!(bench.cluster.lease_read(&bench.namespace).await.unwrap(), None);
+        let lost = fixture.cluster.renew_lease(&mut held, "reboot", &permit).await;
+        assert!(matches!(lost, Err(LeaseError::Held(_))), "{lost:?}");
+        fixture.cluster.release_lease(&adopted, None, &permit).await.unwrap();
+        assert_eq!(fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap(), None);
     });
 }

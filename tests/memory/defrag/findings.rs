@@ -2,29 +2,32 @@
 
 use super::runs::FULL;
 use crate::rows::permit;
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
-use pitstop::domain::finding::findings;
-use pitstop::domain::guard::{GuardInput, Request, demand};
+use pitstop::domain::finding::collect_findings;
+use pitstop::domain::guard::{GuardInput, Request, required_level};
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::Kind;
 use pitstop::domain::run::{Outcome, RunChange};
-use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
+use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop::engine::{PlanInput, plan, start};
 use std::time::Duration;
 
 const ALARM: &str = "etcd is full and rejects writes (alarm NOSPACE on cp-1, cp-2, cp-3)";
 
 /// Returns a cluster whose leases have expired because etcd is full.
-async fn full_cluster() -> Stage {
-    let stage = Stage::new(FULL);
+async fn full_cluster() -> TestEnv {
+    let stage = TestEnv::new(FULL);
     tokio::time::sleep(Duration::from_mins(1)).await;
     stage
 }
 
-async fn check(stage: &Stage) -> Vec<String> {
-    let scene = GateInput::read(&stage.backends, None, ReadingPurpose::Check).await;
-    findings(&judge(&scene), scene.clock).iter().map(|finding| finding.line(scene.clock)).collect()
+async fn check(stage: &TestEnv) -> Vec<String> {
+    let input = GateInput::fetch(&stage.backends, None, CheckPurpose::Check).await;
+    collect_findings(&evaluate_checks(&input), input.clock)
+        .iter()
+        .map(|finding| finding.line(input.clock))
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,7 +48,7 @@ async fn check_reports_one_finding_with_its_symptoms() {
 #[tokio::test(start_paused = true)]
 async fn check_keeps_problems_that_the_alarm_does_not_explain() {
     let stage = full_cluster().await;
-    stage.sim.ensemble().change_faults("cp-3", |faults| faults.lag = 9000);
+    stage.sim.ensemble().update_faults("cp-3", |faults| faults.lag = 9000);
     let lines = check(&stage).await;
     assert!(lines[0].contains(ALARM), "{lines:#?}");
     assert!(
@@ -57,9 +60,10 @@ async fn check_keeps_problems_that_the_alarm_does_not_explain() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_worker_reboot_names_the_alarm_first() {
     let stage = full_cluster().await;
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
-    let denied = demand(&Policy::default(), &request, GuardInput::of(&facts.cluster)).expect_err("denied");
+    let denied = required_level(&Policy::default(), &request, GuardInput::from_cluster(&facts.cluster))
+        .expect_err("denied");
     assert!(denied.message.contains("NOSPACE") && denied.message.contains("pitstop defrag"), "{denied}");
 
     // The preflight catches an alarm that is raised after the confirmation.

@@ -1,17 +1,17 @@
 //! Defragmentation runs against the simulator: full databases, disk space and the control plane.
 
 use crate::rows::permit;
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
+use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::{NodeName, OpId};
-use pitstop::domain::open_change::OpenState;
+use pitstop::domain::leftover::LeftoverState;
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState, text};
 use pitstop::engine::journal::{self, Record};
 use pitstop::engine::{PlanInput, Run, leftovers, plan, resume, start};
 use pitstop::proto::AlarmType;
-use pitstop::sim::api::faults::{Effect, Matching, Rule};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -29,15 +29,15 @@ impl DefragRun {
     fn outcomes(&self, kind: StepKind) -> Vec<String> {
         let steps = self.view.steps.iter().filter(|step| step.step.kind == kind);
         let outcome = |state: &StepState| match state {
-            StepState::Ended(outcome, _) => text::outcome(outcome),
+            StepState::Ended(outcome, _) => text::describe_outcome(outcome),
             _ => "pending".to_owned(),
         };
         steps.map(|step| outcome(&step.state)).collect()
     }
 
-    fn failure(&self) -> Option<(StepKind, &Report)> {
+    fn failure(&self) -> Option<(StepKind, &Failure)> {
         self.view.steps.iter().find_map(|step| match &step.state {
-            StepState::Ended(Outcome::Failed(report), _) => Some((step.step.kind, report)),
+            StepState::Ended(Outcome::Failed(failure), _) => Some((step.step.kind, failure)),
             _ => None,
         })
     }
@@ -50,12 +50,12 @@ impl DefragRun {
     /// Asserts that a step of `kind` failed with exit code 2, and that its report contains `text`.
     #[track_caller]
     fn assert_denied(&self, kind: StepKind, text: &str) {
-        let (step, report) = self.failure().expect("a failed step");
-        assert_eq!((step, report.kind), (kind, FailureKind::Denied), "{report:?}");
-        assert!(format!("{report:?}").contains(text), "{report:?}");
+        let (step, failure) = self.failure().expect("a failed step");
+        assert_eq!((step, failure.kind), (kind, FailureKind::Denied), "{failure:?}");
+        assert!(format!("{failure:?}").contains(text), "{failure:?}");
     }
 
-    fn record(&self, stage: &Stage) -> Record {
+    fn record(&self, stage: &TestEnv) -> Record {
         journal::find(&stage.backends.settings.state_dir, Some(self.view.id.as_str())).expect("a journal")
     }
 }
@@ -68,7 +68,7 @@ async fn follow(run: Run, mut on_step: impl FnMut(StepKind, &str)) -> DefragRun 
     while let Some(event) = events.recv().await {
         match &mut view {
             Some(view) => view.apply(&event),
-            None => view = RunView::begin(&event),
+            None => view = RunView::from_first_event(&event),
         }
         match (&event.change, &view) {
             (RunChange::Noted { text, warn: true, .. }, _) => warnings.push_str(text),
@@ -82,33 +82,33 @@ async fn follow(run: Run, mut on_step: impl FnMut(StepKind, &str)) -> DefragRun 
     DefragRun { view: view.expect("a run"), warnings }
 }
 
-async fn defrag_with(stage: &Stage, nodes: &[&str], on_step: impl FnMut(StepKind, &str)) -> DefragRun {
+async fn defrag_with(stage: &TestEnv, nodes: &[&str], on_step: impl FnMut(StepKind, &str)) -> DefragRun {
     let request = Request::new(Kind::Defrag, nodes.iter().map(|node| NodeName::from(*node)).collect());
-    let plan = plan(&request, &PlanInput::read(&stage.backends).await.expect("facts"));
+    let plan = plan(&request, &PlanInput::fetch(&stage.backends).await.expect("facts"));
     follow(start(stage.backends.clone(), plan, permit(Kind::Defrag, nodes), OpId(1), true), on_step).await
 }
 
-async fn defrag(stage: &Stage, nodes: &[&str]) -> DefragRun {
+async fn defrag(stage: &TestEnv, nodes: &[&str]) -> DefragRun {
     defrag_with(stage, nodes, |_, _| ()).await
 }
 
-async fn resumed(stage: &Stage, run: &DefragRun) -> DefragRun {
+async fn resumed(stage: &TestEnv, run: &DefragRun) -> DefragRun {
     let run = resume(stage.backends.clone(), &run.record(stage), permit(Kind::Defrag, &[]), OpId(2), true);
     follow(run.expect("a resumable run"), |_, _| ()).await
 }
 
-fn has_alarm(stage: &Stage) -> bool {
+fn has_alarm(stage: &TestEnv) -> bool {
     stage.sim.ensemble().has_alarm(AlarmType::Nospace)
 }
 
-fn fail_readiness(stage: &Stage, lasts: Option<Duration>) {
-    let readyz = Matching { path: Some("/readyz".to_owned()), ..Matching::default() };
-    stage.sim.faults().add(Rule { lasts, ..Rule::always(readyz, Effect::Fail(500)) });
+fn fail_readiness(stage: &TestEnv, lasts: Option<Duration>) {
+    let readyz = RequestFilter { path: Some("/readyz".to_owned()), ..RequestFilter::default() };
+    stage.sim.faults().add(Rule { duration: lasts, ..Rule::always(readyz, Effect::Fail(500)) });
 }
 
 #[tokio::test(start_paused = true)]
 async fn clears_the_alarm_on_every_member_with_the_operator_role() {
-    let stage = Stage::acting(FULL, Some("operator"));
+    let stage = TestEnv::with_user(FULL, Some("operator"));
     // The leases are stale, and the API servers are unready.
     sleep(Duration::from_mins(1)).await;
     fail_readiness(&stage, None);
@@ -121,7 +121,7 @@ async fn clears_the_alarm_on_every_member_with_the_operator_role() {
 
 #[tokio::test(start_paused = true)]
 async fn clears_an_alarm_raised_during_the_run_and_releases_the_lock() {
-    let stage = Stage::acting(ROOMY, Some("operator"));
+    let stage = TestEnv::with_user(ROOMY, Some("operator"));
     let run = defrag_with(&stage, &[], |kind, node| {
         if (kind, node) == (StepKind::Defragment, "cp-2") {
             stage.sim.ensemble().write(512, 768);
@@ -133,12 +133,12 @@ async fn clears_an_alarm_raised_during_the_run_and_releases_the_lock() {
     run.assert_done();
     assert!(run.warnings.contains("may not recover while etcd is full"), "{}", run.warnings);
     assert!(!has_alarm(&stage));
-    assert_eq!(stage.backends.cluster.lease_read("kube-system").await.expect("the lease"), None);
+    assert_eq!(stage.backends.cluster.fetch_lease("kube-system").await.expect("the lease"), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn refuses_if_the_live_data_exceeds_the_quota() {
-    let stage = Stage::new("[etcd]\nsize_kib = 2048\nused_kib = 1536\nquota_kib = 1024\n");
+    let stage = TestEnv::new("[etcd]\nsize_kib = 2048\nused_kib = 1536\nquota_kib = 1024\n");
     let run = defrag(&stage, &[]).await;
     run.assert_denied(StepKind::Preflight, "raise --quota-backend-bytes");
     assert_eq!(run.record(&stage).changes, []);
@@ -146,19 +146,19 @@ async fn refuses_if_the_live_data_exceeds_the_quota() {
 
 #[tokio::test(start_paused = true)]
 async fn refuses_named_members_that_cannot_clear_the_alarm() {
-    let run = defrag(&Stage::new(FULL), &["cp-1", "cp-3"]).await;
+    let run = defrag(&TestEnv::new(FULL), &["cp-1", "cp-3"]).await;
     run.assert_denied(StepKind::Preflight, "cp-2 is over its quota");
 }
 
 #[tokio::test(start_paused = true)]
 async fn refuses_a_node_without_etcd() {
-    let run = defrag(&Stage::new(ROOMY), &["worker-1"]).await;
+    let run = defrag(&TestEnv::new(ROOMY), &["worker-1"]).await;
     run.assert_denied(StepKind::Preflight, "worker-1 hosts no voting etcd member");
 }
 
 #[tokio::test(start_paused = true)]
 async fn keeps_the_alarm_while_a_member_is_over_its_quota_and_resumes_after_a_deletion() {
-    let stage = Stage::new(FULL);
+    let stage = TestEnv::new(FULL);
     let run = defrag_with(&stage, &[], |kind, node| {
         if (kind, node) == (StepKind::Defragment, "cp-3") {
             stage.sim.ensemble().write(1100, 0);
@@ -176,7 +176,7 @@ async fn keeps_the_alarm_while_a_member_is_over_its_quota_and_resumes_after_a_de
 
 #[tokio::test(start_paused = true)]
 async fn fails_if_the_alarm_returns_and_later_reports_its_current_state() {
-    let stage = Stage::new(FULL);
+    let stage = TestEnv::new(FULL);
     let run = defrag_with(&stage, &[], |kind, _| {
         if kind == StepKind::Disarm {
             let etcd = stage.sim.ensemble().clone();
@@ -192,22 +192,22 @@ async fn fails_if_the_alarm_returns_and_later_reports_its_current_state() {
         let left = leftovers::verify(&stage.backends, &run.record(&stage)).await;
         left.into_iter().map(|entry| entry.now).collect::<Vec<_>>()
     };
-    assert_eq!(states().await, [Some(OpenState::Still)]);
+    assert_eq!(states().await, [Some(LeftoverState::Still)]);
     defrag(&stage, &[]).await.assert_done();
-    assert_eq!(states().await, [Some(OpenState::PutBack)]);
+    assert_eq!(states().await, [Some(LeftoverState::PutBack)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn keeps_the_alarm_while_a_member_is_unreachable() {
-    let stage = Stage::new(&format!("[size]\ncontrol_planes = 5\n{FULL}"));
-    stage.sim.ensemble().change_faults("cp-5", |faults| faults.stopped = true);
+    let stage = TestEnv::new(&format!("[size]\ncontrol_planes = 5\n{FULL}"));
+    stage.sim.ensemble().update_faults("cp-5", |faults| faults.stopped = true);
     defrag(&stage, &[]).await.assert_denied(StepKind::Disarm, "cp-5 is unreachable");
 }
 
 #[tokio::test(start_paused = true)]
 async fn refuses_without_disk_space() {
-    let stage = Stage::new(ROOMY);
-    stage.sim.ensemble().change_faults("cp-3", |faults| faults.disk_free_kib = Some(256));
+    let stage = TestEnv::new(ROOMY);
+    stage.sim.ensemble().update_faults("cp-3", |faults| faults.disk_free_kib = Some(256));
     defrag(&stage, &[])
         .await
         .assert_denied(StepKind::Preflight, "cp-3 has only 256.0 KiB of free disk space");
@@ -215,36 +215,36 @@ async fn refuses_without_disk_space() {
 
 #[tokio::test(start_paused = true)]
 async fn history_does_not_count_against_disk_space() {
-    let stage = Stage::new(FULL);
-    stage.sim.ensemble().change_faults("cp-3", |faults| faults.disk_free_kib = Some(1100));
+    let stage = TestEnv::new(FULL);
+    stage.sim.ensemble().update_faults("cp-3", |faults| faults.disk_free_kib = Some(1100));
     defrag(&stage, &[]).await.assert_done();
 }
 
 #[tokio::test(start_paused = true)]
 async fn reports_unchecked_disk_space_and_the_possible_leftover_without_ssh() {
-    let stage = Stage::new(ROOMY);
-    stage.sim.ensemble().change_faults("cp-1", |faults| faults.disk_free_kib = Some(256));
-    stage.sim.host("cp-1").expect("a host").change_faults(|faults| faults.hang = true);
+    let stage = TestEnv::new(ROOMY);
+    stage.sim.ensemble().update_faults("cp-1", |faults| faults.disk_free_kib = Some(256));
+    stage.sim.host("cp-1").expect("a host").update_faults(|faults| faults.hang = true);
     let run = defrag(&stage, &[]).await;
     assert!(run.warnings.contains("free disk space on cp-1 is unchecked"), "{}", run.warnings);
-    let failure = run.failure().expect("a failure").1.line();
+    let failure = run.failure().expect("a failure").1.to_line();
     assert!(failure.contains("may have left /var/lib/etcd/member/snap/db.tmp.*"), "{failure}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn names_the_leftover_file_after_a_failure() {
-    let stage = Stage::new(ROOMY);
+    let stage = TestEnv::new(ROOMY);
     let run = defrag_with(&stage, &[], |kind, node| {
         if (kind, node) == (StepKind::Defragment, "cp-2") {
             let etcd = stage.sim.ensemble().clone();
             tokio::spawn(async move {
                 sleep(Duration::from_millis(800)).await;
-                etcd.change_faults("cp-2", |faults| faults.disk_free_kib = Some(0));
+                etcd.update_faults("cp-2", |faults| faults.disk_free_kib = Some(0));
             });
         }
     })
     .await;
-    let failure = run.failure().expect("a failure").1.line();
+    let failure = run.failure().expect("a failure").1.to_line();
     assert!(failure.contains("cp-2 is serving requests"), "{failure}");
     assert!(failure.contains("left /var/lib/etcd/member/snap/db.tmp.1873412905 on cp-2"), "{failure}");
     assert!(run.view.left.iter().any(|left| left.contains("db.tmp")), "{:?}", run.view.left);
@@ -253,7 +253,7 @@ async fn names_the_leftover_file_after_a_failure() {
 #[tokio::test(start_paused = true)]
 async fn skips_members_with_little_to_gain_unless_named_or_near_the_quota() {
     let compact =
-        |quota| Stage::new(&format!("[etcd]\nsize_kib = 1024\nused_kib = 1000\nquota_kib = {quota}\n"));
+        |quota| TestEnv::new(&format!("[etcd]\nsize_kib = 1024\nused_kib = 1000\nquota_kib = {quota}\n"));
     let stage = compact(4096);
     let outcomes = defrag(&stage, &[]).await.outcomes(StepKind::Defragment);
     assert_eq!(outcomes.iter().filter(|outcome| outcome.contains("has little to gain")).count(), 3);
@@ -266,13 +266,13 @@ async fn skips_members_with_little_to_gain_unless_named_or_near_the_quota() {
 
 #[tokio::test(start_paused = true)]
 async fn stops_before_the_next_member_until_the_api_servers_are_ready() {
-    let stage = Stage::new(ROOMY);
+    let stage = TestEnv::new(ROOMY);
     let run = defrag_with(&stage, &[], |kind, node| {
         if (kind, node) == (StepKind::Defragment, "cp-1") {
             let faults = stage.sim.faults().clone();
             tokio::spawn(async move {
                 sleep(Duration::from_millis(500)).await;
-                let readyz = Matching { path: Some("/readyz".to_owned()), ..Matching::default() };
+                let readyz = RequestFilter { path: Some("/readyz".to_owned()), ..RequestFilter::default() };
                 faults.add(Rule::always(readyz, Effect::Fail(500)));
             });
         }
@@ -289,9 +289,9 @@ async fn stops_before_the_next_member_until_the_api_servers_are_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn warns_if_the_liveness_probe_may_kill_a_member() {
-    let stage = Stage::new("[etcd]\nsize_kib = 6291456\nused_kib = 4194304\nquota_kib = 8388608\n");
+    let stage = TestEnv::new("[etcd]\nsize_kib = 6291456\nused_kib = 4194304\nquota_kib = 8388608\n");
     // Stop at the preflight, before the 6 GiB snapshot.
-    stage.sim.ensemble().change_faults("cp-3", |faults| faults.disk_free_kib = Some(0));
+    stage.sim.ensemble().update_faults("cp-3", |faults| faults.disk_free_kib = Some(0));
     let run = defrag(&stage, &[]).await;
     assert!(
         run.warnings.contains("cp-1 has 4.0 GiB in use") && run.warnings.contains("liveness"),

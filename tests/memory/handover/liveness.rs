@@ -2,44 +2,44 @@
 
 use super::network::Network;
 use super::spec::{SMALL, request};
-use super::{begin, bob, tamper};
-use crate::stage::Stage;
+use super::{bobs_backends, modify_journal_copies, start_run};
+use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
+use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::{Confirmation, GuardInput, grant};
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::report::Report;
 use pitstop::domain::run::RunState;
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::{Backends, elsewhere, handover};
+use pitstop::engine::{Backends, handover, remote_runs};
 use pitstop::sim::store::resources::LEASES;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-async fn hand_over(backends: &Backends, record: &Record) -> Result<(), Report> {
+async fn hand_over(backends: &Backends, record: &Record) -> Result<(), Failure> {
     let given = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request(Kind::Unlock, &[]), GuardInput::default(), given)?;
     handover::hand_over(backends, record, &permit, drop).await
 }
 
 async fn copy(backends: &Backends) -> Record {
-    elsewhere::runs(backends).await.expect("readable").remove(0).expect("a copy")
+    remote_runs::list_runs(backends).await.expect("readable").remove(0).expect("a copy")
 }
 
-fn set_renew_time(stage: &Stage, time: &str) {
+fn set_renew_time(stage: &TestEnv, time: &str) {
     let edit = |lease: &mut serde_json::Value| lease["spec"]["renewTime"] = json!(time);
     stage.sim.store().modify(&LEASES, "kube-system", "pitstop", edit).expect("the lease");
 }
 
 #[tokio::test(start_paused = true)]
 async fn liveness_does_not_depend_on_the_holders_clock() {
-    let (stage, network) = (Stage::new(SMALL), Network::default());
+    let (stage, network) = (TestEnv::new(SMALL), Network::default());
     let holder = Backends { cluster: network.cluster(&stage.sim), ..stage.backends.clone() };
-    let mut run = begin(&holder, &request(Kind::Reboot, &["worker-1"])).await;
-    run.until(StepKind::Drain).await;
-    network.stop();
+    let mut run = start_run(&holder, &request(Kind::Reboot, &["worker-1"])).await;
+    run.wait_for_step(StepKind::Drain).await;
+    network.suspend();
     sleep(Duration::from_secs(1)).await;
-    let colleague = bob(&stage);
+    let colleague = bobs_backends(&stage);
 
     // A holder whose clock is far behind keeps renewing, and never stops its run.
     set_renew_time(&stage, "2001-01-01T00:00:00.000000Z");
@@ -51,7 +51,7 @@ async fn liveness_does_not_depend_on_the_holders_clock() {
     };
     let observations = async {
         let mut record = copy(&colleague).await;
-        elsewhere::watch_holder(&colleague, &mut record, drop).await;
+        remote_runs::watch_holder(&colleague, &mut record, drop).await;
         assert!(record.is_alive && record.state() != RunState::Interrupted);
         assert!(timeout(Duration::from_mins(5), hand_over(&colleague, &record)).await.is_err());
     };
@@ -62,34 +62,34 @@ async fn liveness_does_not_depend_on_the_holders_clock() {
     let mut record = copy(&colleague).await;
     let handed_over = timeout(Duration::from_mins(2), hand_over(&colleague, &record)).await;
     assert_eq!(handed_over.expect("in time"), Ok(()));
-    elsewhere::watch_holder(&colleague, &mut record, drop).await;
+    remote_runs::watch_holder(&colleague, &mut record, drop).await;
     assert_eq!(record.state(), RunState::Interrupted);
 
-    tamper(&stage, |map| map["binaryData"] = json!({}));
+    modify_journal_copies(&stage, |map| map["binaryData"] = json!({}));
     let refused = hand_over(&colleague, &record).await.expect_err("there is nothing to resume from");
     assert!(refused.message.contains("no up-to-date copy"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn handover_waits_until_the_run_has_stopped() {
-    let stage = Stage::new(SMALL);
-    let mut run = begin(&stage.backends, &request(Kind::Reboot, &["worker-1"])).await;
-    run.until(StepKind::Drain).await;
-    let colleague = bob(&stage);
+    let stage = TestEnv::new(SMALL);
+    let mut run = start_run(&stage.backends, &request(Kind::Reboot, &["worker-1"])).await;
+    run.wait_for_step(StepKind::Drain).await;
+    let colleague = bobs_backends(&stage);
     let record = copy(&colleague).await;
     let handover = async {
         hand_over(&colleague, &record).await.expect("handed over");
         assert!(copy(&colleague).await.view.is_some_and(|view| view.ended.is_some()));
     };
-    let ((), (view, _)) = tokio::join!(handover, run.finished());
+    let ((), (view, _)) = tokio::join!(handover, run.finish());
     assert_eq!(view.state, RunState::Interrupted);
 }
 
 #[tokio::test(start_paused = true)]
 async fn handover_fails_for_a_run_that_continues_without_a_lock() {
-    let stage = Stage::new("default");
-    let mut run = begin(&stage.backends, &request(Kind::Drain, &["worker-1"])).await;
-    run.until(StepKind::Drain).await;
+    let stage = TestEnv::new("default");
+    let mut run = start_run(&stage.backends, &request(Kind::Drain, &["worker-1"])).await;
+    run.wait_for_step(StepKind::Drain).await;
     let record = journal::find(&stage.backends.settings.state_dir, None).expect("a journal");
     let refused = hand_over(&stage.backends, &record).await.expect_err("it cannot be signaled");
     assert!(refused.message.contains("without the maintenance lock"), "{refused}");

@@ -12,15 +12,20 @@ use tower::ServiceExt;
 pub struct Network {
     is_up: watch::Sender<bool>,
     /// Rejects requests whose path contains this string with 403.
-    pub denies: Option<&'static str>,
+    pub forbidden_path: Option<&'static str>,
     /// Suspends the network after a successful write to a path that contains this string.
-    pub stops_after: Option<&'static str>,
-    changes: Arc<Mutex<Vec<String>>>,
+    pub suspend_after_write: Option<&'static str>,
+    writes: Arc<Mutex<Vec<String>>>,
 }
 
 impl Default for Network {
     fn default() -> Self {
-        Self { is_up: watch::Sender::new(true), denies: None, stops_after: None, changes: Arc::default() }
+        Self {
+            is_up: watch::Sender::new(true),
+            forbidden_path: None,
+            suspend_after_write: None,
+            writes: Arc::default(),
+        }
     }
 }
 
@@ -32,7 +37,7 @@ impl Network {
             let send = move |request: Request<Body>| network.clone().send(endpoint.clone(), request);
             kube::Client::new(tower::service_fn(send), "default")
         };
-        Cluster::from_connections(connect, "sim")
+        Cluster::from_client_factory(connect, "sim")
     }
 
     async fn send(
@@ -42,37 +47,37 @@ impl Network {
     ) -> std::io::Result<axum::response::Response> {
         let _ = self.is_up.subscribe().wait_for(|is_up| *is_up).await;
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        if self.denies.is_some_and(|part| path.contains(part)) {
-            return Ok(refusal());
+        if self.forbidden_path.is_some_and(|part| path.contains(part)) {
+            return Ok(forbidden_response());
         }
         let response = endpoint.oneshot(request).await?;
         // Access reviews do not count as writes.
         if method != Method::GET && response.status().is_success() && !path.starts_with("/apis/auth") {
-            self.changes.lock().unwrap().push(format!("{method} {path}"));
-            if self.stops_after.is_some_and(|part| path.contains(part)) {
-                self.stop();
+            self.writes.lock().unwrap().push(format!("{method} {path}"));
+            if self.suspend_after_write.is_some_and(|part| path.contains(part)) {
+                self.suspend();
             }
         }
         Ok(response)
     }
 
     /// Holds all further requests and clears the recorded writes.
-    pub fn stop(&self) {
+    pub fn suspend(&self) {
         self.is_up.send_replace(false);
-        self.changes.lock().unwrap().clear();
+        self.writes.lock().unwrap().clear();
     }
 
-    pub fn wake(&self) {
+    pub fn resume(&self) {
         self.is_up.send_replace(true);
     }
 
     /// Returns the successful writes since the network was created or last suspended.
-    pub fn changes(&self) -> Vec<String> {
-        self.changes.lock().unwrap().clone()
+    pub fn writes(&self) -> Vec<String> {
+        self.writes.lock().unwrap().clone()
     }
 }
 
-fn refusal() -> axum::response::Response {
+fn forbidden_response() -> axum::response::Response {
     let status = serde_json::json!({
         "kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "Forbidden", "code": 403,
         "message": "configmaps \"pitstop\" is forbidden",

@@ -1,15 +1,15 @@
 //! The patch command outlives the process that started it: a resume follows it, and an abort waits for it and reports it.
 
-use super::{Driven, begin, bob, check_world, found, take_over};
-use crate::stage::Stage;
+use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
+use crate::test_env::TestEnv;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::roll::RollOptions;
 use pitstop::domain::run::{Outcome, RunChange, RunCommand, RunState, RunView, StepState};
 use pitstop::engine::Backends;
-use pitstop::engine::account::{RunReport, markdown};
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::service::Patch;
+use pitstop::engine::report::{RunReport, render_markdown};
+use pitstop::engine::service::CommandSpec;
 use pitstop::sim::host::{Host, Sudo};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -21,18 +21,18 @@ const SLOW_FAILING: &str = "sleep 300; echo apt-get broke; false";
 const SUCCEEDED: &str = "the patch command ran on worker-1 and succeeded";
 const FAILED: &str = "the patch command ran on worker-1 and failed";
 
-fn stage(script: &str) -> Stage {
-    let mut stage = Stage::new("default");
+fn stage(script: &str) -> TestEnv {
+    let mut stage = TestEnv::new("default");
     let argv = ["sh", "-c", script].map(str::to_owned).to_vec();
-    stage.backends.settings.service.patch = Some(Patch { argv, limit: Duration::from_mins(30) });
+    stage.backends.settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(30) });
     stage
 }
 
-fn host(stage: &Stage) -> Host {
+fn host(stage: &TestEnv) -> Host {
     stage.sim.host(NODE).expect("a host")
 }
 
-fn exit_codes(stage: &Stage) -> Vec<Option<u32>> {
+fn exit_codes(stage: &TestEnv) -> Vec<Option<u32>> {
     host(stage).patch_runs().iter().map(|run| run.status).collect()
 }
 
@@ -47,38 +47,38 @@ fn roll(nodes: &[&str]) -> Request {
 }
 
 /// Follows a run until the patch command has been running on `node` for ten seconds.
-async fn until_patching(stage: &Stage, run: &mut Driven, node: &str) {
+async fn until_patching(stage: &TestEnv, run: &mut RunDriver, node: &str) {
     while stage.sim.host(node).expect("a host").patch_runs().is_empty() {
-        run.next().await.expect("the patch command starts");
+        run.next_event().await.expect("the patch command starts");
     }
     sleep(Duration::from_secs(10)).await;
 }
 
-async fn interrupted(stage: &Stage, request: &Request) -> RunView {
-    let mut run = begin(&stage.backends, request).await;
+async fn interrupted(stage: &TestEnv, request: &Request) -> RunView {
+    let mut run = start_run(&stage.backends, request).await;
     until_patching(stage, &mut run, NODE).await;
     run.run.cancel.cancel();
-    run.finished().await.0
+    run.finish().await.0
 }
 
 async fn record(backends: &Backends, view: &RunView) -> Record {
     sleep(Duration::from_secs(1)).await;
-    found(backends, view.id.as_str()).await.expect("a journal")
+    find_record(backends, view.id.as_str()).await.expect("a journal")
 }
 
 async fn resumed(backends: &Backends, view: &RunView) -> RunView {
     let run = take_over(backends, &record(backends, view).await, false).await;
-    run.expect("resumed").finished().await.0
+    run.expect("resumed").finish().await.0
 }
 
 async fn aborted(backends: &Backends, view: &RunView) -> RunView {
     let run = take_over(backends, &record(backends, view).await, true).await;
-    run.expect("aborted").finished().await.0
+    run.expect("aborted").finish().await.0
 }
 
 fn failure(view: &RunView, kind: StepKind) -> String {
     match &view.steps.iter().rfind(|step| step.step.kind == kind).expect("the step").state {
-        StepState::Ended(Outcome::Failed(report), _) => report.line(),
+        StepState::Ended(Outcome::Failed(report), _) => report.to_line(),
         other => panic!("{kind:?} is {other:?}"),
     }
 }
@@ -95,14 +95,14 @@ async fn resume_elsewhere_follows_the_patch_without_a_configured_command() {
         let view = interrupted(&stage, &request).await;
         assert_left(&view.left, "may still be running on worker-1");
         sleep(Duration::from_secs(pause)).await;
-        let mut bob = bob(&stage);
+        let mut bob = bobs_backends(&stage);
         bob.settings.service.patch = None;
         let view = resumed(&bob, &view).await;
         assert_eq!((view.state, view.left.len()), (RunState::Done, 0), "{view:#?}");
-        assert!(view.kind == Kind::Roll || view.has_done(StepKind::Recheck), "{view:#?}");
+        assert!(view.kind == Kind::Roll || view.has_completed(StepKind::Recheck), "{view:#?}");
         assert_eq!(exit_codes(&stage), [Some(0)]);
         assert!(host(&stage).patch_runs()[0].in_unit);
-        check_world(&stage, NODE, 1, "resumed").await;
+        assert_final_state(&stage, NODE, 1, "resumed").await;
     }
 }
 
@@ -145,19 +145,19 @@ async fn abort_waits_for_the_patch_before_the_uncordon_and_reports_it() {
         for (script, outcome) in [(SLOW, SUCCEEDED), (SLOW_FAILING, FAILED)] {
             let stage = stage(script);
             let view = interrupted(&stage, &request).await;
-            let bob = bob(&stage);
+            let bob = bobs_backends(&stage);
             let mut run = take_over(&bob, &record(&bob, &view).await, true).await.expect("aborted");
-            while run.next().await.is_some() {
-                let node = bob.cluster.node(&NODE.into()).await.expect("the node");
+            while run.next_event().await.is_some() {
+                let node = bob.cluster.fetch_node(&NODE.into()).await.expect("the node");
                 assert!(node.cordoned || exit_codes(&stage) != [None], "uncordoned during the patch");
             }
             assert_eq!(run.view().state, RunState::Aborted);
             assert_left(&run.view().left, outcome);
             assert_eq!(exit_codes(&stage).len(), 1);
-            check_world(&stage, NODE, 0, script).await;
+            assert_final_state(&stage, NODE, 0, script).await;
             let record = journal::find(&bob.settings.state_dir, Some(view.id.as_str())).expect("a journal");
-            assert_left(&record.left(), outcome);
-            assert!(markdown(&RunReport::new(&record)).contains("the patch command ran on worker"));
+            assert_left(&record.describe_leftovers(), outcome);
+            assert!(render_markdown(&RunReport::new(&record)).contains("the patch command ran on worker"));
         }
     }
 }
@@ -166,9 +166,9 @@ async fn abort_waits_for_the_patch_before_the_uncordon_and_reports_it() {
 async fn abort_keeps_the_node_cordoned_if_it_cannot_check_the_patch() {
     let stage = stage(SLOW);
     let view = interrupted(&stage, &reboot()).await;
-    let without_ssh = Backends { hosts: None, ..bob(&stage) };
+    let without_ssh = Backends { hosts: None, ..bobs_backends(&stage) };
     let view = aborted(&without_ssh, &view).await;
-    assert!(stage.backends.cluster.node(&NODE.into()).await.expect("the node").cordoned);
+    assert!(stage.backends.cluster.fetch_node(&NODE.into()).await.expect("the node").cordoned);
     assert_left(&view.left, "worker-1 is cordoned");
     assert_left(&view.left, "may still be running on worker-1");
 }
@@ -176,25 +176,25 @@ async fn abort_keeps_the_node_cordoned_if_it_cannot_check_the_patch() {
 #[tokio::test(start_paused = true)]
 async fn an_aborted_roll_reports_the_nodes_that_it_has_patched() {
     let stage = stage(SLOW);
-    let mut run = begin(&stage.backends, &roll(&[NODE, "worker-2"])).await;
+    let mut run = start_run(&stage.backends, &roll(&[NODE, "worker-2"])).await;
     until_patching(&stage, &mut run, "worker-2").await;
     run.run.cancel.cancel();
-    let view = run.finished().await.0;
+    let view = run.finish().await.0;
     assert_left(&view.left, SUCCEEDED);
-    let view = aborted(&bob(&stage), &view).await;
+    let view = aborted(&bobs_backends(&stage), &view).await;
     assert_left(&view.left, "the patch command ran on worker-1, worker-2 and succeeded");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_roll_does_not_repeat_a_failed_patch_automatically() {
     let stage = stage("false");
-    let mut run = begin(&stage.backends, &roll(&[NODE, "worker-2"])).await;
-    while let Some(event) = run.next().await {
+    let mut run = start_run(&stage.backends, &roll(&[NODE, "worker-2"])).await;
+    while let Some(event) = run.next_event().await {
         if matches!(event.change, RunChange::Held { .. }) {
             break;
         }
     }
-    let view = run.finished().await.0;
+    let view = run.finish().await.0;
     assert_eq!(exit_codes(&stage), [Some(1)]);
     assert_left(&view.left, FAILED);
 }
@@ -202,10 +202,10 @@ async fn a_roll_does_not_repeat_a_failed_patch_automatically() {
 #[tokio::test(start_paused = true)]
 async fn a_timeout_leaves_the_patch_running_and_a_retry_keeps_waiting() {
     let mut stage = stage(SLOW);
-    stage.backends.settings.service.patch.as_mut().expect("a patch").limit = Duration::from_mins(3);
-    let mut run = begin(&stage.backends, &reboot()).await;
+    stage.backends.settings.service.patch.as_mut().expect("a patch").timeout = Duration::from_mins(3);
+    let mut run = start_run(&stage.backends, &reboot()).await;
     while !matches!(
-        run.next().await.expect("a failure").change,
+        run.next_event().await.expect("a failure").change,
         RunChange::State { state: RunState::Failed, .. }
     ) {}
     assert!(failure(run.view(), StepKind::Patch).contains("is still running on worker-1"));
@@ -213,14 +213,14 @@ async fn a_timeout_leaves_the_patch_running_and_a_retry_keeps_waiting() {
     for command in [RunCommand::Retry, RunCommand::Automatic] {
         run.run.commands.send(command).await.expect("the run listens");
     }
-    assert_eq!(run.finished().await.0.state, RunState::Done);
+    assert_eq!(run.finish().await.0.state, RunState::Done);
     assert_eq!(exit_codes(&stage), [Some(0)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_user_with_a_narrow_sudo_rule_can_patch_and_resume() {
     let stage = stage(SLOW);
-    host(&stage).change_faults(|faults| faults.sudo = Sudo::RebootOnly);
+    host(&stage).update_faults(|faults| faults.sudo = Sudo::RebootOnly);
     let view = interrupted(&stage, &reboot()).await;
     assert_eq!(resumed(&stage.backends, &view).await.state, RunState::Done);
     assert_eq!(exit_codes(&stage), [Some(0)]);
@@ -230,21 +230,21 @@ async fn a_user_with_a_narrow_sudo_rule_can_patch_and_resume() {
 #[tokio::test(start_paused = true)]
 async fn half_configured_packages_block_the_reboot_before_and_after_the_patch() {
     let stage = stage(SLOW);
-    let mut run = begin(&stage.backends, &reboot()).await;
+    let mut run = start_run(&stage.backends, &reboot()).await;
     until_patching(&stage, &mut run, NODE).await;
-    host(&stage).change_faults(|faults| faults.half_configured = Some("grub-pc".to_owned()));
-    let view = run.finished().await.0;
+    host(&stage).update_faults(|faults| faults.half_configured = Some("grub-pc".to_owned()));
+    let view = run.finish().await.0;
     let expected = "half-configured packages: grub-pc; run sudo dpkg --configure -a";
     assert!(failure(&view, StepKind::Recheck).contains(expected), "{view:#?}");
     assert_left(&aborted(&stage.backends, &view).await.left, SUCCEEDED);
 
-    let view = begin(&stage.backends, &reboot()).await.finished().await.0;
+    let view = start_run(&stage.backends, &reboot()).await.finish().await.0;
     assert!(failure(&view, StepKind::Preflight).contains(expected), "{view:#?}");
-    check_world(&stage, NODE, 0, "refused").await;
+    assert_final_state(&stage, NODE, 0, "refused").await;
 }
 
 /// Removes events from the journal, and the record of the finished patch command from the host.
-async fn without_host_record(stage: &Stage, view: &RunView, dropped: &[&str]) {
+async fn without_host_record(stage: &TestEnv, view: &RunView, dropped: &[&str]) {
     let path = record(&stage.backends, view).await.path;
     let journal = std::fs::read_to_string(&path).expect("the journal");
     let is_kept = |line: &&str| !dropped.iter().any(|event| line.contains(&format!("\"event\":\"{event}\"")));
@@ -259,10 +259,10 @@ async fn a_patch_that_an_earlier_version_started_is_not_repeated() {
     let view = interrupted(&stage, &reboot()).await;
     sleep(Duration::from_mins(1)).await;
     without_host_record(&stage, &view, &["asked", "recorded"]).await;
-    host(&stage).change_faults(|faults| faults.upgrading = true);
+    host(&stage).update_faults(|faults| faults.upgrading = true);
     let finish_upgrade = async {
         sleep(Duration::from_mins(5)).await;
-        host(&stage).change_faults(|faults| faults.upgrading = false);
+        host(&stage).update_faults(|faults| faults.upgrading = false);
     };
     let resume = async { (resumed(&stage.backends, &view).await, host(&stage).faults().upgrading) };
     let ((view, was_upgrading), ()) = tokio::join!(resume, finish_upgrade);

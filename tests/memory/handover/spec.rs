@@ -1,20 +1,20 @@
 //! A resumed run uses the settings that it was started with, even on a machine with an empty configuration.
 
-use super::{Driven, begin, bob, found, take_over};
-use crate::stage::Stage;
-use pitstop::backend::power::{Bmc, PasswordFrom, Protocol};
+use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
+use crate::test_env::TestEnv;
+use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::backend::store::{Location, S3Options, Upload};
 use pitstop::domain::change::Change;
 use pitstop::domain::checklist::{ComponentSpec, ExpectedCount};
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, Step, StepKind};
-use pitstop::domain::report::FailureKind;
 use pitstop::domain::roll::{RollAction, RollOptions};
 use pitstop::domain::run::{RunChange, RunState, RunView};
 use pitstop::domain::selector;
 use pitstop::engine::journal::{self, Record};
-use pitstop::engine::service::{Patch, ServiceOptions};
-use pitstop::engine::settings::Backup;
+use pitstop::engine::service::{CommandSpec, ServiceOptions};
+use pitstop::engine::settings::BackupOptions;
 use pitstop::engine::spec::review;
 use pitstop::engine::{Backends, Settings};
 use std::collections::BTreeSet;
@@ -24,8 +24,11 @@ pub(super) const SMALL: &str = "[size]\ncontrol_planes = 3\nworkers = 2\n";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 
 /// The timeout is long because virtual time races ahead while a real process runs.
-pub(super) fn command(args: &[&str]) -> Patch {
-    Patch { argv: args.iter().map(|arg| (*arg).to_owned()).collect(), limit: Duration::from_hours(1000) }
+pub(super) fn command(args: &[&str]) -> CommandSpec {
+    CommandSpec {
+        argv: args.iter().map(|arg| (*arg).to_owned()).collect(),
+        timeout: Duration::from_hours(1000),
+    }
 }
 
 pub(super) fn request(kind: Kind, nodes: &[&str]) -> Request {
@@ -38,8 +41,8 @@ pub(super) fn roll(action: RollAction, nodes: &[&str]) -> Request {
 }
 
 /// Returns a cluster and a configuration that sets every command and destination.
-pub(super) fn configured(scenario: &str) -> Stage {
-    let mut stage = Stage::new(scenario);
+pub(super) fn configured(scenario: &str) -> TestEnv {
+    let mut stage = TestEnv::new(scenario);
     let settings = &mut stage.backends.settings;
     let trace = stage.dir.path().join("trace");
     std::fs::create_dir(&trace).expect("a directory");
@@ -56,7 +59,7 @@ pub(super) fn configured(scenario: &str) -> Stage {
     };
     settings.service.replace.command = Some(touch("provision-{node}"));
     let to = Location::Directory(stage.dir.path().join("offsite"));
-    settings.backup.upload = Some(Upload { to, s3: S3Options::default() });
+    settings.backup.upload = Some(Upload { destination: to, s3: S3Options::default() });
     settings.backup.recipients = vec![RECIPIENT.parse().expect("a recipient")];
     settings.components = vec![ComponentSpec {
         name: "resolver".to_owned(),
@@ -68,18 +71,18 @@ pub(super) fn configured(scenario: &str) -> Stage {
 }
 
 pub(super) fn unconfigured(mut backends: Backends) -> Backends {
-    let (service, backup) = (ServiceOptions::default(), Backup::default());
+    let (service, backup) = (ServiceOptions::default(), BackupOptions::default());
     backends.settings = Settings { service, backup, components: Vec::new(), ..backends.settings };
     backends
 }
 
 /// Returns what has happened on both machines, without the parts that differ between two equal runs.
-pub(super) fn effects(stage: &Stage) -> BTreeSet<String> {
+pub(super) fn effects(stage: &TestEnv) -> BTreeSet<String> {
     let path = stage.dir.path();
     let records = ["state", "bob"].into_iter().flat_map(|name| journal::list_all(&path.join(name))).flatten();
     let changes = records.flat_map(|record| record.changes).filter_map(|announced| match announced.change {
         change @ (Change::Patch { .. } | Change::Cordon(_) | Change::Uncordon(_) | Change::DeleteNode(_)) => {
-            Some(change.words())
+            Some(change.describe())
         }
         Change::RemoveMember { node, .. } => Some(format!("remove member {node}")),
         Change::Defragment(_) => Some("defragment".to_owned()),
@@ -97,12 +100,16 @@ pub(super) fn effects(stage: &Stage) -> BTreeSet<String> {
 }
 
 /// Follows a run, and interrupts it at the first step start for which `stops` returns true. Includes the steps of node runs.
-pub(super) async fn follow(stage: &Stage, mut run: Driven, mut stops: impl FnMut(&Step) -> bool) -> RunView {
+pub(super) async fn follow(
+    stage: &TestEnv,
+    mut run: RunDriver,
+    mut stops: impl FnMut(&Step) -> bool,
+) -> RunView {
     run.run.commands = tokio::sync::mpsc::channel(1).0;
-    while let Some(event) = run.next().await {
+    while let Some(event) = run.next_event().await {
         let (view, change) = match &event.change {
             RunChange::Child { step, child } => {
-                let turn = run.view().roll.as_ref().and_then(|roll| roll.turn(*step));
+                let turn = run.view().roll.as_ref().and_then(|roll| roll.node_run(*step));
                 (turn.and_then(|turn| turn.child.as_deref()), &child.change)
             }
             change => (Some(run.view()), change),
@@ -120,14 +127,14 @@ pub(super) async fn follow(stage: &Stage, mut run: Driven, mut stops: impl FnMut
     run.view().clone()
 }
 
-pub(super) async fn interrupted(stage: &Stage, request: &Request, at: StepKind) -> String {
-    let view = follow(stage, begin(&stage.backends, request).await, |step| step.kind == at).await;
+pub(super) async fn interrupted(stage: &TestEnv, request: &Request, at: StepKind) -> String {
+    let view = follow(stage, start_run(&stage.backends, request).await, |step| step.kind == at).await;
     assert_eq!(view.state, RunState::Interrupted, "{view:#?}");
     view.id.to_string()
 }
 
 pub(super) async fn approved(backends: &Backends, id: &str, aborts: bool) -> Record {
-    let mut record = found(backends, id).await.expect("a journal");
+    let mut record = find_record(backends, id).await.expect("a journal");
     record.approval = Some(review(backends, &record, aborts).expect("a review").digest);
     record
 }
@@ -136,15 +143,15 @@ pub(super) async fn approved(backends: &Backends, id: &str, aborts: bool) -> Rec
 /// twice on another, and so on.
 async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expected_effects: &[&str]) {
     let uninterrupted = configured(scenario);
-    let view = follow(&uninterrupted, begin(&uninterrupted.backends, request).await, |_| false).await;
+    let view = follow(&uninterrupted, start_run(&uninterrupted.backends, request).await, |_| false).await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
     let expected = effects(&uninterrupted);
     for effect in expected_effects {
         assert!(expected.iter().any(|known| known.contains(effect)), "{effect}: {expected:#?}");
     }
     let stage = configured(scenario);
-    let machines = [unconfigured(stage.backends.clone()), unconfigured(bob(&stage))];
-    let (mut run, mut seen) = (begin(&stage.backends, request).await, BTreeSet::new());
+    let machines = [unconfigured(stage.backends.clone()), unconfigured(bobs_backends(&stage))];
+    let (mut run, mut seen) = (start_run(&stage.backends, request).await, BTreeSet::new());
     for round in 0.. {
         let mut stopped = false;
         let stop_once = |step: &Step| {
@@ -162,7 +169,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
         let id = view.id.as_str();
         let backends = &machines[round / 2 % 2];
         // A run has a copy only once it holds the lock.
-        let backends = if found(backends, id).await.is_ok() { backends } else { &machines[0] };
+        let backends = if find_record(backends, id).await.is_ok() { backends } else { &machines[0] };
         let mut record = approved(backends, id, false).await;
         // The machine that started the run needs no approval.
         record.approval.take_if(|_| backends.settings.holder == stage.backends.settings.holder);
@@ -227,11 +234,11 @@ async fn short_runs_resume_from_every_step_without_configuration() {
 
 #[tokio::test(start_paused = true)]
 async fn command_with_a_secret_is_not_stored_and_must_be_configured_locally() {
-    let mut stage = Stage::new(SMALL);
+    let mut stage = TestEnv::new(SMALL);
     let with_token = |token| Some(command(&["echo", "--token", token]));
     stage.backends.settings.service.patch = with_token("PLANTED-hunter2");
     let id = interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
-    let record = found(&stage.backends, &id).await.expect("a journal");
+    let record = find_record(&stage.backends, &id).await.expect("a journal");
     assert!(!std::fs::read_to_string(&record.path).expect("readable").contains("hunter2"));
     let refused =
         take_over(&unconfigured(stage.backends.clone()), &record, false).await.err().expect("refused");
@@ -239,28 +246,28 @@ async fn command_with_a_secret_is_not_stored_and_must_be_configured_locally() {
         refused.causes[0].contains("echo --token [removed]") && refused.causes[0].contains("--patch-command")
     );
 
-    let mut colleague = bob(&stage);
+    let mut colleague = bobs_backends(&stage);
     colleague.settings.service.patch = with_token("another-token");
-    let record = found(&colleague, &id).await.expect("a copy");
+    let record = find_record(&colleague, &id).await.expect("a copy");
     let run = take_over(&colleague, &record, false).await.expect("no approval is needed");
-    assert!(follow(&stage, run, |_| false).await.has_done(StepKind::Patch));
+    assert!(follow(&stage, run, |_| false).await.has_completed(StepKind::Patch));
 }
 
 #[tokio::test(start_paused = true)]
 async fn replacement_stops_if_its_management_controller_is_not_configured() {
-    let mut stage = Stage::new("lost-master");
+    let mut stage = TestEnv::new("lost-master");
     let bmc = Bmc {
         host: "127.0.0.1".to_owned(),
         port: None,
         user: "admin".to_owned(),
-        password: PasswordFrom::Command(vec!["false".to_owned()]),
+        password: PasswordSource::Command(vec!["false".to_owned()]),
         protocol: Protocol::Ipmi { program: "false".into(), interface: "lanplus".to_owned() },
     };
     stage.backends.settings.service.bmc.insert("cp-2".into(), bmc);
     let id = interrupted(&stage, &request(Kind::Replace, &["cp-2"]), StepKind::Preflight).await;
     let backends = unconfigured(stage.backends.clone());
-    let refused =
-        review(&backends, &found(&backends, &id).await.expect("a journal"), false).expect_err("refused");
+    let refused = review(&backends, &find_record(&backends, &id).await.expect("a journal"), false)
+        .expect_err("refused");
     assert_eq!(refused.kind, FailureKind::Denied);
     assert_eq!(refused.causes, ["management controller of cp-2; set [cluster.X.bmc.cp-2]"]);
 }
@@ -269,8 +276,8 @@ async fn replacement_stops_if_its_management_controller_is_not_configured() {
 async fn abort_runs_the_after_hook_of_the_run() {
     let stage = configured(SMALL);
     let id = interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
-    let colleague = unconfigured(bob(&stage));
-    let record = found(&colleague, &id).await.expect("a copy");
+    let colleague = unconfigured(bobs_backends(&stage));
+    let record = find_record(&colleague, &id).await.expect("a copy");
     let refused = take_over(&colleague, &record, true).await.err().expect("refused");
     assert!(matches!(&refused.causes[..], [hook] if hook.starts_with("after hook")), "{refused}");
     let run = take_over(&colleague, &approved(&colleague, &id, true).await, true).await.expect("approved");
@@ -282,7 +289,7 @@ async fn abort_runs_the_after_hook_of_the_run() {
 async fn journal_without_specification_keeps_the_patch_that_its_plan_shows() {
     let stage = configured(SMALL);
     let id = interrupted(&stage, &roll(RollAction::Reboot, &["worker-1", "worker-2"]), StepKind::Drain).await;
-    let path = found(&stage.backends, &id).await.expect("a journal").path;
+    let path = find_record(&stage.backends, &id).await.expect("a journal").path;
     let text = std::fs::read_to_string(&path).expect("readable");
     let (header, rest) = text.split_once('\n').expect("a header");
     let mut header: serde_json::Value = serde_json::from_str(header).expect("JSON");
@@ -290,7 +297,7 @@ async fn journal_without_specification_keeps_the_patch_that_its_plan_shows() {
     std::fs::write(&path, format!("{header}\n{rest}")).expect("written");
 
     let mut backends = unconfigured(stage.backends.clone());
-    let record = found(&backends, &id).await.expect("a journal");
+    let record = find_record(&backends, &id).await.expect("a journal");
     let refused = review(&backends, &record, false).expect_err("the hook is not configured");
     assert!(refused.causes[0].contains("[cluster.X.around] after"), "{refused}");
     backends.settings.service.after = stage.backends.settings.service.after.clone();

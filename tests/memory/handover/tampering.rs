@@ -1,17 +1,17 @@
 //! The in-cluster copy is data: editing it cannot make a resume or an abort run anything that the user did not approve.
 
 use super::spec::{SMALL, approved, configured, effects, follow, interrupted, request, roll, unconfigured};
-use super::{bob, found, take_over, tamper};
-use crate::desk;
-use crate::stage::Stage;
+use super::{bobs_backends, find_record, modify_journal_copies, take_over};
+use crate::driver;
+use crate::test_env::TestEnv;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use futures::FutureExt;
 use pitstop::console::shell::ConnectBackends;
+use pitstop::domain::failure::Failure;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::report::Report;
 use pitstop::domain::review::TakeoverReview;
 use pitstop::domain::roll::RollAction;
 use pitstop::domain::run::RunState;
@@ -38,16 +38,18 @@ fn encode(lines: &[Value]) -> Vec<u8> {
     encoder.finish().expect("gzip")
 }
 
-fn read_copy(stage: &Stage, id: &str) -> Vec<Value> {
+fn read_copy(stage: &TestEnv, id: &str) -> Vec<Value> {
     let map = stage.sim.store().get(&CONFIG_MAPS, "kube-system", "pitstop").expect("the copies");
     decode(&map["binaryData"][format!("{id}.v1.gz")])
 }
 
-fn write_copy(stage: &Stage, id: &str, lines: &[Value]) {
-    tamper(stage, |map| map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into());
+fn write_copy(stage: &TestEnv, id: &str, lines: &[Value]) {
+    modify_journal_copies(stage, |map| {
+        map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into()
+    });
 }
 
-fn review_of(backends: &Backends, lines: &[Value]) -> Result<TakeoverReview, Report> {
+fn review_of(backends: &Backends, lines: &[Value]) -> Result<TakeoverReview, Failure> {
     review(backends, &JournalCopy::unpack(&encode(lines), "prod", "the copy")?.record()?, false)
 }
 
@@ -67,10 +69,10 @@ fn leaves(value: &Value, pointer: &str) -> Vec<String> {
 /// all kept alterations is then resumed.
 async fn assert_alterations_are_harmless(request: &Request) {
     let honest = configured(SMALL);
-    follow(&honest, super::begin(&honest.backends, request).await, |_| false).await;
+    follow(&honest, super::start_run(&honest.backends, request).await, |_| false).await;
     let stage = configured(SMALL);
     let id = interrupted(&stage, request, StepKind::Drain).await;
-    let mut colleague = unconfigured(bob(&stage));
+    let mut colleague = unconfigured(bobs_backends(&stage));
     // An inspect step would pass the arguments of its command to this program.
     colleague.settings.service.program = vec!["touch".to_owned()];
     let payload = json!(format!("touch {}", stage.dir.path().join("trace/injected").display()));
@@ -106,7 +108,7 @@ async fn assert_alterations_are_harmless(request: &Request) {
     }
     assert!(kept > 100 && rejected > 100, "{kept} kept, {rejected} rejected");
     write_copy(&stage, &id, &lines);
-    let mut record = found(&colleague, &id).await.expect("a copy");
+    let mut record = find_record(&colleague, &id).await.expect("a copy");
     record.approval = Some(digest);
     let view = follow(&stage, take_over(&colleague, &record, false).await.expect("resumed"), |_| false).await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
@@ -184,13 +186,13 @@ async fn inconsistent_copies_are_refused_and_not_installed() {
             "unrelated run victim",
         ),
     ];
-    let (honest, colleague) = (read_copy(&stage, &id), bob(&stage));
+    let (honest, colleague) = (read_copy(&stage, &id), bobs_backends(&stage));
     for (edit, reason) in cases {
         let mut lines = honest.clone();
         edit(&mut lines);
         write_copy(&stage, &id, &lines);
         for aborts in [false, true] {
-            let taken = async { take_over(&colleague, &found(&colleague, &id).await?, aborts).await };
+            let taken = async { take_over(&colleague, &find_record(&colleague, &id).await?, aborts).await };
             let refused = taken.await.err().unwrap_or_else(|| panic!("{reason}: accepted"));
             assert!(refused.message.contains(reason), "{reason}: {refused}");
         }
@@ -243,13 +245,13 @@ async fn consistent_edits_are_shown_or_need_approval() {
             false,
         ),
     ];
-    let (honest, colleague) = (read_copy(&stage, &id), bob(&stage));
+    let (honest, colleague) = (read_copy(&stage, &id), bobs_backends(&stage));
     let original = review_of(&colleague, &honest).expect("an honest copy");
     assert_eq!(original.unapproved, [""; 0], "the colleague has the same configuration");
     for (edit, text, needs_approval) in cases {
         let mut lines = honest.clone();
         edit(&mut lines);
-        let review = review_of(&colleague, &lines).unwrap_or_else(|report| panic!("{text}: {report}"));
+        let review = review_of(&colleague, &lines).unwrap_or_else(|failure| panic!("{text}: {failure}"));
         let shown = if needs_approval { &review.unapproved } else { &review.details };
         assert!(shown.iter().any(|line| line.contains(text)), "{text}: {review:#?}");
         assert_ne!(review.digest, original.digest);
@@ -265,38 +267,38 @@ async fn copy_cannot_make_the_backup_upload_a_local_file() {
     let mut lines = read_copy(&stage, &id);
     last(&mut lines, "memory")["memory"]["archive"] = json!(private);
     write_copy(&stage, &id, &lines);
-    let colleague = bob(&stage);
-    let run = take_over(&colleague, &found(&colleague, &id).await.expect("a copy"), false).await;
+    let colleague = bobs_backends(&stage);
+    let run = take_over(&colleague, &find_record(&colleague, &id).await.expect("a copy"), false).await;
     assert_eq!(follow(&stage, run.expect("resumed"), |_| false).await.state, RunState::Done);
     let record = journal::find(&colleague.settings.state_dir, Some(&id)).expect("a journal");
-    assert!(record.changes.iter().all(|announced| !announced.change.words().contains("private")));
+    assert!(record.changes.iter().all(|announced| !announced.change.describe().contains("private")));
 }
 
 #[tokio::test(start_paused = true)]
 async fn copy_that_calls_a_control_plane_node_a_worker_is_refused() {
-    let stage = Stage::new(SMALL);
+    let stage = TestEnv::new(SMALL);
     let id = interrupted(&stage, &roll(RollAction::Reboot, &["cp-1", "cp-2"]), StepKind::Taint).await;
     let mut lines = read_copy(&stage, &id);
     let plan = lines.iter_mut().find(|line| line["event"]["event"] == "planned").expect("a plan");
     plan["event"]["plan"]["roll"]["turns"][1]["group"] = json!("workers");
     write_copy(&stage, &id, &lines);
-    let colleague = bob(&stage);
-    let record = found(&colleague, &id).await.expect("a copy");
-    let cluster = PlanInput::read(&colleague).await.expect("facts").cluster;
+    let colleague = bobs_backends(&stage);
+    let record = find_record(&colleague, &id).await.expect("a copy");
+    let cluster = PlanInput::fetch(&colleague).await.expect("facts").cluster;
     let refused = check_against_cluster(&record, &colleague, &cluster).expect_err("refused");
     assert!(refused.message.ends_with("as a worker"), "{refused}");
-    let (view, warnings) = take_over(&colleague, &record, false).await.expect("started").finished().await;
-    assert!(view.state == RunState::Failed && warnings.contains(&refused.line()), "{warnings:?}");
+    let (view, warnings) = take_over(&colleague, &record, false).await.expect("started").finish().await;
+    assert!(view.state == RunState::Failed && warnings.contains(&refused.to_line()), "{warnings:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn installed_copy_stays_untrusted_and_approvals_stay_local() {
     let stage = configured(SMALL);
     let id = interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
-    let colleague = unconfigured(bob(&stage));
-    let copy = found(&colleague, &id).await.expect("a copy").copy.expect("from the cluster");
+    let colleague = unconfigured(bobs_backends(&stage));
+    let copy = find_record(&colleague, &id).await.expect("a copy").copy.expect("from the cluster");
     copy.install(&colleague.settings.state_dir).expect("installed");
-    let mut record = found(&colleague, &id).await.expect("a journal");
+    let mut record = find_record(&colleague, &id).await.expect("a journal");
     assert!(record.copy.is_none(), "the local file is used");
     for approval in [None, Some("0".repeat(32))] {
         record.approval = approval;
@@ -306,37 +308,37 @@ async fn installed_copy_stays_untrusted_and_approvals_stay_local() {
     let run = take_over(&colleague, &approved(&colleague, &id, false).await, false).await.expect("approved");
     assert_eq!(follow(&stage, run, |step| step.kind == StepKind::Cordon).await.state, RunState::Interrupted);
 
-    let mut third = unconfigured(bob(&stage));
+    let mut third = unconfigured(bobs_backends(&stage));
     third.settings.state_dir = stage.dir.path().join("third");
     let starter = unconfigured(stage.backends.clone());
     for (backends, needs_approval) in [(&colleague, false), (&starter, false), (&third, true)] {
         let review =
-            review(backends, &found(backends, &id).await.expect("a journal"), false).expect("a review");
+            review(backends, &find_record(backends, &id).await.expect("a journal"), false).expect("a review");
         assert_eq!(!review.unapproved.is_empty(), needs_approval, "{review:#?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn finished_patch_needs_no_approval() {
-    let mut stage = Stage::new(SMALL);
+    let mut stage = TestEnv::new(SMALL);
     stage.backends.settings.service.patch = Some(super::spec::command(&["uname", "-r"]));
     let id = interrupted(&stage, &request(Kind::Reboot, &["cp-2"]), StepKind::Recheck).await;
-    let mut colleague = unconfigured(bob(&stage));
-    colleague.settings.timing.verify *= 2;
+    let mut colleague = unconfigured(bobs_backends(&stage));
+    colleague.settings.timing.verify_timeout *= 2;
     colleague.settings.snapshot_dir = stage.dir.path().join("elsewhere");
-    let run = take_over(&colleague, &found(&colleague, &id).await.expect("a copy"), false).await;
+    let run = take_over(&colleague, &find_record(&colleague, &id).await.expect("a copy"), false).await;
     assert_eq!(follow(&stage, run.expect("resumed"), |_| false).await.state, RunState::Done);
 }
 
 #[tokio::test(start_paused = true)]
 async fn copies_of_the_released_version_pass_verification() {
-    let colleague = bob(&Stage::new("default"));
+    let colleague = bobs_backends(&TestEnv::new("default"));
     let copies: Value = serde_json::from_str(include_str!("../../released/copies.json")).expect("JSON");
     let copies = copies.as_object().expect("entries");
     assert_eq!(copies.len(), 3);
     for (name, entry) in copies {
         let review =
-            review_of(&colleague, &decode(entry)).unwrap_or_else(|report| panic!("{name}: {report}"));
+            review_of(&colleague, &decode(entry)).unwrap_or_else(|failure| panic!("{name}: {failure}"));
         assert_eq!(review.unapproved, [""; 0], "{name}");
     }
     // A journal of the first release gets a copy when a later version resumes it.
@@ -347,25 +349,25 @@ async fn copies_of_the_released_version_pass_verification() {
 
 #[test]
 fn console_shows_the_commands_of_a_copy_before_resuming() {
-    desk::run(async {
-        let mut stage = Stage::new(SMALL);
+    driver::block_on_paused(async {
+        let mut stage = TestEnv::new(SMALL);
         stage.backends.settings.service.patch = Some(super::spec::command(&["uname", "-r"]));
         interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
         let mut colleague = unconfigured(stage.backends.clone());
         colleague.settings.state_dir = stage.dir.path().join("bob");
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(colleague.clone())).boxed());
-        let script = async |desk: &mut desk::Desk| {
-            desk.see("interrupted").await;
-            desk.line(":orphans").await;
-            desk.see("resume; nothing is done twice").await;
-            desk.keys("N").await;
-            desk.see_armed("Approve these commands and resume").await;
-            desk.see("patch command (runs on the node): uname -r").await;
-            desk.line("worker-1").await;
-            desk.see("check it is empty").await;
+        let script = async |desk: &mut driver::ConsoleDriver| {
+            desk.wait_for("interrupted").await;
+            desk.type_line(":orphans").await;
+            desk.wait_for("resume; nothing is done twice").await;
+            desk.type_text("N").await;
+            desk.wait_for_dialog("Approve these commands and resume").await;
+            desk.wait_for("patch command (runs on the node): uname -r").await;
+            desk.type_line("worker-1").await;
+            desk.wait_for("check it is empty").await;
             desk.hang_up();
         };
-        Box::pin(desk::open(connect, stage.dir.path(), script)).await;
+        Box::pin(driver::run_console(connect, stage.dir.path(), script)).await;
         let record = journal::find(&stage.dir.path().join("bob"), None).expect("the copy is installed");
         assert_eq!(record.last_header().approved.len(), 1);
     });

@@ -1,7 +1,7 @@
 //! Property: on a cluster with random faults, the plan predicts how the run starts.
 
 use super::{Start, forget_host_key, plan, request, roll, run, upgrade};
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::backend::clock::now;
 use pitstop::domain::guard::Request;
 use pitstop::domain::plan::Kind;
@@ -67,7 +67,7 @@ fn random_scenario(rng: &mut StdRng) -> String {
 }
 
 /// Applies at most one fault that a scenario cannot express.
-fn random_setup(rng: &mut StdRng, stage: &Stage) -> Backends {
+fn random_setup(rng: &mut StdRng, stage: &TestEnv) -> Backends {
     let mut backends = stage.backends.clone();
     match rng.random_range(0..20) {
         0 => backends.hosts = None,
@@ -123,7 +123,7 @@ fn without_numbers(message: &str) -> String {
 async fn check_case(seed: u64) -> Readiness {
     let rng = &mut StdRng::seed_from_u64(seed);
     let scenario = random_scenario(rng);
-    let stage = Stage::new(&scenario);
+    let stage = TestEnv::new(&scenario);
     // let the scenario's events take effect
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (backends, request) = (random_setup(rng, &stage), random_request(rng));
@@ -152,7 +152,7 @@ async fn check_case(seed: u64) -> Readiness {
 fn plan_predicts_whether_and_why_a_run_is_refused() {
     let mut results = BTreeMap::<String, u64>::new();
     for seed in 0..CASES {
-        *results.entry(format!("{:?}", crate::desk::run(check_case(seed)))).or_default() += 1;
+        *results.entry(format!("{:?}", crate::driver::block_on_paused(check_case(seed)))).or_default() += 1;
     }
     for (result, least) in [("Ready", 25), ("Refused", 25), ("Stops", 3)] {
         assert!(results.get(result).is_some_and(|cases| *cases >= least), "{results:?}");

@@ -1,61 +1,62 @@
 //! Remedies against the simulated cluster: data, foreign cordons, missing replacements, and the verdict on waiting.
 
-use super::bench::{Bench, assert_done, follow, key, outcome};
-use crate::stage::Stage;
+use super::fixture::{Fixture, assert_done, outcome, parse_key, run_to_end};
+use crate::test_env::TestEnv;
 use pitstop::domain::config::DrainOptions;
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::forecast::Expectation;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::remedy::{Remedy, Waiting};
-use pitstop::domain::report::FailureKind;
 use pitstop::domain::run::{Outcome, RunState};
 use pitstop::engine::forecast::forecast;
-use pitstop::engine::resolve::look_ahead;
+use pitstop::engine::resolve::preview_diagnosis;
 use pitstop::engine::{plan, start};
 use pitstop::sim::store::resources::{NODES, PODS};
 use serde_json::json;
 use std::time::Duration;
 
-fn is_cordoned(bench: &Bench, node: &str) -> bool {
-    bench.stage.sim.store().get(&NODES, "", node).expect("the node")["spec"]["unschedulable"] == true
+fn is_cordoned(bench: &Fixture, node: &str) -> bool {
+    bench.env.sim.store().get(&NODES, "", node).expect("the node")["spec"]["unschedulable"] == true
 }
 
-fn bench(workloads: &str) -> Bench {
-    Bench { stage: Stage::new(&format!("[size]\ncontrol_planes = 1\nworkers = 3\n{workloads}")) }
+fn bench(workloads: &str) -> Fixture {
+    Fixture { env: TestEnv::new(&format!("[size]\ncontrol_planes = 1\nworkers = 3\n{workloads}")) }
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_primary_is_not_evicted_even_with_yes() {
-    let bench = Bench::new();
+    let bench = Fixture::new();
     let pod = bench.object(&PODS, "data/orders-1");
-    let (store, node) = (bench.stage.sim.store(), pod["spec"]["nodeName"].as_str().expect("a node"));
+    let (store, node) = (bench.env.sim.store(), pod["spec"]["nodeName"].as_str().expect("a node"));
     store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = json!(true)).expect("the node");
-    let analysis = bench.look("data/orders-primary").await;
+    let analysis = bench.diagnose("data/orders-primary").await;
     for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
         let offer = analysis.offer(remedy).expect("an offer");
-        assert!(offer.downtime && !offer.may_run(), "{offer:?}");
-        let view = follow(bench.begin(analysis.choose(remedy)).await, |_| {}).await;
+        assert!(offer.downtime && !offer.is_runnable(), "{offer:?}");
+        let view = run_to_end(bench.start_resolution(analysis.choose(remedy)).await, |_| {}).await;
         assert_eq!(view.state, RunState::Failed, "{remedy}");
     }
-    assert_eq!(bench.asked(), Vec::<String>::new());
+    assert_eq!(bench.write_requests(), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
 async fn skip_node_lifts_only_our_own_cordon() {
-    let bench = Bench::new();
-    let node = bench.cordon("billing", "ledger");
-    let view = bench.carry_out("billing/ledger", Remedy::SkipNode).await;
+    let bench = Fixture::new();
+    let node = bench.cordon_node_of("billing", "ledger");
+    let view = bench.run_remedy("billing/ledger", Remedy::SkipNode).await;
     let Outcome::Failed(report) = outcome(&view, StepKind::Uncordon) else { panic!("{view:#?}") };
     assert!(report.message.contains("cannot skip the node") && is_cordoned(&bench, &node), "{report}");
 
-    let store = bench.stage.sim.store();
+    let store = bench.env.sim.store();
     store.modify(&NODES, "", &node, |node| node["spec"]["unschedulable"] = json!(false)).expect("the node");
     let request = Request::new(Kind::Cordon, vec![node.as_str().into()]);
     let (facts, permit) = bench.permit(&request).await;
-    follow(start(bench.stage.backends.clone(), plan(&request, &facts), permit, OpId(2), true), |_| {}).await;
+    run_to_end(start(bench.env.backends.clone(), plan(&request, &facts), permit, OpId(2), true), |_| {})
+        .await;
     assert!(is_cordoned(&bench, &node));
-    assert_done(&bench.carry_out("billing/ledger", Remedy::SkipNode).await);
+    assert_done(&bench.run_remedy("billing/ledger", Remedy::SkipNode).await);
     assert!(!is_cordoned(&bench, &node));
 }
 
@@ -65,19 +66,19 @@ async fn remedy_fails_if_no_replacement_appears() {
         "[[workload]]\nkind = \"Pod\"\nnamespace = \"a\"\nname = \"x\"\nbudget = { min_available = 1 }\n";
     for (extra, remedy) in [("", Remedy::Relax), ("crash = true\n", Remedy::AllowUnhealthy)] {
         let bench = bench(&format!("{pod}{extra}"));
-        bench.cordon("a", "x");
+        bench.cordon_node_of("a", "x");
         let began = tokio::time::Instant::now();
-        let view = bench.carry_out("a/x", remedy).await;
-        let Outcome::Failed(report) = outcome(&view, StepKind::Aftermath) else { panic!("{view:#?}") };
+        let view = bench.run_remedy("a/x", remedy).await;
+        let Outcome::Failed(report) = outcome(&view, StepKind::WorkloadRecovery) else { panic!("{view:#?}") };
         assert_eq!((view.state, report.kind), (RunState::Failed, FailureKind::Denied), "{report}");
-        assert!(view.borrowed.is_empty() && began.elapsed() < Duration::from_mins(3), "{remedy}");
+        assert!(view.temporary_changes.is_empty() && began.elapsed() < Duration::from_mins(3), "{remedy}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn forecast_and_diagnosis_agree_on_whether_waiting_helps() {
-    let bench = Bench::new();
-    let cluster = &bench.stage.backends.cluster;
+    let bench = Fixture::new();
+    let cluster = &bench.env.backends.cluster;
     let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
     let mut compared = Vec::new();
     for node in ["worker-1", "worker-2", "worker-3"] {
@@ -85,7 +86,7 @@ async fn forecast_and_diagnosis_agree_on_whether_waiting_helps() {
         for pod in forecast.nodes.iter().flat_map(|node| &node.pods) {
             let Expectation::Blocked { budget: Some(budget), helps, .. } = &pod.expectation else { continue };
             let analysis =
-                look_ahead(cluster, budget, &[pod.pod.name.to_string()]).await.expect("an analysis");
+                preview_diagnosis(cluster, budget, &[pod.pod.name.to_string()]).await.expect("an analysis");
             let expected = if helps.is_some() { Waiting::MayHelp } else { Waiting::Never };
             for finding in &analysis.findings {
                 assert_eq!(finding.waiting, expected, "{budget}: {}", analysis.summary);
@@ -93,5 +94,8 @@ async fn forecast_and_diagnosis_agree_on_whether_waiting_helps() {
             }
         }
     }
-    assert!(compared.contains(&key("data/orders-primary")) && compared.contains(&key("search/shards")));
+    assert!(
+        compared.contains(&parse_key("data/orders-primary"))
+            && compared.contains(&parse_key("search/shards"))
+    );
 }

@@ -3,90 +3,93 @@
 use super::*;
 use pitstop::backend::clock::now;
 use pitstop::domain::upgrade::Upgrade;
-use pitstop::domain::upgrade::done_before;
-use pitstop::engine::rehearsals::past_upgrades;
+use pitstop::domain::upgrade::describe_previous_upgrade;
+use pitstop::engine::simulations::past_upgrades;
 use pitstop::sim::host::{HostFaults, UpgradeFault};
 use pitstop::sim::scenario::Action;
 
-fn to(version: &str) -> RollOptions {
+fn upgrade_options(version: &str) -> RollOptions {
     let to = version.parse().expect("a version");
-    RollOptions { action: RollAction::Upgrade(Upgrade { to, reboots: false }), ..options() }
+    RollOptions { action: RollAction::Upgrade(Upgrade { to, reboots: false }), ..no_canary_options() }
 }
 
 /// Returns the kubelet versions and the image tags of the API servers.
-pub(super) fn versions(stage: &Stage) -> (Vec<String>, Vec<String>) {
+pub(super) fn component_versions(env: &TestEnv) -> (Vec<String>, Vec<String>) {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     let kubelets =
-        stage.nodes().iter().map(|node| text(&node["status"]["nodeInfo"]["kubeletVersion"])).collect();
-    let pods = stage.sim.store().list(&pitstop::sim::store::resources::PODS, Some("kube-system"));
+        env.nodes().iter().map(|node| text(&node["status"]["nodeInfo"]["kubeletVersion"])).collect();
+    let pods = env.sim.store().list(&pitstop::sim::store::resources::PODS, Some("kube-system"));
     let servers = pods.iter().filter(|pod| pod["metadata"]["labels"]["component"] == "kube-apiserver");
     let tag = |image: String| image.rsplit(':').next().unwrap_or_default().to_owned();
     (kubelets, servers.map(|pod| tag(text(&pod["spec"]["containers"][0]["image"]))).collect())
 }
 
 /// Returns the total restart count of all DaemonSet pods, which a drain never evicts.
-fn restarts(stage: &Stage) -> i64 {
-    let pods = stage.sim.store().list(&pitstop::sim::store::resources::PODS, None);
-    let is_agent = |pod: &&std::sync::Arc<serde_json::Value>| {
+fn daemonset_restarts(env: &TestEnv) -> i64 {
+    let pods = env.sim.store().list(&pitstop::sim::store::resources::PODS, None);
+    let is_daemonset_pod = |pod: &&std::sync::Arc<serde_json::Value>| {
         pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet"
     };
     let count = |pod: &std::sync::Arc<serde_json::Value>| {
         pod["status"]["containerStatuses"][0]["restartCount"].as_i64()
     };
-    pods.iter().filter(is_agent).map(|pod| count(pod).expect("a count")).sum()
+    pods.iter().filter(is_daemonset_pod).map(|pod| count(pod).expect("a count")).sum()
 }
 
-impl Rolling {
+impl RollDriver {
     /// Retries the failed step, then switches the run back to automatic mode once the step succeeds.
-    async fn try_again(&mut self) {
-        self.tell(RunCommand::Retry).await;
-        self.until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
-        self.tell(RunCommand::Automatic).await;
+    async fn retry_and_continue(&mut self) {
+        self.send(RunCommand::Retry).await;
+        self.wait_until(|change| matches!(change, RunChange::State { state: RunState::Waiting, .. })).await;
+        self.send(RunCommand::Automatic).await;
     }
 }
 
-async fn fault(stage: &Stage, node: &str, upgrade: Option<UpgradeFault>) {
+async fn set_upgrade_fault(env: &TestEnv, node: &str, upgrade: Option<UpgradeFault>) {
     let faults = HostFaults { upgrade, ..HostFaults::default() };
-    stage.sim.act(Action::Host { node: node.to_owned(), faults }).await;
+    env.sim.act(Action::Host { node: node.to_owned(), faults }).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_goes_to_the_next_minor_node_by_node() {
-    let stage = Stage::new("default");
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
-    let (view, watch) = Rolling::start(&stage, &all, to("v1.35.1"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    assert!(told(&view).contains("cp-3: /etc/kubernetes"), "{}", told(&view));
-    assert_eq!(versions(&stage), (vec!["v1.35.1".to_owned(); 6], vec!["v1.35.1".to_owned(); 3]));
-    assert_eq!(stage.backends.cluster.version().await.expect("a version"), "v1.35.1");
+async fn upgrades_cluster_to_next_minor_version() {
+    let env = TestEnv::new("default");
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
+    let (view, watch) =
+        RollDriver::start(&env, &nodes, upgrade_options("v1.35.1"), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert!(describe_roll(&view).contains("cp-3: /etc/kubernetes"), "{}", describe_roll(&view));
+    assert_eq!(component_versions(&env), (vec!["v1.35.1".to_owned(); 6], vec!["v1.35.1".to_owned(); 3]));
+    assert_eq!(env.backends.cluster.version().await.expect("a version"), "v1.35.1");
     assert!(watch.order.iter().take(3).all(|node| node.starts_with("cp-")), "{:?}", watch.order);
-    assert!(all.iter().all(|node| watch.reboots(node) == 0));
-    assert_eq!(restarts(&stage), 0, "needrestart was at work");
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
+    assert!(nodes.iter().all(|node| watch.reboots(node) == 0));
+    assert_eq!(daemonset_restarts(&env), 0, "needrestart was at work");
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
     // The upgrade history is available when the same user upgrades another cluster.
-    let before = |to: &str| {
+    let history = |to: &str| {
         let to = to.parse().expect("a version");
-        done_before(&past_upgrades(&stage.backends.settings.state_dir), "production", to, now())
+        describe_previous_upgrade(&past_upgrades(&env.backends.settings.state_dir), "production", to, now())
     };
-    assert!(before("v1.35.1").starts_with("v1.35.1: done on "), "{}", before("v1.35.1"));
-    assert_eq!(before("v1.35.2"), "v1.35.2: never done before from this machine");
+    assert!(history("v1.35.1").starts_with("v1.35.1: done on "), "{}", history("v1.35.1"));
+    assert_eq!(history("v1.35.2"), "v1.35.2: never done before from this machine");
 }
 
 /// kubeadm 1.34 installs etcd 3.6, which reads its member list from a different store than 3.5 does.
 #[tokio::test(start_paused = true)]
-async fn an_old_etcd_is_judged_by_what_its_databases_say() {
-    let old =
+async fn checks_etcd_3_5_member_stores_before_upgrade() {
+    let scenario =
         "[cluster]\nversion = \"v1.33.4\"\netcd = \"3.5.21\"\n[size]\ncontrol_planes = 3\nworkers = 1\n";
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let stage = Stage::new(old);
-    let (view, _) = Rolling::start(&stage, &all, to("v1.34.3"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    assert_eq!(versions(&stage), (vec!["v1.34.3".to_owned(); 4], vec!["v1.34.3".to_owned(); 3]));
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
+    let env = TestEnv::new(scenario);
+    let (view, _) =
+        RollDriver::start(&env, &nodes, upgrade_options("v1.34.3"), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(component_versions(&env), (vec!["v1.34.3".to_owned(); 4], vec!["v1.34.3".to_owned(); 3]));
 
-    let stage = Stage::new(&format!("{old}[etcd]\nzombies = [\"cp-0\"]\n"));
-    let (view, watch) = Rolling::start(&stage, &all, to("v1.34.3"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Failed, "{}", told(&view));
-    assert!(told(&view).contains("cp-0"), "{}", told(&view));
+    let env = TestEnv::new(&format!("{scenario}[etcd]\nzombies = [\"cp-0\"]\n"));
+    let (view, watch) =
+        RollDriver::start(&env, &nodes, upgrade_options("v1.34.3"), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(describe_roll(&view).contains("cp-0"), "{}", describe_roll(&view));
     // The mismatch is detected before anything is changed.
     let has_run = |kind| view.steps.iter().any(|step| step.step.kind == kind && step.attempts > 0);
     assert!(has_run(StepKind::Versions) && !has_run(StepKind::Lock) && !has_run(StepKind::Backup));
@@ -94,139 +97,163 @@ async fn an_old_etcd_is_judged_by_what_its_databases_say() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pending_reboot_is_taken_along() {
-    let stage = Stage::new("default");
-    let RollOptions { action: RollAction::Upgrade(upgrade), .. } = to("v1.34.5") else { unreachable!() };
-    let options =
-        RollOptions { action: RollAction::Upgrade(Upgrade { reboots: true, ..upgrade }), ..options() };
-    let (view, watch) = Rolling::start(&stage, &["cp-1", "worker-1"], options, flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+async fn upgrade_includes_pending_reboot() {
+    let env = TestEnv::new("default");
+    let RollOptions { action: RollAction::Upgrade(upgrade), .. } = upgrade_options("v1.34.5") else {
+        unreachable!()
+    };
+    let options = RollOptions {
+        action: RollAction::Upgrade(Upgrade { reboots: true, ..upgrade }),
+        ..no_canary_options()
+    };
+    let (view, watch) =
+        RollDriver::start(&env, &["cp-1", "worker-1"], options, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     assert_eq!((watch.reboots("cp-1"), watch.reboots("worker-1")), (1, 1));
 }
 
 /// The roll must survive the API outage while the only control-plane node reboots.
 #[tokio::test(start_paused = true)]
-async fn the_only_control_plane_node_is_upgraded_and_rebooted_once_its_outage_is_accepted() {
-    let stage = Stage::new("minimal");
-    let RollOptions { action: RollAction::Upgrade(upgrade), .. } = to("v1.35.1") else { unreachable!() };
-    let options =
-        RollOptions { action: RollAction::Upgrade(Upgrade { reboots: true, ..upgrade }), ..options() };
+async fn upgrades_single_control_plane_node_if_outage_is_accepted() {
+    let env = TestEnv::new("minimal");
+    let RollOptions { action: RollAction::Upgrade(upgrade), .. } = upgrade_options("v1.35.1") else {
+        unreachable!()
+    };
+    let options = RollOptions {
+        action: RollAction::Upgrade(Upgrade { reboots: true, ..upgrade }),
+        ..no_canary_options()
+    };
     let nodes = ["cp-1", "worker-1", "worker-2"].map(NodeName::from);
     let request =
         Request { roll: Some(Box::new(options)), outage: true, ..Request::new(Kind::Roll, nodes.to_vec()) };
-    let (view, watch) = Rolling::begin(&stage, request, flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    assert_eq!(versions(&stage), (vec!["v1.35.1".to_owned(); 3], vec!["v1.35.1".to_owned()]));
+    let (view, watch) = RollDriver::start_request(&env, request, flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(component_versions(&env), (vec!["v1.35.1".to_owned(); 3], vec!["v1.35.1".to_owned()]));
     assert_eq!(watch.order, ["cp-1", "worker-1", "worker-2"]);
     assert_eq!((watch.reboots("cp-1"), watch.reboots("worker-2")), (1, 1));
-    assert_eq!(watch.unsettled(), Vec::<&str>::new());
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minor_is_not_skipped_and_nothing_is_touched() {
-    let stage = Stage::new("default");
+async fn rejects_skipping_minor_version() {
+    let env = TestEnv::new("default");
     let (view, watch) =
-        Rolling::start(&stage, &["cp-1", "worker-1"], to("v1.36.0"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Failed, "{}", told(&view));
-    assert!(told(&view).contains("1.35, 1.36"), "{}", told(&view));
+        RollDriver::start(&env, &["cp-1", "worker-1"], upgrade_options("v1.36.0"), flag_confirmation())
+            .await
+            .finish()
+            .await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(describe_roll(&view).contains("1.35, 1.36"), "{}", describe_roll(&view));
     assert_eq!(watch.order, Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_host_cannot_fetch_is_known_before_any_node_is_touched() {
-    for (upgrade, page) in [
+async fn detects_download_failures_before_changing_nodes() {
+    for (upgrade, expected) in [
         (UpgradeFault::ImagePull, "crictl pull"),
         (UpgradeFault::PackageLock, "another package manager"),
         (UpgradeFault::NoVersion, "does not offer that version"),
     ] {
-        let stage = Stage::new("default");
-        fault(&stage, "cp-2", Some(upgrade)).await;
-        let mut roll = Rolling::start(&stage, &["cp-1", "cp-2"], to("v1.35.1"), flag()).await;
-        roll.until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-        assert!(told(roll.view()).contains(page), "{upgrade:?}: {}", told(roll.view()));
-        assert!(told(roll.view()).contains("cp-2"));
-        assert_eq!(versions(&stage).1, vec!["v1.34.2".to_owned(); 3]);
-        fault(&stage, "cp-2", None).await;
-        roll.try_again().await;
-        let (view, _) = roll.end().await;
-        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", told(&view));
+        let env = TestEnv::new("default");
+        set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
+        let mut roll =
+            RollDriver::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+        roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
+        assert!(describe_roll(roll.view()).contains(expected), "{upgrade:?}: {}", describe_roll(roll.view()));
+        assert!(describe_roll(roll.view()).contains("cp-2"));
+        assert_eq!(component_versions(&env).1, vec!["v1.34.2".to_owned(); 3]);
+        set_upgrade_fault(&env, "cp-2", None).await;
+        roll.retry_and_continue().await;
+        let (view, _) = roll.finish().await;
+        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_roll(&view));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_package_manager_at_work_is_waited_for() {
-    let stage = Stage::new("default");
-    fault(&stage, "cp-2", Some(UpgradeFault::PackageLock)).await;
-    let mut roll = Rolling::start(&stage, &["cp-1", "cp-2"], to("v1.35.1"), flag()).await;
-    let waits = |text: &str| text == "waiting for another package manager on cp-2";
-    roll.until(|change| matches!(change, RunChange::Progressed { progress, .. } if waits(&progress.text)))
-        .await;
-    fault(&stage, "cp-2", None).await;
-    let (view, _) = roll.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+async fn waits_for_package_manager_lock() {
+    let env = TestEnv::new("default");
+    set_upgrade_fault(&env, "cp-2", Some(UpgradeFault::PackageLock)).await;
+    let mut roll =
+        RollDriver::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+    let is_waiting = |text: &str| text == "waiting for another package manager on cp-2";
+    roll.wait_until(
+        |change| matches!(change, RunChange::Progressed { progress, .. } if is_waiting(&progress.text)),
+    )
+    .await;
+    set_upgrade_fault(&env, "cp-2", None).await;
+    let (view, _) = roll.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_image_that_a_worker_lacks_is_known_before_any_node_is_touched() {
-    let stage = Stage::new("default");
-    fault(&stage, "worker-1", Some(UpgradeFault::ImagePull)).await;
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let mut roll = Rolling::start(&stage, &all, to("v1.35.1"), flag()).await;
-    roll.until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-    assert!(told(roll.view()).contains("kube-proxy"), "{}", told(roll.view()));
-    assert_eq!(versions(&stage).1, vec!["v1.34.2".to_owned(); 3]);
+async fn detects_worker_image_pull_failure_before_changing_nodes() {
+    let env = TestEnv::new("default");
+    set_upgrade_fault(&env, "worker-1", Some(UpgradeFault::ImagePull)).await;
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
+    let mut roll = RollDriver::start(&env, &nodes, upgrade_options("v1.35.1"), flag_confirmation()).await;
+    roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
+    assert!(describe_roll(roll.view()).contains("kube-proxy"), "{}", describe_roll(roll.view()));
+    assert_eq!(component_versions(&env).1, vec!["v1.34.2".to_owned(); 3]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_on_which_kubeadm_fails_has_its_page_and_goes_on_after_it() {
-    for (upgrade, page) in
+async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
+    for (upgrade, expected) in
         [(UpgradeFault::PodHash, "old manifests again"), (UpgradeFault::DiskFull, "free space")]
     {
-        let stage = Stage::new("default");
-        fault(&stage, "cp-2", Some(upgrade)).await;
-        let mut roll = Rolling::start(&stage, &["cp-2", "cp-3"], to("v1.35.1"), flag()).await;
-        roll.until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-        assert!(told(roll.view()).contains(page), "{upgrade:?}: {}", told(roll.view()));
-        assert!(told(roll.view()).contains("no other node was touched"), "{}", told(roll.view()));
+        let env = TestEnv::new("default");
+        set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
+        let mut roll =
+            RollDriver::start(&env, &["cp-2", "cp-3"], upgrade_options("v1.35.1"), flag_confirmation()).await;
+        roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
+        assert!(describe_roll(roll.view()).contains(expected), "{upgrade:?}: {}", describe_roll(roll.view()));
+        assert!(
+            describe_roll(roll.view()).contains("no other node was touched"),
+            "{}",
+            describe_roll(roll.view())
+        );
         // Retrying with the same version recovers the node.
-        fault(&stage, "cp-2", None).await;
-        roll.try_again().await;
-        let (view, watch) = roll.end().await;
-        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", told(&view));
+        set_upgrade_fault(&env, "cp-2", None).await;
+        roll.retry_and_continue().await;
+        let (view, watch) = roll.finish().await;
+        assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_roll(&view));
         assert_eq!(watch.order, ["cp-2", "cp-3"]);
-        assert!(versions(&stage).0.contains(&"v1.35.1".to_owned()));
+        assert!(component_versions(&env).0.contains(&"v1.35.1".to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_worker_begins_before_every_api_server_has_the_minor() {
+async fn workers_wait_until_all_api_servers_are_upgraded() {
     // An API server that is not part of the roll is reported before anything is changed.
-    let stage = Stage::new("default");
+    let env = TestEnv::new("default");
     let (view, watch) =
-        Rolling::start(&stage, &["cp-2", "worker-1"], to("v1.35.1"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Failed, "{}", told(&view));
-    assert!(told(&view).contains("kube-apiserver on cp-1"), "{}", told(&view));
+        RollDriver::start(&env, &["cp-2", "worker-1"], upgrade_options("v1.35.1"), flag_confirmation())
+            .await
+            .finish()
+            .await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(describe_roll(&view).contains("kube-apiserver on cp-1"), "{}", describe_roll(&view));
     assert_eq!(watch.order, Vec::<String>::new());
 
     // A failed control-plane node blocks the workers even with `keep_going`.
-    let stage = Stage::new("default");
-    fault(&stage, "cp-2", Some(UpgradeFault::PodHash)).await;
-    let options = RollOptions { keep_going: true, ..to("v1.35.1") };
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let mut roll = Rolling::start(&stage, &all, options, flag()).await;
-    roll.until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
-    fault(&stage, "cp-2", None).await;
-    assert!(!versions(&stage).0[3..].contains(&"v1.35.1".to_owned()));
-    roll.try_again().await;
-    let (view, watch) = roll.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+    let env = TestEnv::new("default");
+    set_upgrade_fault(&env, "cp-2", Some(UpgradeFault::PodHash)).await;
+    let options = RollOptions { keep_going: true, ..upgrade_options("v1.35.1") };
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
+    let mut roll = RollDriver::start(&env, &nodes, options, flag_confirmation()).await;
+    roll.wait_until(|change| matches!(change, RunChange::State { state: RunState::Failed, .. })).await;
+    set_upgrade_fault(&env, "cp-2", None).await;
+    assert!(!component_versions(&env).0[3..].contains(&"v1.35.1".to_owned()));
+    roll.retry_and_continue().await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     assert_eq!(watch.order.last().map(String::as_str), Some("worker-1"));
 }
 
 /// Runs the roll to its end and also returns its warnings, one per line.
-async fn warned(mut roll: Rolling) -> (RunView, Watch, String) {
+async fn finish_with_warnings(mut roll: RollDriver) -> (RunView, NodeWatcher, String) {
     let mut warnings = String::new();
-    while let Some(event) = roll.next().await {
+    while let Some(event) = roll.next_event().await {
         match &event.change {
             RunChange::Noted { text, warn: true, .. } => warnings += &format!("{text}\n"),
             RunChange::State { state: RunState::Failed | RunState::Waiting, .. } => {
@@ -235,56 +262,75 @@ async fn warned(mut roll: Rolling) -> (RunView, Watch, String) {
             _ => {}
         }
     }
-    let (view, watch) = roll.end().await;
+    let (view, watch) = roll.finish().await;
     (view, watch, warnings)
 }
 
 #[tokio::test(start_paused = true)]
-async fn workers_that_were_out_of_service_before_are_named_and_hold_nobody_up() {
-    let away =
+async fn skips_and_reports_workers_that_were_already_unavailable() {
+    let scenario =
         "[[node]]\nname = \"worker-1\"\nlost = \"10d\"\n[[node]]\nname = \"worker-2\"\ncordoned = true\n";
-    let stage = Stage::new(away);
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
-    let (view, watch, warnings) = warned(Rolling::start(&stage, &all, to("v1.34.5"), flag()).await).await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
-    for words in
+    let env = TestEnv::new(scenario);
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
+    let (view, watch, warnings) = finish_with_warnings(
+        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await,
+    )
+    .await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    for expected in
         ["worker-1 still has v1.34.2: it was not Ready", "worker-2 still has v1.34.2: it was cordoned"]
     {
-        assert!(warnings.contains(words), "{warnings}");
+        assert!(warnings.contains(expected), "{warnings}");
     }
     // Two nodes were unavailable from the start, followed by the four that are upgraded.
     assert_eq!(watch.order[..2], ["worker-1", "worker-2"]);
     assert_eq!(watch.order.len(), 6, "{:?}", watch.order);
     // A cordoned node is upgraded if it is the only one requested.
-    let (view, _) = Rolling::start(&stage, &["worker-2"], to("v1.34.5"), flag()).await.end().await;
-    assert_eq!((view.state, &*versions(&stage).0[4]), (RunState::Done, "v1.34.5"), "{}", told(&view));
+    let (view, _) = RollDriver::start(&env, &["worker-2"], upgrade_options("v1.34.5"), flag_confirmation())
+        .await
+        .finish()
+        .await;
+    assert_eq!(
+        (view.state, &*component_versions(&env).0[4]),
+        (RunState::Done, "v1.34.5"),
+        "{}",
+        describe_roll(&view)
+    );
 }
 
-const PINNED: &str = "[[node]]\nname = \"worker-2\"\nlabels = { disk = \"here\" }\n\
+const PINNED_WORKLOAD: &str = "[[node]]\nname = \"worker-2\"\nlabels = { disk = \"here\" }\n\
     [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"ledger\"\nnode_selector = { disk = \"here\" }\n\
     budget = { min_available = 1 }\n";
 
 #[tokio::test(start_paused = true)]
-async fn a_budget_that_holds_the_last_worker_is_named_and_without_it_the_same_command_ends_well() {
-    let stage = Stage::new(PINNED);
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
-    let (view, _, warnings) = warned(Rolling::start(&stage, &all, to("v1.34.5"), flag()).await).await;
-    assert_ne!(view.state, RunState::Done, "{}", told(&view));
-    assert_eq!(versions(&stage).0.iter().filter(|version| *version == "v1.34.5").count(), 5);
-    let words = "worker-2 still has v1.34.2: budget shop/ledger does not let shop/ledger-";
-    assert!(warnings.contains(words) && warnings.contains("pitstop plan resolve shop/ledger"), "{warnings}");
-    stage.sim.store().remove(&pitstop::sim::store::resources::POD_DISRUPTION_BUDGETS, "shop", "ledger");
-    let (view, watch) = Rolling::start(&stage, &all, to("v1.34.5"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+async fn reports_blocking_pdb_and_succeeds_after_its_removal() {
+    let env = TestEnv::new(PINNED_WORKLOAD);
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-3"];
+    let (view, _, warnings) = finish_with_warnings(
+        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await,
+    )
+    .await;
+    assert_ne!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(component_versions(&env).0.iter().filter(|version| *version == "v1.34.5").count(), 5);
+    let expected = "worker-2 still has v1.34.2: budget shop/ledger does not let shop/ledger-";
+    assert!(
+        warnings.contains(expected) && warnings.contains("pitstop plan resolve shop/ledger"),
+        "{warnings}"
+    );
+    env.sim.store().remove(&pitstop::sim::store::resources::POD_DISRUPTION_BUDGETS, "shop", "ledger");
+    let (view, watch) =
+        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
     assert_eq!(watch.order, ["worker-2"], "the others have it");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_host_without_crictl_gets_its_images_all_the_same() {
-    let stage = Stage::new("default");
+async fn pulls_images_on_host_without_crictl() {
+    let env = TestEnv::new("default");
     let faults = HostFaults { no_crictl: true, ..HostFaults::default() };
-    stage.sim.act(Action::Host { node: "worker-1".to_owned(), faults }).await;
-    let all = ["cp-1", "cp-2", "cp-3", "worker-1"];
-    let (view, _) = Rolling::start(&stage, &all, to("v1.34.5"), flag()).await.end().await;
-    assert_eq!(view.state, RunState::Done, "{}", told(&view));
+    env.sim.act(Action::Host { node: "worker-1".to_owned(), faults }).await;
+    let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
+    let (view, _) =
+        RollDriver::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation()).await.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
 }

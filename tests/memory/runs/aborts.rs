@@ -1,57 +1,65 @@
 //! Tests that aborting a drain accounts for evictions in flight and for pods that are already evicted.
 
-use super::Driven;
-use crate::stage::Stage;
+use super::RunDriver;
+use crate::test_env::TestEnv;
 use pitstop::domain::plan::{Kind, StepKind};
 use pitstop::domain::run::{RunChange, RunCommand, RunState};
 use pitstop::engine::journal;
-use pitstop::sim::api::faults::{Effect, Matching, Rule};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use std::time::Duration;
 
 /// A cluster whose pods all start on the first worker and terminate slowly. The second worker is uncordoned after they
 /// are scheduled.
-const SLOW_STOPS: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n[[node]]\nname = \"worker-2\"\ncordoned = true\n\
+const SLOW_TERMINATION: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n[[node]]\nname = \"worker-2\"\ncordoned = true\n\
     [[event]]\nat = \"1ms\"\naction = { do = \"uncordon\", node = \"worker-2\" }\n\
     [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 12\nstop = \"20s\"\n";
 
-fn let_go(stage: &Stage) -> usize {
-    let history = stage.sim.store().history();
-    history.iter().filter(|line| line.path.ends_with("/eviction") && line.code < 300).count()
+fn eviction_count(env: &TestEnv) -> usize {
+    let history = env.sim.store().audit_log();
+    history.iter().filter(|entry| entry.path.ends_with("/eviction") && entry.code < 300).count()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_aborted_drain_counts_the_pods_that_still_stop() {
-    let stage = Stage::new(SLOW_STOPS);
+async fn aborted_drain_counts_terminating_pods() {
+    let env = TestEnv::new(SLOW_TERMINATION);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut driven = Driven::start(&stage, Kind::Drain, "worker-1", true).await;
-    driven.until_step(StepKind::Drain).await;
-    driven.until(|change| matches!(change, RunChange::Noted { .. })).await;
+    let mut driver = RunDriver::start(&env, Kind::Drain, "worker-1", true).await;
+    driver.wait_for_step(StepKind::Drain).await;
+    driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    driven.tell(RunCommand::Abort).await;
-    assert_eq!(driven.end().await, RunState::Aborted);
-    let words = format!("{} pods moved away from worker-1", let_go(&stage));
-    assert!(let_go(&stage) >= 12, "{words}");
-    assert!(driven.view().left.iter().any(|left| left.contains(&words)), "{words}: {:?}", driven.view().left);
+    driver.send(RunCommand::Abort).await;
+    assert_eq!(driver.finish().await, RunState::Aborted);
+    let expected = format!("{} pods moved away from worker-1", eviction_count(&env));
+    assert!(eviction_count(&env) >= 12, "{expected}");
+    assert!(
+        driver.view().left.iter().any(|leftover| leftover.contains(&expected)),
+        "{expected}: {:?}",
+        driver.view().left
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_eviction_whose_answer_is_awaited_is_told_when_the_drain_is_aborted() {
+async fn aborted_drain_reports_unanswered_evictions() {
     for (delay, is_answered) in [(500, true), (5_000, false)] {
-        let stage = Stage::new(SLOW_STOPS);
+        let env = TestEnv::new(SLOW_TERMINATION);
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let matching = Matching { resource: Some("pods/eviction".into()), ..Matching::default() };
-        stage.sim.faults().add(Rule::always(matching, Effect::DelayMs(delay)));
-        let mut driven = Driven::start(&stage, Kind::Drain, "worker-1", true).await;
-        driven.until_step(StepKind::Drain).await;
-        driven.until(|change| matches!(change, RunChange::Noted { .. })).await;
-        driven.tell(RunCommand::Abort).await;
-        assert_eq!(driven.end().await, RunState::Aborted);
-        drop(driven.run.commands);
+        let matching = RequestFilter { resource: Some("pods/eviction".into()), ..RequestFilter::default() };
+        env.sim.faults().add(Rule::always(matching, Effect::DelayMs(delay)));
+        let mut driver = RunDriver::start(&env, Kind::Drain, "worker-1", true).await;
+        driver.wait_for_step(StepKind::Drain).await;
+        driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
+        driver.send(RunCommand::Abort).await;
+        assert_eq!(driver.finish().await, RunState::Aborted);
+        drop(driver.run.commands);
         tokio::time::sleep(Duration::from_secs(10)).await;
-        let records = journal::list(&stage.backends.settings.state_dir);
+        let records = journal::list(&env.backends.settings.state_dir);
         let record = records.first().expect("a journal").as_ref().expect("readable");
-        let open = record.left().iter().filter(|left| left.contains("answer not seen: evict")).count();
-        assert_eq!(open == 0, is_answered, "{:?}", record.left());
+        let unanswered = record
+            .describe_leftovers()
+            .iter()
+            .filter(|leftover| leftover.contains("answer not seen: evict"))
+            .count();
+        assert_eq!(unanswered == 0, is_answered, "{:?}", record.describe_leftovers());
         assert_eq!(record.unanswered.is_empty(), is_answered);
     }
 }

@@ -1,36 +1,36 @@
 //! Tests that `pitstop check` reports exactly the objects that a scenario makes unhealthy.
 
-use crate::stage::Stage;
-use pitstop::domain::finding::findings;
+use crate::test_env::TestEnv;
+use pitstop::domain::finding::collect_findings;
 use pitstop::domain::gate::{Gate, Verdict};
-use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
+use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use std::time::Duration;
 
 /// Lets the cluster run for `after`, then returns the sorted findings as `Kind title` and all evaluated checks.
-async fn check(stage: &Stage, after: Duration) -> (Vec<String>, Vec<Gate>) {
+async fn run_checks(env: &TestEnv, after: Duration) -> (Vec<String>, Vec<Gate>) {
     tokio::time::sleep(after).await;
-    let scene = GateInput::read(&stage.backends, None, ReadingPurpose::Check).await;
-    let gates = judge(&scene);
-    let found = findings(&gates, scene.clock);
-    let mut named: Vec<String> = found
+    let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
+    let gates = evaluate_checks(&input);
+    let found = collect_findings(&gates, input.clock);
+    let mut titles: Vec<String> = found
         .iter()
         .map(|finding| format!("{} {}", finding.offender.kind, finding.offender.title()))
         .collect();
-    named.sort();
-    (named, gates)
+    titles.sort();
+    (titles, gates)
 }
 
-fn on_paused_clock(work: impl Future<Output = ()>) {
+fn block_on_paused(future: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-    runtime.expect("a runtime").block_on(work);
+    runtime.expect("a runtime").block_on(future);
 }
 
 /// Asserts that the scenario produces exactly the `expected` findings and that no check has an unknown verdict.
-fn finds(scenario: &str, after_secs: u64, expected: &[&str]) {
-    on_paused_clock(async {
-        let stage = Stage::new(scenario);
-        let (named, gates) = check(&stage, Duration::from_secs(after_secs)).await;
-        assert_eq!(named, expected, "{scenario}\n{gates:#?}");
+fn assert_findings(scenario: &str, after_secs: u64, expected: &[&str]) {
+    block_on_paused(async {
+        let env = TestEnv::new(scenario);
+        let (titles, gates) = run_checks(&env, Duration::from_secs(after_secs)).await;
+        assert_eq!(titles, expected, "{scenario}\n{gates:#?}");
         let unknown: Vec<&Gate> = gates.iter().filter(|gate| gate.verdict == Verdict::Unknown).collect();
         assert!(unknown.is_empty(), "{unknown:#?}");
     });
@@ -39,17 +39,17 @@ fn finds(scenario: &str, after_secs: u64, expected: &[&str]) {
 #[test]
 fn healthy_clusters_have_no_findings() {
     for scenario in ["default", "minimal", "big:workers=10,pods=100"] {
-        finds(scenario, 60, &[]);
+        assert_findings(scenario, 60, &[]);
     }
 }
 
 #[test]
-fn a_lost_control_plane_is_its_node_and_its_member() {
-    finds("one-member-down", 60, &["EtcdMember cp-3", "Node cp-3"]);
+fn lost_control_plane_reports_node_and_etcd_member() {
+    assert_findings("one-member-down", 60, &["EtcdMember cp-3", "Node cp-3"]);
 }
 
 #[test]
-fn budgets_that_block_for_ever_are_named() {
+fn reports_permanently_blocking_pdbs() {
     let expected = [
         "Deployment search/ranker",
         "Deployment search/shards",
@@ -67,11 +67,11 @@ fn budgets_that_block_for_ever_are_named() {
         "PodDisruptionBudget search/ranker",
         "PodDisruptionBudget search/shards",
     ];
-    finds("tight-budgets", 60, &expected);
+    assert_findings("tight-budgets", 60, &expected);
 }
 
 #[test]
-fn an_ailing_cluster_is_named_object_by_object() {
+fn reports_each_unhealthy_object() {
     let expected = [
         "EtcdMember cp-3",
         "Lease kube-system/kube-scheduler",
@@ -83,47 +83,47 @@ fn an_ailing_cluster_is_named_object_by_object() {
         "PodDisruptionBudget billing/invoice-api",
         "StaticPod kube-scheduler",
     ];
-    on_paused_clock(async {
-        let stage = Stage::new("ailing");
+    block_on_paused(async {
+        let env = TestEnv::new("ailing");
         // By now worker-4 has recovered for the third time and has been Ready for a while.
-        let (named, gates) = check(&stage, Duration::from_secs(290)).await;
-        let generic: Vec<String> = named
+        let (titles, gates) = run_checks(&env, Duration::from_secs(290)).await;
+        let normalized: Vec<String> = titles
             .iter()
             .map(|name| match name.strip_prefix("Pod kube-system/metrics-server-") {
                 Some(_) => "Pod kube-system/metrics-server-*".to_owned(),
                 None => name.clone(),
             })
             .collect();
-        assert_eq!(generic, expected, "{gates:#?}");
+        assert_eq!(normalized, expected, "{gates:#?}");
     });
 }
 
 #[test]
-fn a_node_that_is_called_ready_and_gives_no_sign_of_life_is_stale() {
-    let text = "[timings]\nnode_grace = \"10m\"\n[[event]]\nat = \"1s\"\n\
+fn reports_ready_node_with_stale_heartbeat() {
+    let scenario = "[timings]\nnode_grace = \"10m\"\n[[event]]\nat = \"1s\"\n\
                 action = { do = \"machine-off\", node = \"worker-1\" }";
-    finds(text, 60, &["Node worker-1"]);
+    assert_findings(scenario, 60, &["Node worker-1"]);
 }
 
 #[test]
-fn a_clock_that_is_ahead_is_its_own_nodes_matter() {
-    finds("[[node]]\nname = \"worker-1\"\nclock_ahead = \"5m\"", 60, &["Node worker-1"]);
+fn clock_skew_is_reported_only_for_affected_node() {
+    assert_findings("[[node]]\nname = \"worker-1\"\nclock_ahead = \"5m\"", 60, &["Node worker-1"]);
 }
 
 #[test]
-fn members_with_alarms_learners_and_silent_ones_are_named() {
-    let with =
+fn reports_corrupt_stopped_lagging_and_learner_members() {
+    let scenario_with =
         |faults: &str| format!("[[node]]\nname = \"cp-3\"\ncontrol_plane = true\netcd = {{ {faults} }}");
     for faults in ["corrupt = true", "stopped = true", "lag = 6000"] {
-        finds(&with(faults), 60, &["EtcdMember cp-3"]);
+        assert_findings(&scenario_with(faults), 60, &["EtcdMember cp-3"]);
     }
     // Only two voters remain, so the cluster tolerates no failure.
-    finds(&with("learner = true"), 60, &["EtcdCluster etcd", "EtcdMember cp-3"]);
+    assert_findings(&scenario_with("learner = true"), 60, &["EtcdCluster etcd", "EtcdMember cp-3"]);
 }
 
 #[test]
-fn marks_of_other_tools_are_locks_and_old_ones_are_none() {
-    for mark in [
+fn only_active_markers_of_other_tools_count_as_locks() {
+    for marker in [
         "labels = { \"kubeone.io/upgrade-in-progress\" = \"\" }",
         "labels = { \"kubeone.io/upgrade-in-process\" = \"\" }",
         "labels = { \"kubeone.io/upgrading-in-process\" = \"\" }",
@@ -132,26 +132,26 @@ fn marks_of_other_tools_are_locks_and_old_ones_are_none() {
         "taints = [\"ToBeDeletedByClusterAutoscaler=1:PreferNoSchedule\"]",
         "taints = [\"karpenter.sh/disrupted=:PreferNoSchedule\"]",
     ] {
-        finds(&format!("[[node]]\nname = \"worker-1\"\n{mark}"), 10, &["Node worker-1"]);
+        assert_findings(&format!("[[node]]\nname = \"worker-1\"\n{marker}"), 10, &["Node worker-1"]);
     }
-    let over = "annotations = { \"machineconfiguration.openshift.io/state\" = \"Done\" }\n\
+    let finished = "annotations = { \"machineconfiguration.openshift.io/state\" = \"Done\" }\n\
                 labels = { \"plan.upgrade.cattle.io/k3s\" = \"0123\" }";
     // Both annotations only mean that the node is due for maintenance at some point.
-    let wanted = "annotations = { \"weave.works/kured-reboot-in-progress\" = \"2026-11-20T03:04:05Z\", \
+    let pending = "annotations = { \"weave.works/kured-reboot-in-progress\" = \"2026-11-20T03:04:05Z\", \
                   \"kops.k8s.io/needs-update\" = \"\" }";
-    for mark in [over, wanted] {
-        finds(&format!("[[node]]\nname = \"worker-1\"\n{mark}"), 10, &[]);
+    for marker in [finished, pending] {
+        assert_findings(&format!("[[node]]\nname = \"worker-1\"\n{marker}"), 10, &[]);
     }
 }
 
 #[test]
-fn what_may_not_be_read_is_unknown_and_not_passed() {
-    on_paused_clock(async {
-        let text = "[[event]]\nat = \"0s\"\naction = { do = \"api-fault\", effect = \"forbid\", \
+fn forbidden_read_yields_unknown_verdict() {
+    block_on_paused(async {
+        let scenario = "[[event]]\nat = \"0s\"\naction = { do = \"api-fault\", effect = \"forbid\", \
                     matching = { resource = \"poddisruptionbudgets\" } }";
-        let stage = Stage::new(text);
-        let (named, gates) = check(&stage, Duration::from_secs(10)).await;
-        assert!(named.is_empty(), "{named:?}");
+        let env = TestEnv::new(scenario);
+        let (titles, gates) = run_checks(&env, Duration::from_secs(10)).await;
+        assert!(titles.is_empty(), "{titles:?}");
         let unknown: Vec<&str> = gates
             .iter()
             .filter(|gate| gate.verdict == Verdict::Unknown)

@@ -3,8 +3,8 @@
 //! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its own
 //! implementation of PDB accounting and scheduling.
 
-use crate::stage::{self, Stage, follow};
-use crate::story::Story;
+use crate::test_case::TestCase;
+use crate::test_env::{self, TestEnv, drive_run};
 use pitstop::domain::config::Policy;
 use pitstop::domain::forecast::{DrainVerdict, Expectation, Forecast, Replacement};
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
@@ -24,11 +24,11 @@ use std::time::Duration;
 const CASES: u32 = 24;
 
 /// The probability that a run drains two nodes.
-const BOTH: f64 = 0.25;
+const TWO_NODE_PROBABILITY: f64 = 0.25;
 
 /// A workload named `app-N` in namespace `a`.
 #[derive(Debug, Clone)]
-struct Load {
+struct WorkloadSpec {
     kind: &'static str,
     replicas: u8,
     crash: bool,
@@ -42,23 +42,23 @@ struct Load {
 }
 
 #[derive(Debug, Clone)]
-struct Small {
+struct ClusterSpec {
     /// Each worker's CPU capacity, whether it is cordoned, and whether it is tainted.
     workers: Vec<(&'static str, bool, bool)>,
-    loads: Vec<Load>,
-    both: bool,
+    workloads: Vec<WorkloadSpec>,
+    drain_two_nodes: bool,
 }
 
-fn load() -> impl Strategy<Value = Load> {
+fn workload_strategy() -> impl Strategy<Value = WorkloadSpec> {
     let kind = prop::sample::select(vec!["Deployment", "Deployment", "StatefulSet", "Pod"]);
     let cpu = prop::sample::select(vec![None, None, Some("300m"), Some("900m")]);
     let amount =
         prop::sample::select(vec!["0", "1", "1", "2", "3", "\"30%\"", "\"50%\"", "\"80%\"", "\"100%\""]);
     let field = prop::sample::select(vec!["min_available", "max_unavailable"]);
     let budget = prop::option::weighted(0.8, (field, amount, prop::bool::weighted(0.2)));
-    let odd = prop::bool::weighted(0.15);
-    (kind, 1..=4_u8, odd, odd, cpu, odd, budget, prop::bool::weighted(0.07)).prop_map(
-        |(kind, replicas, crash, spread, cpu, local, budget, overlap)| Load {
+    let rarely = prop::bool::weighted(0.15);
+    (kind, 1..=4_u8, rarely, rarely, cpu, rarely, budget, prop::bool::weighted(0.07)).prop_map(
+        |(kind, replicas, crash, spread, cpu, local, budget, overlap)| WorkloadSpec {
             kind,
             replicas: if kind == "Pod" { 1 } else { replicas },
             crash,
@@ -71,48 +71,47 @@ fn load() -> impl Strategy<Value = Load> {
     )
 }
 
-fn small() -> impl Strategy<Value = Small> {
+fn cluster_strategy() -> impl Strategy<Value = ClusterSpec> {
     let cpu = prop::sample::select(vec!["8", "8", "1", "2"]);
     let worker = (cpu, prop::bool::weighted(0.1), prop::bool::weighted(0.1));
     let workers = prop::collection::vec(worker, 1..=3);
-    (workers, prop::collection::vec(load(), 1..=3), prop::bool::weighted(BOTH)).prop_map(
-        |(mut workers, loads, both)| {
+    (workers, prop::collection::vec(workload_strategy(), 1..=3), prop::bool::weighted(TWO_NODE_PROBABILITY))
+        .prop_map(|(mut workers, workloads, drain_two_nodes)| {
             // The node to drain starts out schedulable.
             workers.insert(0, ("8", false, false));
-            Small { workers, loads, both }
-        },
-    )
+            ClusterSpec { workers, workloads, drain_two_nodes }
+        })
 }
 
-impl Small {
-    fn text(&self) -> String {
+impl ClusterSpec {
+    fn to_scenario_toml(&self) -> String {
         let mut text = format!("[size]\ncontrol_planes = 1\nworkers = {}\n", self.workers.len());
-        for (at, (cpu, cordoned, tainted)) in self.workers.iter().enumerate() {
+        for (index, (cpu, cordoned, tainted)) in self.workers.iter().enumerate() {
             let taints = if *tainted { "[\"only=others:NoSchedule\"]" } else { "[]" };
-            let name = format!("worker-{}", at + 1);
+            let name = format!("worker-{}", index + 1);
             let _ = writeln!(
                 text,
                 "[[node]]\nname = \"{name}\"\ncpu = \"{cpu}\"\ncordoned = {cordoned}\ntaints = {taints}"
             );
         }
-        for (at, load) in self.loads.iter().enumerate() {
-            let Load { kind, replicas, crash, spread, local, .. } = load;
+        for (index, workload) in self.workloads.iter().enumerate() {
+            let WorkloadSpec { kind, replicas, crash, spread, local, .. } = workload;
             let _ = writeln!(
                 text,
-                "[[workload]]\nkind = \"{kind}\"\nnamespace = \"a\"\nname = \"app-{at}\"\nreplicas = {replicas}\n\
+                "[[workload]]\nkind = \"{kind}\"\nnamespace = \"a\"\nname = \"app-{index}\"\nreplicas = {replicas}\n\
                  crash = {crash}\nspread = {spread}\nclaim = {local}\nlocal = {local}"
             );
-            if let Some(cpu) = load.cpu {
+            if let Some(cpu) = workload.cpu {
                 let _ = writeln!(text, "cpu = \"{cpu}\"");
             }
-            if let Some((field, amount, always)) = load.budget {
+            if let Some((field, amount, always)) = workload.budget {
                 let unhealthy = if always { "AlwaysAllow" } else { "IfHealthyBudget" };
                 let _ = writeln!(text, "budget = {{ {field} = {amount}, unhealthy = \"{unhealthy}\" }}");
             }
-            if load.overlap {
+            if workload.overlap {
                 let _ = writeln!(
                     text,
-                    "[[budget]]\nnamespace = \"a\"\nname = \"more-{at}\"\nselector = {{ app = \"app-{at}\" }}\n\
+                    "[[budget]]\nnamespace = \"a\"\nname = \"more-{index}\"\nselector = {{ app = \"app-{index}\" }}\n\
                      max_unavailable = 1"
                 );
             }
@@ -120,8 +119,8 @@ impl Small {
         text
     }
 
-    fn story(&self) -> Story {
-        let nodes = if self.both { "\"worker-1\", \"worker-2\"" } else { "\"worker-1\"" };
+    fn to_test_case(&self) -> TestCase {
+        let nodes = if self.drain_two_nodes { "\"worker-1\", \"worker-2\"" } else { "\"worker-1\"" };
         toml::from_str(&format!(
             "about = \"\"\nsim = \"\"\nkind = \"drain\"\nnodes = [{nodes}]\n\
              drain = {{ force = true, delete_emptydir_data = true, timeout = \"4m\" }}"
@@ -131,112 +130,123 @@ impl Small {
 }
 
 /// Returns the pods in namespace `a`, keyed by UID.
-fn pods(stage: &Stage) -> BTreeMap<String, Value> {
-    let all = stage.sim.store().list(&PODS, Some("a"));
+fn pods_by_uid(env: &TestEnv) -> BTreeMap<String, Value> {
+    let all = env.sim.store().list(&PODS, Some("a"));
     all.iter()
         .map(|pod| (pod["metadata"]["uid"].as_str().unwrap_or_default().to_owned(), (**pod).clone()))
         .collect()
 }
 
 /// Returns the number of unscheduled pods per app.
-fn unplaced(pods: &BTreeMap<String, Value>) -> BTreeMap<String, usize> {
+fn count_unscheduled(pods: &BTreeMap<String, Value>) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for pod in pods.values().filter(|pod| pod["spec"]["nodeName"].as_str().unwrap_or_default().is_empty()) {
-        *counts.entry(app(pod)).or_default() += 1;
+        *counts.entry(app_label(pod)).or_default() += 1;
     }
     counts
 }
 
-fn app(pod: &Value) -> String {
+fn app_label(pod: &Value) -> String {
     pod["metadata"]["labels"]["app"].as_str().unwrap_or_default().to_owned()
 }
 
-async fn drain(small: &Small) -> Result<(), TestCaseError> {
-    let story = small.story();
-    let stage = Stage::new(&small.text());
-    let request = stage::request(&story);
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
-    let told = forecast(&stage.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
-    let before = pods(&stage);
-    let view = run(&story, &stage, &request, &facts).await;
+async fn check_drain(spec: &ClusterSpec) -> Result<(), TestCaseError> {
+    let case = spec.to_test_case();
+    let env = TestEnv::new(&spec.to_scenario_toml());
+    let request = test_env::build_request(&case);
+    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
+    let prediction =
+        forecast(&env.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
+    let before = pods_by_uid(&env);
+    let view = run_drain(&case, &env, &request, &plan_input).await;
     // Give the last replacement pods time to be created and scheduled.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    let after = pods(&stage);
-    compare(&told, &view, &before, &after)
+    let after = pods_by_uid(&env);
+    compare_prediction(&prediction, &view, &before, &after)
 }
 
-async fn run(story: &Story, stage: &Stage, request: &Request, facts: &PlanInput) -> RunView {
-    let world = GuardInput::of(&facts.cluster);
-    let permit =
-        grant(&Policy::default(), request, world, Confirmation::Flag { context: None }).expect("a permit");
-    let run = start(stage.backends.clone(), plan(request, facts), permit, OpId(1), true);
-    follow("a small cluster", story, stage, run).await
+async fn run_drain(case: &TestCase, env: &TestEnv, request: &Request, plan_input: &PlanInput) -> RunView {
+    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
+    let permit = grant(&Policy::default(), request, guard_input, Confirmation::Flag { context: None })
+        .expect("a permit");
+    let run = start(env.backends.clone(), plan(request, plan_input), permit, OpId(1), true);
+    drive_run("a small cluster", case, env, run).await
 }
 
-fn compare(
-    told: &DrainForecast,
+fn compare_prediction(
+    prediction: &DrainForecast,
     view: &RunView,
     before: &BTreeMap<String, Value>,
     after: &BTreeMap<String, Value>,
 ) -> Result<(), TestCaseError> {
-    let verdict = told.verdict();
+    let verdict = prediction.verdict();
     let steps: Vec<String> =
         view.steps.iter().map(|step| format!("{} {:?}", step.step.kind.name(), step.state)).collect();
-    let why = || format!("foretold: {}\n{:#?}\n{}", verdict.words(), told.nodes, steps.join("\n"));
+    let details =
+        || format!("foretold: {}\n{:#?}\n{}", verdict.describe(), prediction.nodes, steps.join("\n"));
     match &verdict {
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {
-            prop_assert!(view.state == RunState::Done, "{}", why());
+            prop_assert!(view.state == RunState::Done, "{}", details());
         }
-        DrainVerdict::Blocked { .. } => prop_assert!(view.state == RunState::Failed, "{}", why()),
+        DrainVerdict::Blocked { .. } => prop_assert!(view.state == RunState::Failed, "{}", details()),
         DrainVerdict::Unclear { .. } => {}
     }
     // Nodes after the first blocked one are not attempted.
-    let tried = told.nodes.iter().take_while(|node| !node.verdict.is_blocked()).count() + 1;
-    if told.nodes.iter().take(tried).any(|node| matches!(node.verdict, DrainVerdict::Unclear { .. })) {
+    let tried = prediction.nodes.iter().take_while(|node| !node.verdict.is_blocked()).count() + 1;
+    if prediction.nodes.iter().take(tried).any(|node| matches!(node.verdict, DrainVerdict::Unclear { .. })) {
         return Ok(());
     }
     // Check only the first node. On later nodes its replacement pods, whose names are unknown, compete for the same
     // disruptions.
-    for pod in told.nodes.iter().take(1).flat_map(|node| &node.pods) {
-        let is_there = after.contains_key(pod.pod.uid.as_str());
+    for pod in prediction.nodes.iter().take(1).flat_map(|node| &node.pods) {
+        let exists = after.contains_key(pod.pod.uid.as_str());
         match &pod.expectation {
-            Expectation::Blocked { .. } => prop_assert!(is_there, "{} went\n{}", pod.pod, why()),
+            Expectation::Blocked { .. } => prop_assert!(exists, "{} went\n{}", pod.pod, details()),
             Expectation::Moves | Expectation::Waits { .. } => {
-                prop_assert!(!is_there, "{} stayed\n{}", pod.pod, why());
+                prop_assert!(!exists, "{} stayed\n{}", pod.pod, details());
             }
             Expectation::Unclear { .. } | Expectation::Stays => {}
         }
     }
-    if tried <= told.nodes.len() && told.nodes.len() > 1 {
+    if tried <= prediction.nodes.len() && prediction.nodes.len() > 1 {
         return Ok(());
     }
-    compare_places(told, before, after, &why)
+    compare_scheduling(prediction, before, after, &details)
 }
 
 /// Checks the prediction of unschedulable replacement pods against the actual result.
-fn compare_places(
-    told: &DrainForecast,
+fn compare_scheduling(
+    prediction: &DrainForecast,
     before: &BTreeMap<String, Value>,
     after: &BTreeMap<String, Value>,
-    why: &dyn Fn() -> String,
+    details: &dyn Fn() -> String,
 ) -> Result<(), TestCaseError> {
-    let of = |wanted: fn(&Replacement) -> bool| -> BTreeSet<String> {
-        let pods = told.nodes.iter().flat_map(|node| &node.pods);
-        let found = pods.filter(|pod: &&Forecast| wanted(&pod.replacement));
-        found.filter_map(|pod| before.get(pod.pod.uid.as_str())).map(app).collect()
+    let apps_where = |predicate: fn(&Replacement) -> bool| -> BTreeSet<String> {
+        let pods = prediction.nodes.iter().flat_map(|node| &node.pods);
+        let found = pods.filter(|pod: &&Forecast| predicate(&pod.replacement));
+        found.filter_map(|pod| before.get(pod.pod.uid.as_str())).map(app_label).collect()
     };
-    let homeless = of(|replacement| matches!(replacement, Replacement::Nowhere { .. }));
-    let doubtful = of(|replacement| matches!(replacement, Replacement::Unclear { .. }));
+    let unschedulable = apps_where(|replacement| matches!(replacement, Replacement::Nowhere { .. }));
+    let uncertain = apps_where(|replacement| matches!(replacement, Replacement::Unclear { .. }));
     // Which of several competing pods stays unschedulable depends on timing, so check only whether any does.
-    let all = |pods: &BTreeMap<String, Value>| unplaced(pods).values().sum::<usize>();
-    let found_none = all(after) > all(before);
-    prop_assert!(!found_none || !homeless.is_empty() || !doubtful.is_empty(), "no place\n{}", why());
-    prop_assert!(found_none || homeless.is_empty(), "{:?} found a place\n{}", homeless, why());
+    let total_unscheduled = |pods: &BTreeMap<String, Value>| count_unscheduled(pods).values().sum::<usize>();
+    let has_new_unscheduled = total_unscheduled(after) > total_unscheduled(before);
+    prop_assert!(
+        !has_new_unscheduled || !unschedulable.is_empty() || !uncertain.is_empty(),
+        "no place\n{}",
+        details()
+    );
+    prop_assert!(
+        has_new_unscheduled || unschedulable.is_empty(),
+        "{:?} found a place\n{}",
+        unschedulable,
+        details()
+    );
     Ok(())
 }
 
 #[test]
-fn what_is_foretold_comes_true() {
+fn drain_matches_prediction() {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(CASES);
     let config = ProptestConfig {
         cases,
@@ -244,14 +254,16 @@ fn what_is_foretold_comes_true() {
         failure_persistence: Some(Box::new(FileFailurePersistence::Direct("tests/scenarios/clusters.seeds"))),
         ..ProptestConfig::default()
     };
-    let result = TestRunner::new(config).run(&small(), |small| {
+    let result = TestRunner::new(config).run(&cluster_strategy(), |spec| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .start_paused(true)
             .build()
             .expect("a runtime");
-        runtime.block_on(drain(&small)).map_err(|error| match error {
-            TestCaseError::Fail(why) => TestCaseError::fail(format!("{why}\n{}", small.text())),
+        runtime.block_on(check_drain(&spec)).map_err(|error| match error {
+            TestCaseError::Fail(reason) => {
+                TestCaseError::fail(format!("{reason}\n{}", spec.to_scenario_toml()))
+            }
             reject @ TestCaseError::Reject(_) => reject,
         })
     });

@@ -1,13 +1,13 @@
 //! Tests that `pitstop check` has no findings on healthy sample clusters of ten distributions
 //! (`tests/memory/distributions`).
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use axum::body::Body;
 use axum::response::Response;
 use pitstop::backend::kube::Cluster;
-use pitstop::domain::finding::findings;
+use pitstop::domain::finding::collect_findings;
 use pitstop::domain::gate::Verdict;
-use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
+use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -22,45 +22,55 @@ const KINDS: [(&str, &str); 5] = [
     ("poddisruptionbudgets", "PodDisruptionBudget"),
 ];
 
-fn answer(code: u16, body: &Value) -> Response {
+fn json_response(code: u16, body: &Value) -> Response {
     let head = Response::builder().status(code).header("date", DATE);
     head.body(Body::from(body.to_string())).expect("an answer")
 }
 
 /// Responds to a GET request like an API server that holds `objects`.
-fn serve(objects: &[Value], path: &str) -> Response {
+fn handle_get(objects: &[Value], path: &str) -> Response {
     match path {
-        "/readyz" | "/livez" => return answer(200, &json!("ok")),
-        "/version" => return answer(200, &json!({"major": "1", "minor": "34", "gitVersion": "v1.34.2"})),
-        "/apis" => return answer(200, &json!({"kind": "APIGroupList", "groups": []})),
+        "/readyz" | "/livez" => return json_response(200, &json!("ok")),
+        "/version" => {
+            return json_response(200, &json!({"major": "1", "minor": "34", "gitVersion": "v1.34.2"}));
+        }
+        "/apis" => return json_response(200, &json!({"kind": "APIGroupList", "groups": []})),
         _ => {}
     }
     // Skip the `api/v1` or `apis/GROUP/VERSION` prefix.
-    let from = if path.starts_with("/api/") { 2 } else { 3 };
-    let parts: Vec<&str> = path.trim_matches('/').split('/').skip(from).collect();
+    let prefix_len = if path.starts_with("/api/") { 2 } else { 3 };
+    let parts: Vec<&str> = path.trim_matches('/').split('/').skip(prefix_len).collect();
     let (namespace, rest) = match parts.as_slice() {
         ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (Some(*namespace), rest),
         rest => (None, rest),
     };
     let kind = KINDS.iter().find(|(plural, _)| rest.first() == Some(plural)).map(|(_, kind)| *kind);
-    let is_meant = |object: &&Value| {
+    let is_match = |object: &&Value| {
         kind.is_some_and(|kind| object["kind"] == kind)
             && namespace.is_none_or(|namespace| object["metadata"]["namespace"] == namespace)
             && rest.get(1).is_none_or(|name| object["metadata"]["name"] == *name)
     };
-    let mut found = objects.iter().filter(is_meant);
+    let mut found = objects.iter().filter(is_match);
     if rest.len() < 2 {
         let items: Vec<&Value> = found.collect();
-        return answer(200, &json!({"kind": "List", "metadata": {"resourceVersion": "1"}, "items": items}));
+        return json_response(
+            200,
+            &json!({"kind": "List", "metadata": {"resourceVersion": "1"}, "items": items}),
+        );
     }
     found.next().map_or_else(
-        || answer(404, &json!({"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404})),
-        |object| answer(200, object),
+        || {
+            json_response(
+                404,
+                &json!({"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404}),
+            )
+        },
+        |object| json_response(200, object),
     )
 }
 
 /// Returns a freshly renewed heartbeat Lease for `node`.
-fn beat(node: &Value) -> Value {
+fn node_lease(node: &Value) -> Value {
     let name = &node["metadata"]["name"];
     json!({
         "kind": "Lease", "metadata": {"name": name, "namespace": "kube-node-lease"},
@@ -69,25 +79,26 @@ fn beat(node: &Value) -> Value {
 }
 
 /// Checks the named sample and returns the findings and the names of the checks with an unknown verdict.
-async fn check(name: &str) -> (Vec<String>, Vec<String>) {
+async fn check_distribution(name: &str) -> (Vec<String>, Vec<String>) {
     let path = format!("{}/tests/memory/distributions/{name}.json", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).expect("a sample");
     let mut objects: Vec<Value> = serde_json::from_str(&text).expect("objects");
-    let beats: Vec<Value> = objects.iter().filter(|one| one["kind"] == "Node").map(beat).collect();
-    objects.extend(beats);
+    let leases: Vec<Value> = objects.iter().filter(|item| item["kind"] == "Node").map(node_lease).collect();
+    objects.extend(leases);
     let objects = Arc::new(objects);
     let router = axum::Router::new().fallback(move |request: axum::extract::Request| {
         let objects = objects.clone();
-        async move { serve(&objects, request.uri().path()) }
+        async move { handle_get(&objects, request.uri().path()) }
     });
-    let mut stage = Stage::new("minimal");
-    stage.backends.cluster = Cluster::from_client(kube::Client::new(router, "default"), name);
-    (stage.backends.etcd, stage.backends.hosts) = (None, None);
-    let gates = judge(&GateInput::read(&stage.backends, None, ReadingPurpose::Check).await);
+    let mut env = TestEnv::new("minimal");
+    env.backends.cluster = Cluster::from_client(kube::Client::new(router, "default"), name);
+    (env.backends.etcd, env.backends.hosts) = (None, None);
+    let gates = evaluate_checks(&GateInput::fetch(&env.backends, None, CheckPurpose::Check).await);
     let clock = pitstop::backend::clock::now();
-    let found = findings(&gates, clock).into_iter().map(|one| format!("{:?}", one.offender)).collect();
-    let untold = gates.iter().filter(|gate| gate.verdict == Verdict::Unknown);
-    (found, untold.map(|gate| gate.name.to_string()).collect())
+    let found =
+        collect_findings(&gates, clock).into_iter().map(|item| format!("{:?}", item.offender)).collect();
+    let unknown = gates.iter().filter(|gate| gate.verdict == Verdict::Unknown);
+    (found, unknown.map(|gate| gate.name.to_string()).collect())
 }
 
 #[test]
@@ -96,11 +107,11 @@ fn healthy_clusters_of_ten_distributions_have_no_findings() {
     runtime.expect("a runtime").block_on(async {
         for name in ["aks", "eks", "gke", "k3s", "kops", "kubeadm", "microk8s", "openshift", "rke2", "talos"]
         {
-            let (found, mut untold) = check(name).await;
+            let (found, mut unknown) = check_distribution(name).await;
             assert!(found.is_empty(), "{name}: {found:#?}");
             // This test queries neither etcd nor the individual API servers.
-            untold.retain(|gate| !matches!(gate.as_str(), "api" | "etcd-quorum" | "etcd-healthy"));
-            assert!(untold.is_empty(), "{name}: {untold:?}");
+            unknown.retain(|gate| !matches!(gate.as_str(), "api" | "etcd-quorum" | "etcd-healthy"));
+            assert!(unknown.is_empty(), "{name}: {unknown:?}");
         }
     });
 }

@@ -1,48 +1,48 @@
 //! Tests the shipped RBAC roles against the requests that pitstop makes. The simulated API server enforces the roles.
 
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::domain::config::Policy;
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::gate::Verdict;
 use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::ids::{Generation, OpId};
 use pitstop::domain::lock::LockChoice;
 use pitstop::domain::plan::Kind;
-use pitstop::domain::report::FailureKind;
 use pitstop::domain::run::{RunChange, RunState};
-use pitstop::engine::gate::{GateInput, ReadingPurpose, judge};
+use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop::engine::{PlanInput, plan, start};
 use std::time::Duration;
 
 /// Runs `future` on a single-threaded runtime with a paused clock.
-pub(super) fn on_paused_clock(work: impl Future<Output = ()>) {
+pub(super) fn block_on_paused(future: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-    runtime.expect("a runtime").block_on(work);
+    runtime.expect("a runtime").block_on(future);
 }
 
 /// Returns the verb and resource of each request that was rejected with 403 Forbidden.
-fn refused(stage: &Stage) -> Vec<String> {
-    let lines = stage.sim.tally();
-    lines
+fn forbidden_requests(env: &TestEnv) -> Vec<String> {
+    let entries = env.sim.request_counts();
+    entries
         .into_iter()
-        .filter(|line| line.code == 403)
-        .map(|line| format!("{} {}", line.verb, line.resource))
+        .filter(|entry| entry.code == 403)
+        .map(|entry| format!("{} {}", entry.verb, entry.resource))
         .collect()
 }
 
 /// Builds a request for `node`, or for no node if it is empty.
-pub(super) fn request(kind: Kind, node: &str) -> Request {
+pub(super) fn new_request(kind: Kind, node: &str) -> Request {
     let nodes = if node.is_empty() { Vec::new() } else { vec![node.into()] };
     Request::new(kind, nodes)
 }
 
 /// Executes a run until it finishes, fails or waits for input, and returns that state.
-async fn run(stage: &Stage, kind: Kind, node: &str) -> RunState {
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
-    let request = request(kind, node);
-    let world = GuardInput::of(&facts.cluster);
-    let permit =
-        grant(&Policy::default(), &request, world, Confirmation::Flag { context: None }).expect("a permit");
-    let mut run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
+async fn execute_run(env: &TestEnv, kind: Kind, node: &str) -> RunState {
+    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
+    let request = new_request(kind, node);
+    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
+    let permit = grant(&Policy::default(), &request, guard_input, Confirmation::Flag { context: None })
+        .expect("a permit");
+    let mut run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
     while let Some(event) = run.events.recv().await {
         match event.change {
             RunChange::Finished { state, .. } => return state,
@@ -56,61 +56,67 @@ async fn run(stage: &Stage, kind: Kind, node: &str) -> RunState {
 }
 
 /// Runs the console's watches for 90 seconds.
-async fn observe(stage: &Stage) {
+async fn run_watches(env: &TestEnv) {
     let cancel = tokio_util::sync::CancellationToken::new();
-    let mut seen = pitstop::backend::kube::observe(&stage.backends.cluster, Generation(1), cancel.clone());
-    let end = tokio::time::Instant::now() + Duration::from_secs(90);
-    while let Ok(Some(_)) = tokio::time::timeout_at(end, seen.recv()).await {}
+    let mut observations =
+        pitstop::backend::kube::observe(&env.backends.cluster, Generation(1), cancel.clone());
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(90);
+    while let Ok(Some(_)) = tokio::time::timeout_at(deadline, observations.recv()).await {}
     cancel.cancel();
 }
 
 #[test]
-fn an_operator_needs_nothing_beyond_the_roles() {
-    on_paused_clock(async {
-        let stage = Stage::acting("default", Some("operator"));
-        observe(&stage).await;
-        assert_eq!(run(&stage, Kind::Reboot, "cp-2").await, RunState::Done, "{:?}", refused(&stage));
-        assert_eq!(run(&stage, Kind::Drain, "worker-1").await, RunState::Done);
-        assert_eq!(run(&stage, Kind::Uncordon, "worker-1").await, RunState::Done);
-        assert_eq!(refused(&stage), Vec::<String>::new());
+fn operator_role_is_sufficient() {
+    block_on_paused(async {
+        let env = TestEnv::with_user("default", Some("operator"));
+        run_watches(&env).await;
+        assert_eq!(
+            execute_run(&env, Kind::Reboot, "cp-2").await,
+            RunState::Done,
+            "{:?}",
+            forbidden_requests(&env)
+        );
+        assert_eq!(execute_run(&env, Kind::Drain, "worker-1").await, RunState::Done);
+        assert_eq!(execute_run(&env, Kind::Uncordon, "worker-1").await, RunState::Done);
+        assert_eq!(forbidden_requests(&env), Vec::<String>::new());
     });
 }
 
 #[test]
-fn a_viewer_sees_everything_and_changes_nothing() {
-    on_paused_clock(async {
-        let stage = Stage::acting("default", Some("viewer"));
-        observe(&stage).await;
-        let scene = GateInput::read(&stage.backends, None, ReadingPurpose::Check).await;
+fn viewer_role_can_read_but_not_write() {
+    block_on_paused(async {
+        let env = TestEnv::with_user("default", Some("viewer"));
+        run_watches(&env).await;
+        let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
         let unknown: Vec<_> =
-            judge(&scene).into_iter().filter(|gate| gate.verdict == Verdict::Unknown).collect();
+            evaluate_checks(&input).into_iter().filter(|gate| gate.verdict == Verdict::Unknown).collect();
         assert!(unknown.is_empty(), "{unknown:#?}");
-        assert_eq!(refused(&stage), Vec::<String>::new());
-        assert_eq!(run(&stage, Kind::Cordon, "worker-1").await, RunState::Failed);
-        assert_eq!(refused(&stage), ["patch nodes"]);
-        let right = pitstop::domain::access::needed(Kind::Cordon, LockChoice::Take);
-        let answers = stage.backends.cluster.answers(right).await.expect("answers");
-        let why = pitstop::domain::access::missing(&answers, Kind::Cordon).expect("not allowed");
-        assert!(why.contains("may not patch nodes"), "{why}");
+        assert_eq!(forbidden_requests(&env), Vec::<String>::new());
+        assert_eq!(execute_run(&env, Kind::Cordon, "worker-1").await, RunState::Failed);
+        assert_eq!(forbidden_requests(&env), ["patch nodes"]);
+        let permissions = pitstop::domain::access::required(Kind::Cordon, LockChoice::Take);
+        let reviews = env.backends.cluster.review_permissions(permissions).await.expect("answers");
+        let reason = pitstop::domain::access::denial_reason(&reviews, Kind::Cordon).expect("not allowed");
+        assert!(reason.contains("may not patch nodes"), "{reason}");
     });
 }
 
 /// `--read-only` is enforced twice: no permit is granted, and the client rejects writes even with a permit.
 #[test]
-fn read_only_refuses_at_the_ladder_and_at_the_client() {
-    on_paused_clock(async {
-        let mut stage = Stage::new("minimal");
-        let facts = PlanInput::read(&stage.backends).await.expect("facts");
-        let world = GuardInput::of(&facts.cluster);
-        let request = request(Kind::Cordon, "worker-1");
+fn read_only_is_enforced_by_guard_and_client() {
+    block_on_paused(async {
+        let mut env = TestEnv::new("minimal");
+        let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
+        let guard_input = GuardInput::from_cluster(&plan_input.cluster);
+        let request = new_request(Kind::Cordon, "worker-1");
         let flag = || Confirmation::Flag { context: None };
         let policy = Policy { read_only: true, ..Policy::default() };
-        let denied = grant(&policy, &request, world, flag()).expect_err("no permit");
+        let denied = grant(&policy, &request, guard_input, flag()).expect_err("no permit");
         assert!(denied.message.contains("read-only"), "{denied}");
         // Even a wrongly granted permit cannot change anything.
-        stage.backends.cluster = stage.backends.cluster.read_only();
-        let permit = grant(&Policy::default(), &request, world, flag()).expect("a permit");
-        let row = stage.backends.cluster.node(&"worker-1".into()).await.expect("reading is allowed");
+        env.backends.cluster = env.backends.cluster.read_only();
+        let permit = grant(&Policy::default(), &request, guard_input, flag()).expect("a permit");
+        let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("reading is allowed");
         let note = pitstop::domain::node::CordonNote {
             run: None,
             holder: "ann@desk".into(),
@@ -119,11 +125,11 @@ fn read_only_refuses_at_the_ladder_and_at_the_client() {
             prior_cordoned: None,
         };
         let stop = tokio_util::sync::CancellationToken::new();
-        let error = stage.backends.cluster.cordon(&row, &note, &permit, &stop).await.expect_err("refused");
+        let error = env.backends.cluster.cordon(&row, &note, &permit, &stop).await.expect_err("refused");
         assert_eq!(error.kind, FailureKind::Denied);
         assert!(error.to_string().contains("read-only"), "{error}");
         assert!(
-            stage.backends.cluster.answers(pitstop::domain::access::all()).await.is_ok(),
+            env.backends.cluster.review_permissions(pitstop::domain::access::all()).await.is_ok(),
             "asking is no change"
         );
     });

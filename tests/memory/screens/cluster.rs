@@ -3,21 +3,21 @@
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
 use pitstop::console::msg::Msg;
-use pitstop::domain::budget::{self, Amount, BudgetRow, Demand};
+use pitstop::domain::budget::{self, Amount, BudgetConstraint, BudgetRow};
 use pitstop::domain::config::Policy;
 use pitstop::domain::etcd::{EtcdView, MemberHealth, MemberRow, MemberStatus};
+use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::feed::{Delta, Liveness, Observation, Source};
 use pitstop::domain::ids::{Generation, NodeName, PodKey};
 use pitstop::domain::log::{Level, LogLine, Origin};
 use pitstop::domain::node::{CordonNote, NodeRow, Readiness};
 use pitstop::domain::pod::{PodRow, sample_of};
-use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::shared::Shared;
 use std::time::Duration;
 
 /// The generation of the first connection.
-pub const FIRST: Generation = Generation(1);
-const DAY: i64 = 86_400;
+pub const FIRST_GENERATION: Generation = Generation(1);
+const DAY_SECS: i64 = 86_400;
 
 /// Returns a healthy node. Names that start with `cp-` get the control-plane role.
 pub fn node(name: &str) -> NodeRow {
@@ -26,7 +26,7 @@ pub fn node(name: &str) -> NodeRow {
         uid: format!("uid-{name}"),
         roles: vec![if control_plane { "control-plane" } else { "worker" }.to_owned()],
         readiness: Readiness::Ready,
-        ready_since: Some(ago(12 * DAY)),
+        ready_since: Some(ago(12 * DAY_SECS)),
         heartbeat: Some(ago(4)),
         version: "v1.34.2".to_owned(),
         kernel: "6.1.0-40-amd64".to_owned(),
@@ -34,10 +34,10 @@ pub fn node(name: &str) -> NodeRow {
         boot_id: format!("boot-{name}"),
         machine_id: format!("machine-{name}"),
         address: Some("10.1.4.11".to_owned()),
-        created: Some(ago(212 * DAY)),
-        booted: control_plane.then(|| ago(41 * DAY)),
+        created: Some(ago(212 * DAY_SECS)),
+        booted: control_plane.then(|| ago(41 * DAY_SECS)),
         pod_capacity: Some(110),
-        ..NodeRow::named(name.into())
+        ..NodeRow::placeholder(name.into())
     }
 }
 
@@ -53,23 +53,38 @@ fn nodes() -> Vec<NodeRow> {
         }),
         ..node("worker-2")
     };
-    let pressed = NodeRow { pressure: vec!["Memory".to_owned()], ..node("worker-3") };
-    let broken = NodeRow { readiness: Readiness::NotReady, ready_since: Some(ago(840)), ..node("worker-4") };
-    let silent = NodeRow {
+    let under_pressure = NodeRow { pressure: vec!["Memory".to_owned()], ..node("worker-3") };
+    let not_ready =
+        NodeRow { readiness: Readiness::NotReady, ready_since: Some(ago(840)), ..node("worker-4") };
+    let unknown = NodeRow {
         readiness: Readiness::Unknown,
         heartbeat: Some(ago(97)),
         foreign_locks: vec!["kured holds it for a reboot".into()],
         ..node("worker-5")
     };
-    vec![node("cp-1"), node("cp-2"), node("cp-3"), node("worker-1"), cordoned, pressed, broken, silent]
+    vec![
+        node("cp-1"),
+        node("cp-2"),
+        node("cp-3"),
+        node("worker-1"),
+        cordoned,
+        under_pressure,
+        not_ready,
+        unknown,
+    ]
 }
 
 /// Returns a Ready pod of a ReplicaSet, labelled `app=APP`.
-pub fn pod(namespace: &str, app: &str, number: usize, on: &str) -> PodRow {
+pub fn pod(namespace: &str, app: &str, number: usize, node_name: &str) -> PodRow {
     let name = format!("{app}-6d4cf56db6-{}", ["x7k2p", "9sqlm", "tw4zd", "c8v5n", "hj6rb"][number % 5]);
-    let uid = format!("{name}-{number}-{on}").into();
+    let uid = format!("{name}-{number}-{node_name}").into();
     let row = sample_of(namespace, app, &name);
-    PodRow { key: PodKey { uid, ..row.key }, node: Some(on.into()), created: Some(ago(5 * 3600)), ..row }
+    PodRow {
+        key: PodKey { uid, ..row.key },
+        node: Some(node_name.into()),
+        created: Some(ago(5 * 3600)),
+        ..row
+    }
 }
 
 fn pods() -> Vec<PodRow> {
@@ -85,10 +100,10 @@ fn pods() -> Vec<PodRow> {
     spread
         .iter()
         .flat_map(|(namespace, app, nodes)| {
-            nodes.iter().enumerate().map(|(number, on)| {
+            nodes.iter().enumerate().map(|(number, node_name)| {
                 // The node controller marks pods as not ready when their node is not Ready.
-                let ready = !matches!(*on, "worker-4" | "worker-5");
-                PodRow { ready, ..pod(namespace, app, number, on) }
+                let ready = !matches!(*node_name, "worker-4" | "worker-5");
+                PodRow { ready, ..pod(namespace, app, number, node_name) }
             })
         })
         .collect()
@@ -96,32 +111,32 @@ fn pods() -> Vec<PodRow> {
 
 /// Returns a PDB that selects `app=NAME`. `counts` holds the healthy, desired and expected pods and the allowed
 /// disruptions.
-fn budget(namespace: &str, name: &str, demand: Demand, figures: [i32; 4]) -> BudgetRow {
-    let [healthy, desired, expected, allowed] = figures;
+fn budget(namespace: &str, name: &str, demand: BudgetConstraint, counts: [i32; 4]) -> BudgetRow {
+    let [healthy, desired, expected, allowed] = counts;
     BudgetRow { allowed, ..budget::sample_of(namespace, name, demand, [healthy, desired, expected]) }
 }
 
 fn budgets() -> Vec<BudgetRow> {
-    let min = |count| Demand::MinAvailable(Amount::Pods(count));
-    let most = |share| Demand::MaxUnavailable(Amount::Percent(share));
+    let min = |count| BudgetConstraint::MinAvailable(Amount::Pods(count));
+    let max_percent = |percent| BudgetConstraint::MaxUnavailable(Amount::Percent(percent));
     let stale =
         BudgetRow { generation: 3, observed: 2, ..budget("monitoring", "prometheus", min(1), [1, 1, 1, 0]) };
     vec![
         budget("payments", "api", min(2), [3, 2, 3, 1]),
         budget("payments", "ledger", min(1), [1, 1, 1, 0]),
         budget("web", "cart", min(2), [2, 2, 3, 0]),
-        budget("web", "front", most(25), [5, 3, 5, 2]),
+        budget("web", "front", max_percent(25), [5, 3, 5, 2]),
         budget("kube-system", "coredns", min(1), [2, 1, 2, 1]),
         stale,
     ]
 }
 
 /// Returns a healthy etcd member on `node_name`. Member 1 is the leader.
-pub fn member(id: u64, on: &str) -> MemberRow {
+pub fn member(id: u64, node_name: &str) -> MemberRow {
     MemberRow {
         id,
-        name: on.to_owned(),
-        node: Some(on.into()),
+        name: node_name.to_owned(),
+        node: Some(node_name.into()),
         learner: false,
         health: MemberHealth::Healthy,
         status: Some(MemberStatus {
@@ -164,8 +179,15 @@ pub fn etcd_led_by(leader: u64) -> EtcdView {
     view
 }
 
-fn line(secs: i64, level: Level, origin: Origin, on: &str, text: &str) -> LogLine {
-    LogLine { at: ago(secs), level, origin, op: None, node: Some(NodeName::from(on)), text: text.to_owned() }
+fn log_line(secs: i64, level: Level, origin: Origin, node_name: &str, text: &str) -> LogLine {
+    LogLine {
+        at: ago(secs),
+        level,
+        origin,
+        op: None,
+        node: Some(NodeName::from(node_name)),
+        text: text.to_owned(),
+    }
 }
 
 /// Returns the model of a console that has just started.
@@ -175,26 +197,26 @@ pub fn connecting() -> Model {
 
 /// Returns a fully loaded model in which all data sources are live.
 pub fn connected() -> Model {
-    let mut model = known();
+    let mut model = loaded();
     send(&mut model, Msg::Tick(NOW));
     model
 }
 
 /// Returns a fully loaded model whose clock is still 15 minutes before `NOW`.
-pub fn known() -> Model {
+pub fn loaded() -> Model {
     let setup = Setup { policy: Policy::default(), ..Setup::default() };
     let mut model = Model::new(setup, (120, 40), ago(900));
     let live = |secs| Liveness::Live(ago(secs));
     let events = [
-        line(
+        log_line(
             851,
             Level::Warn,
             Origin::Event,
             "worker-4",
             "NodeNotReady: kubelet stopped posting node status",
         ),
-        line(790, Level::Info, Origin::Event, "worker-3", "NodeHasInsufficientMemory"),
-        line(
+        log_line(790, Level::Info, Origin::Event, "worker-3", "NodeHasInsufficientMemory"),
+        log_line(
             761,
             Level::Error,
             Origin::Event,
@@ -203,20 +225,20 @@ pub fn known() -> Model {
         ),
     ];
     let mut msgs = vec![
-        Msg::Joined(FIRST, "eu-west-prod-1".to_owned()),
-        Msg::Seen(FIRST, Observation::Version("v1.34.2".to_owned())),
-        Msg::Seen(FIRST, Observation::Nodes(Delta::Reset(nodes()))),
+        Msg::Joined(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
+        Msg::Seen(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
+        Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Reset(nodes()))),
         Msg::Seen(
-            FIRST,
+            FIRST_GENERATION,
             Observation::Pods(vec![Delta::Reset(pods().into_iter().map(Shared::from).collect())]),
         ),
-        Msg::Seen(FIRST, Observation::Budgets(Delta::Reset(budgets()))),
-        Msg::Source(FIRST, Source::Api, live(1)),
-        Msg::Etcd(FIRST, etcd()),
-        Msg::Source(FIRST, Source::Etcd, live(2)),
-        Msg::Source(FIRST, Source::Ssh, live(9)),
+        Msg::Seen(FIRST_GENERATION, Observation::Budgets(Delta::Reset(budgets()))),
+        Msg::Source(FIRST_GENERATION, Source::Api, live(1)),
+        Msg::Etcd(FIRST_GENERATION, etcd()),
+        Msg::Source(FIRST_GENERATION, Source::Etcd, live(2)),
+        Msg::Source(FIRST_GENERATION, Source::Ssh, live(9)),
     ];
-    msgs.extend(events.map(|line| Msg::Seen(FIRST, Observation::Event(line))));
+    msgs.extend(events.map(|line| Msg::Seen(FIRST_GENERATION, Observation::Event(line))));
     for msg in msgs {
         send(&mut model, msg);
     }
@@ -228,18 +250,22 @@ pub fn known() -> Model {
 pub fn unreachable() -> Model {
     let mut model = connected();
     let mut view = etcd_led_by(2);
-    let silent = Report::new(FailureKind::Timeout, "no answer within 2 s");
-    view.members[0].health = MemberHealth::Silent(silent);
+    let timeout = Failure::new(FailureKind::Timeout, "no answer within 2 s");
+    view.members[0].health = MemberHealth::Silent(timeout);
     view.members[0].lag = None;
-    let report =
-        Report::new(FailureKind::Unreachable, "the API server at https://10.1.4.11:6443 does not answer")
-            .because("connection refused")
-            .hint("pitstop keeps trying; is the node up?");
+    let failure =
+        Failure::new(FailureKind::Unreachable, "the API server at https://10.1.4.11:6443 does not answer")
+            .with_cause("connection refused")
+            .with_hint("pitstop keeps trying; is the node up?");
     let msgs = [
-        Msg::Source(FIRST, Source::Api, Liveness::Failing { last: Some(ago(37)), report }),
-        Msg::Etcd(FIRST, view),
-        Msg::Source(FIRST, Source::Etcd, Liveness::Live(ago(19))),
-        Msg::Source(FIRST, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
+        Msg::Source(
+            FIRST_GENERATION,
+            Source::Api,
+            Liveness::Failing { last: Some(ago(37)), report: failure },
+        ),
+        Msg::Etcd(FIRST_GENERATION, view),
+        Msg::Source(FIRST_GENERATION, Source::Etcd, Liveness::Live(ago(19))),
+        Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
         Msg::LogDropped(37),
     ];
     for msg in msgs {
@@ -249,7 +275,7 @@ pub fn unreachable() -> Model {
 }
 
 /// Returns a model that never connected because its token was rejected. Its context has a long name.
-pub fn refused() -> Model {
+pub fn unauthorized() -> Model {
     let setup = Setup {
         policy: Policy { read_only: true, protected: vec!["*prod*".to_owned()], context: String::new() },
         demo: Some("demo: default, speed 10".to_owned()),
@@ -257,13 +283,17 @@ pub fn refused() -> Model {
     };
     let mut model = Model::new(setup, (120, 40), NOW);
     let context = "gke_acme-platform-production_europe-west1-b_customers-blue".to_owned();
-    let report = Report::new(FailureKind::Unauthorized, "the API server did not accept the token")
-        .hint("run the login of your cluster again, then ctrl-r");
+    let failure = Failure::new(FailureKind::Unauthorized, "the API server did not accept the token")
+        .with_hint("run the login of your cluster again, then ctrl-r");
     let msgs = [
-        Msg::Joined(FIRST, context),
-        Msg::Source(FIRST, Source::Api, Liveness::Failing { last: None, report }),
-        Msg::Source(FIRST, Source::Etcd, Liveness::Absent("the nodes are not known yet".to_owned())),
-        Msg::Source(FIRST, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
+        Msg::Joined(FIRST_GENERATION, context),
+        Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Failing { last: None, report: failure }),
+        Msg::Source(
+            FIRST_GENERATION,
+            Source::Etcd,
+            Liveness::Absent("the nodes are not known yet".to_owned()),
+        ),
+        Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::Absent("no SSH user is configured".to_owned())),
     ];
     for msg in msgs {
         send(&mut model, msg);

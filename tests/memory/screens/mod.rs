@@ -2,10 +2,10 @@
 
 pub mod cluster;
 pub mod others;
-pub mod picture;
 pub mod probes;
 pub mod rolling_update;
 pub mod runs;
+pub mod svg;
 
 use pitstop::console::keymap::{Code, Key};
 use pitstop::console::model::{Appearance, Model, Theme};
@@ -47,10 +47,10 @@ pub fn type_text(model: &mut Model, text: &str) {
     press(model, &text.chars().map(Key::char).collect::<Vec<_>>());
 }
 
-pub const ENTER: Key = Key::of(Code::Enter);
+pub const ENTER: Key = Key::new(Code::Enter);
 
 /// Renders the model into a buffer of the given size.
-pub fn frame(model: &Model, width: u16, height: u16) -> Buffer {
+pub fn render_frame(model: &Model, width: u16, height: u16) -> Buffer {
     let area = Rect::new(0, 0, width, height);
     let mut buffer = Buffer::empty(area);
     draw(model, &mut buffer, area);
@@ -58,14 +58,14 @@ pub fn frame(model: &Model, width: u16, height: u16) -> Buffer {
 }
 
 /// Returns a copy of the model with a different theme and character set.
-pub fn with_look(model: &Model, theme: Theme, ascii: bool) -> Model {
+pub fn with_appearance(model: &Model, theme: Theme, ascii: bool) -> Model {
     let mut model = model.clone();
-    model.setup.look = Appearance { theme, ascii };
+    model.setup.appearance = Appearance { theme, ascii };
     model
 }
 
 /// Returns the text of a frame, one line per row, without trailing whitespace.
-pub fn text(buffer: &Buffer) -> String {
+pub fn frame_text(buffer: &Buffer) -> String {
     let mut out = String::new();
     for y in 0..buffer.area.height {
         let mut line = String::new();
@@ -82,38 +82,38 @@ pub fn text(buffer: &Buffer) -> String {
 }
 
 /// Lists the styled spans of a frame as `row:column fg/bg modifiers text`.
-pub fn styles(buffer: &Buffer) -> String {
+pub fn frame_styles(buffer: &Buffer) -> String {
     let mut out = String::new();
     for y in 0..buffer.area.height {
         let mut x = 0;
         while x < buffer.area.width {
-            let style = look_of(buffer, x, y);
+            let style = cell_style(buffer, x, y);
             let start = x;
-            let mut run = String::new();
-            while x < buffer.area.width && look_of(buffer, x, y) == style {
-                run.push_str(buffer[(x, y)].symbol());
+            let mut span = String::new();
+            while x < buffer.area.width && cell_style(buffer, x, y) == style {
+                span.push_str(buffer[(x, y)].symbol());
                 x += 1;
             }
-            if !style.is_empty() && !run.trim().is_empty() {
-                writeln!(out, "{y:>2}:{start:<3} {style:<22} {}", run.trim_end()).unwrap();
+            if !style.is_empty() && !span.trim().is_empty() {
+                writeln!(out, "{y:>2}:{start:<3} {style:<22} {}", span.trim_end()).unwrap();
             }
         }
     }
     out
 }
 
-fn look_of(buffer: &Buffer, x: u16, y: u16) -> String {
+fn cell_style(buffer: &Buffer, x: u16, y: u16) -> String {
     let cell = &buffer[(x, y)];
     let colour = |colour: Color| match colour {
         Color::Reset => "-".to_owned(),
         Color::Indexed(index) => index.to_string(),
         other => format!("{other:?}"),
     };
-    let mut look = match (cell.fg, cell.bg) {
+    let mut style = match (cell.fg, cell.bg) {
         (Color::Reset, Color::Reset) => String::new(),
         (fg, bg) => format!("{}/{}", colour(fg), colour(bg)),
     };
-    for (modifier, word) in [
+    for (modifier, label) in [
         (Modifier::BOLD, " bold"),
         (Modifier::DIM, " dim"),
         (Modifier::ITALIC, " italic"),
@@ -121,8 +121,8 @@ fn look_of(buffer: &Buffer, x: u16, y: u16) -> String {
         (Modifier::REVERSED, " reversed"),
     ] {
         if cell.modifier.contains(modifier) {
-            look.push_str(word);
+            style.push_str(label);
         }
     }
-    look.trim().to_owned()
+    style.trim().to_owned()
 }

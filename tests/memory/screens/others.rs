@@ -1,14 +1,14 @@
 //! Console fixtures for another user's lock, missing permissions and the leftovers of an earlier run.
 
-use super::cluster::{FIRST, connected};
+use super::cluster::{FIRST_GENERATION, connected};
 use super::{ago, send};
 use pitstop::console::model::Model;
 use pitstop::console::msg::{Msg, UnfinishedRun};
 use pitstop::domain::access;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::RunId;
+use pitstop::domain::leftover::{LeftoverChange, LeftoverState};
 use pitstop::domain::lock::LeaseRow;
-use pitstop::domain::open_change::{OpenChange, OpenState};
 use pitstop::domain::plan::Kind;
 use std::time::Duration;
 
@@ -30,48 +30,49 @@ pub fn locked(is_alive: bool) -> Model {
 }
 
 /// Returns a model in which the user lacks permission to evict pods.
-pub fn not_allowed() -> Model {
+pub fn eviction_forbidden() -> Model {
     let mut model = connected();
-    let answer = |right: access::Right| {
-        let is_denied = right.resource == "pods" && right.subresource == "eviction";
-        let why = "needs a role with apiGroups: [\"\"], resources: [\"pods/eviction\"], verbs: [\"create\"]";
-        (right, is_denied.then(|| why.to_owned()))
+    let review = |permission: access::Permission| {
+        let is_denied = permission.resource == "pods" && permission.subresource == "eviction";
+        let reason =
+            "needs a role with apiGroups: [\"\"], resources: [\"pods/eviction\"], verbs: [\"create\"]";
+        (permission, is_denied.then(|| reason.to_owned()))
     };
-    send(&mut model, Msg::Access(FIRST, access::all().into_iter().map(answer).collect()));
+    send(&mut model, Msg::Access(FIRST_GENERATION, access::all().into_iter().map(review).collect()));
     model
 }
 
 /// Returns a model with the verified leftovers of an earlier run: one still in effect, one already reverted and one
 /// unknown.
-pub fn left_behind() -> Model {
+pub fn with_leftovers() -> Model {
     let mut model = connected();
     let run = RunId::from("reboot-cp-2-20261120T025901-77aa");
-    let left = [
-        ("cp-2 is cordoned by this run: pitstop uncordon cp-2", Some(OpenState::Still)),
-        ("the maintenance lock was not given back, and nobody renews it", Some(OpenState::PutBack)),
+    let leftovers = [
+        ("cp-2 is cordoned by this run: pitstop uncordon cp-2", Some(LeftoverState::Still)),
+        ("the maintenance lock was not given back, and nobody renews it", Some(LeftoverState::PutBack)),
         (
             "budget payments/ledger asks for min available 1 instead of 2",
-            Some(OpenState::Unknown("the cluster does not answer".to_owned())),
+            Some(LeftoverState::Unknown("the cluster does not answer".to_owned())),
         ),
         ("3 pods were moved away from cp-2 and do not come back by themselves", None),
     ];
     let earlier_run = UnfinishedRun {
         run: run.clone(),
         brief: "cp-2 is cordoned".to_owned(),
-        words: "stopped at drain, in eu-west-prod-1, by ann@desk".to_owned(),
-        left: left.iter().map(|(what, _)| (*what).to_owned()).collect(),
+        description: "stopped at drain, in eu-west-prod-1, by ann@desk".to_owned(),
+        left: leftovers.iter().map(|(description, _)| (*description).to_owned()).collect(),
         now: Vec::new(),
         at: ago(1_900),
         context: "eu-west-prod-1".to_owned(),
         holder: "ann@desk".to_owned(),
         request: Request::new(Kind::Reboot, vec!["cp-2".into()]),
-        has_asked: false,
+        reboot_requested: false,
         undo: vec!["uncordon cp-2, if this run cordoned it (kubectl uncordon cp-2)".to_owned()],
         obstacle: None,
         reviews: None,
     };
     send(&mut model, Msg::Unfinished(vec![earlier_run]));
-    let now = left.map(|(what, now)| OpenChange { what: what.to_owned(), now });
+    let now = leftovers.map(|(description, now)| LeftoverChange { what: description.to_owned(), now });
     send(&mut model, Msg::Stands(run, now.to_vec()));
     model
 }

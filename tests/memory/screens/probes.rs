@@ -1,23 +1,23 @@
 //! Console fixtures for a run with probes, including one that pauses the run.
 
-use super::runs::{rebooting, tell};
+use super::runs::{emit, rebooting};
 use super::{NOW, ago};
 use pitstop::console::model::Model;
 use pitstop::domain::gate::{Gate, Offender};
-use pitstop::domain::probe::{Bar, Digest, Moment, ProbeReading, ProbeVerdict};
+use pitstop::domain::probe::{Bar, Digest, ProbeReading, ProbeVerdict, ReportTrigger};
 use pitstop::domain::run::{RunChange, RunState};
 use pitstop::domain::time::Stamp;
 
 fn digest(total: u64, failed: u64, p95_ms: u64) -> Digest {
-    let why = (failed > 0).then(|| "connection refused".to_owned());
+    let reason = (failed > 0).then(|| "connection refused".to_owned());
     let us = Some(p95_ms * 1000);
     let span_ms = total * 500;
-    Digest { total, failed, slow: 0, span_ms, p50_us: us, p95_us: us, p99_us: us, why }
+    Digest { total, failed, slow: 0, span_ms, p50_us: us, p95_us: us, p99_us: us, why: reason }
 }
 
-fn reading(name: &str, target: &str, at: i64, p95_ms: u64, failed: u32) -> ProbeReading {
-    let is_spent = failed > 2;
-    let bar = Bar { at: Stamp(NOW.0 - at * 1000), total: 2, failed, slowest_us: Some(p95_ms * 1000) };
+fn reading(name: &str, target: &str, secs_ago: i64, p95_ms: u64, failed: u32) -> ProbeReading {
+    let is_exhausted = failed > 2;
+    let bar = Bar { at: Stamp(NOW.0 - secs_ago * 1000), total: 2, failed, slowest_us: Some(p95_ms * 1000) };
     ProbeReading {
         name: name.to_owned(),
         target: target.to_owned(),
@@ -26,8 +26,8 @@ fn reading(name: &str, target: &str, at: i64, p95_ms: u64, failed: u32) -> Probe
         window_ms: 10_000,
         whole: digest(400, u64::from(failed), p95_ms),
         bar: Some(bar),
-        verdict: if is_spent { ProbeVerdict::Spent } else { ProbeVerdict::AsBaseline },
-        words: if is_spent {
+        verdict: if is_exhausted { ProbeVerdict::Spent } else { ProbeVerdict::AsBaseline },
+        message: if is_exhausted {
             "3 of 20 failed in the last 10s: connection refused".to_owned()
         } else {
             format!("p95 {p95_ms} ms, baseline 38 ms: as the baseline")
@@ -36,28 +36,29 @@ fn reading(name: &str, target: &str, at: i64, p95_ms: u64, failed: u32) -> Probe
 }
 
 /// Returns a model in which the node is rebooting and the `shop` probe is failing.
-pub fn alarmed() -> Model {
+pub fn failing_probe() -> Model {
     let mut model = rebooting();
-    for at in (1..40_i64).rev() {
-        let (p95, failed) = if at < 4 { (260, 3) } else { (30 + (at.unsigned_abs() % 7) * 12, 0) };
+    for secs_ago in (1..40_i64).rev() {
+        let (p95, failed) =
+            if secs_ago < 4 { (260, 3) } else { (30 + (secs_ago.unsigned_abs() % 7) * 12, 0) };
         let probes = vec![
-            reading("shop", "https://shop.example.org/healthz", at, p95, failed),
-            reading("dns", "dns://10.96.0.10:53/kubernetes.default.svc", at, 39, 0),
+            reading("shop", "https://shop.example.org/healthz", secs_ago, p95, failed),
+            reading("dns", "dns://10.96.0.10:53/kubernetes.default.svc", secs_ago, 39, 0),
         ];
-        tell(&mut model, ago(at), RunChange::Probed { probes });
+        emit(&mut model, ago(secs_ago), RunChange::Probed { probes });
     }
-    let why = "probe shop: 3 of 20 failed in the last 10s: connection refused".to_owned();
-    tell(&mut model, ago(1), RunChange::Held { step: 11, why });
-    tell(&mut model, ago(1), RunChange::State { state: RunState::Running, automatic: false });
+    let reason = "probe shop: 3 of 20 failed in the last 10s: connection refused".to_owned();
+    emit(&mut model, ago(1), RunChange::Held { step: 11, why: reason });
+    emit(&mut model, ago(1), RunChange::State { state: RunState::Running, automatic: false });
     model
 }
 
 /// Returns a model with a failed check that lists the offending pod with its last event and log line.
-pub fn offenders() -> Model {
+pub fn check_with_offender() -> Model {
     let mut model = rebooting();
     let pod = Offender::new("Pod", "kube-proxy-x2m4q", "is not Ready (CrashLoopBackOff, 7 restarts)")
-        .within("kube-system")
-        .of("kube-system/DaemonSet kube-proxy")
+        .in_namespace("kube-system")
+        .with_owner("kube-system/DaemonSet kube-proxy")
         .since(Some(ago(140)))
         .hint("kubectl -n kube-system logs kube-proxy-x2m4q --previous");
     let pod = Offender {
@@ -68,17 +69,17 @@ pub fn offenders() -> Model {
         ..pod
     };
     let gate = Gate::failed("critical-pods", "every system-critical pod is Ready", vec![pod], ago(2));
-    tell(&mut model, ago(2), RunChange::GateRead { step: 11, gate });
+    emit(&mut model, ago(2), RunChange::GateRead { step: 11, gate });
     model
 }
 
 /// Returns a model of a finished run whose probe results match the baseline.
-pub fn compared() -> Model {
+pub fn finished_with_probes() -> Model {
     let mut model = super::runs::finished();
-    let words = "as the baseline: 1204 asked, 0 failed, p50 22 ms, p95 41 ms, p99 80 ms; baseline of 100: 0 failed, \
+    let summary = "as the baseline: 1204 asked, 0 failed, p50 22 ms, p95 41 ms, p99 80 ms; baseline of 100: 0 failed, \
                  p50 21 ms, p95 38 ms, p99 77 ms";
     let last = reading("shop", "https://shop.example.org/healthz", 1, 41, 0);
-    let probes = vec![ProbeReading { words: words.to_owned(), ..last }];
-    tell(&mut model, ago(2), RunChange::Measured { moment: Moment::End, probes });
+    let probes = vec![ProbeReading { message: summary.to_owned(), ..last }];
+    emit(&mut model, ago(2), RunChange::Measured { moment: ReportTrigger::End, probes });
     model
 }

@@ -1,10 +1,10 @@
 //! Console fixtures for rolling updates on a cluster with three control-plane nodes and 47 workers.
 
-use super::cluster::{FIRST, node, pod};
+use super::cluster::{FIRST_GENERATION, node, pod};
 use super::{NOW, ago, send};
 use pitstop::console::model::{Model, Setup};
 use pitstop::console::msg::Msg;
-use pitstop::domain::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
+use pitstop::domain::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use pitstop::domain::feed::{Delta, Liveness, Observation, Source};
 use pitstop::domain::ids::{BudgetKey, NodeName};
 use pitstop::domain::node::{CordonNote, NodeRow, Readiness};
@@ -14,9 +14,9 @@ use pitstop::domain::time::Stamp;
 use std::collections::BTreeMap;
 
 /// Builds a model by simulating a rolling update. Its clock starts 40 minutes before `NOW`.
-struct Play {
+struct UpdateBuilder {
     model: Model,
-    at: i64,
+    secs_ago: i64,
 }
 
 fn nodes() -> Vec<NodeRow> {
@@ -30,7 +30,7 @@ fn budget(healthy: i32) -> BudgetRow {
     BudgetRow {
         key: BudgetKey { namespace: "shop".to_owned().into(), name: "web".to_owned().into() },
         uid: "uid-web".to_owned(),
-        demand: Demand::MinAvailable(Amount::Pods(3)),
+        demand: BudgetConstraint::MinAvailable(Amount::Pods(3)),
         selector: Selector {
             labels: BTreeMap::from([("app".to_owned(), "web".to_owned())]),
             ..Selector::default()
@@ -48,49 +48,50 @@ fn budget(healthy: i32) -> BudgetRow {
     }
 }
 
-impl Play {
+impl UpdateBuilder {
     fn new() -> Self {
-        let mut play = Self { model: Model::new(Setup::default(), (80, 24), ago(2400)), at: 2400 };
+        let mut builder = Self { model: Model::new(Setup::default(), (80, 24), ago(2400)), secs_ago: 2400 };
         let names: Vec<String> = nodes().iter().map(|row| row.name.0.clone().into()).collect();
-        let apps = names.iter().flat_map(|on| (0..3).map(|number| pod("shop", "front", number, on)));
-        let web = ["worker-3", "worker-4", "worker-20"].map(|on| pod("shop", "web", 0, on));
+        let apps =
+            names.iter().flat_map(|node_name| (0..3).map(|number| pod("shop", "front", number, node_name)));
+        let web = ["worker-3", "worker-4", "worker-20"].map(|node_name| pod("shop", "web", 0, node_name));
         let msgs = [
-            Msg::Joined(FIRST, "eu-west-prod-1".to_owned()),
-            Msg::Seen(FIRST, Observation::Version("v1.34.2".to_owned())),
-            Msg::Seen(FIRST, Observation::Nodes(Delta::Reset(nodes()))),
+            Msg::Joined(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
+            Msg::Seen(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
+            Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Reset(nodes()))),
             Msg::Seen(
-                FIRST,
+                FIRST_GENERATION,
                 Observation::Pods(vec![Delta::Reset(apps.chain(web).map(Into::into).collect())]),
             ),
-            Msg::Seen(FIRST, Observation::Budgets(Delta::Reset(vec![budget(3)]))),
-            Msg::Source(FIRST, Source::Api, Liveness::Live(NOW)),
+            Msg::Seen(FIRST_GENERATION, Observation::Budgets(Delta::Reset(vec![budget(3)]))),
+            Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Live(NOW)),
         ];
         for msg in msgs {
-            send(&mut play.model, msg);
+            send(&mut builder.model, msg);
         }
-        play.pass(1);
-        play
+        builder.advance(1);
+        builder
     }
 
-    fn pass(&mut self, secs: i64) {
-        let until = self.at - secs;
-        while self.at > until {
-            self.at -= (self.at - until).min(60);
-            send(&mut self.model, Msg::Tick(ago(self.at)));
+    fn advance(&mut self, secs: i64) {
+        let until = self.secs_ago - secs;
+        while self.secs_ago > until {
+            self.secs_ago -= (self.secs_ago - until).min(60);
+            send(&mut self.model, Msg::Tick(ago(self.secs_ago)));
         }
-        send(&mut self.model, Msg::Source(FIRST, Source::Api, Liveness::Live(ago(self.at))));
+        send(&mut self.model, Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Live(ago(self.secs_ago))));
     }
 
-    fn change(&mut self, name: &str, change: impl FnOnce(&mut NodeRow, Stamp)) {
+    fn update_node(&mut self, name: &str, change: impl FnOnce(&mut NodeRow, Stamp)) {
         let Some(mut row) = self.model.known.cluster.nodes.get(&NodeName::from(name)).cloned() else {
             return;
         };
-        change(&mut row, ago(self.at));
-        send(&mut self.model, Msg::Seen(FIRST, Observation::Nodes(Delta::Upsert(row))));
+        change(&mut row, ago(self.secs_ago));
+        send(&mut self.model, Msg::Seen(FIRST_GENERATION, Observation::Nodes(Delta::Upsert(row))));
     }
 
     fn cordon(&mut self, name: &str) {
-        self.change(name, |row, at| {
+        self.update_node(name, |row, at| {
             row.cordoned = true;
             row.cordon = Some(CordonNote {
                 run: None,
@@ -103,40 +104,40 @@ impl Play {
     }
 
     /// Removes up to `limit` pods of `app` from the node.
-    fn evict(&mut self, name: &str, app: &str, most: usize) {
-        let of = |row: &&PodRow| {
+    fn evict(&mut self, name: &str, app: &str, limit: usize) {
+        let is_match = |row: &&PodRow| {
             let is_app = row.labels.get("app").is_some_and(|label| label == app);
-            is_app && row.node.as_ref().is_some_and(|on| on.as_str() == name)
+            is_app && row.node.as_ref().is_some_and(|node_name| node_name.as_str() == name)
         };
         let rows: Vec<PodRow> =
-            self.model.known.cluster.pods().rows().values().filter(of).take(most).cloned().collect();
-        let gone = rows.into_iter().map(|row| Delta::Remove(row.into())).collect();
-        send(&mut self.model, Msg::Seen(FIRST, Observation::Pods(gone)));
+            self.model.known.cluster.pods().rows().values().filter(is_match).take(limit).cloned().collect();
+        let removals = rows.into_iter().map(|row| Delta::Remove(row.into())).collect();
+        send(&mut self.model, Msg::Seen(FIRST_GENERATION, Observation::Pods(removals)));
     }
 
     /// Simulates a full node update: cordon, drain, reboot into the new version and uncordon.
-    fn turn(&mut self, name: &str) {
+    fn roll_node(&mut self, name: &str) {
         self.cordon(name);
-        self.pass(4);
+        self.advance(4);
         self.evict(name, "front", 9);
         self.evict(name, "web", 9);
-        self.pass(16);
-        self.change(name, |row, at| {
+        self.advance(16);
+        self.update_node(name, |row, at| {
             (row.readiness, row.ready_since) = (Readiness::Unknown, Some(at));
         });
-        self.pass(70);
-        self.change(name, |row, at| {
+        self.advance(70);
+        self.update_node(name, |row, at| {
             row.boot_id = format!("{}-anew", row.boot_id);
             row.version = "v1.35.1".to_owned();
             (row.readiness, row.ready_since) = (Readiness::Ready, Some(at));
         });
-        self.pass(6);
-        self.change(name, |row, _| (row.cordoned, row.cordon) = (false, None));
+        self.advance(6);
+        self.update_node(name, |row, _| (row.cordoned, row.cordon) = (false, None));
     }
 
     /// Advances the clock to `NOW`, focuses the rolling update pane and returns the model.
-    fn end(mut self) -> Model {
-        self.pass(self.at);
+    fn finish(mut self) -> Model {
+        self.advance(self.secs_ago);
         super::type_text(&mut self.model, "6");
         self.model
     }
@@ -144,34 +145,35 @@ impl Play {
 
 /// Returns an update that has finished the control plane and two workers. A third worker is down and a fourth is
 /// draining.
-pub fn moving() -> Model {
-    let mut play = Play::new();
-    play.pass(1860);
+pub fn in_progress() -> Model {
+    let mut builder = UpdateBuilder::new();
+    builder.advance(1860);
     for name in ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2"] {
-        play.turn(name);
-        play.pass(6);
+        builder.roll_node(name);
+        builder.advance(6);
     }
-    play.cordon("worker-5");
-    play.evict("worker-5", "front", 9);
-    play.pass(2);
-    play.change("worker-5", |row, at| (row.readiness, row.ready_since) = (Readiness::Unknown, Some(at)));
-    play.cordon("worker-6");
-    play.evict("worker-6", "front", 1);
-    play.end()
+    builder.cordon("worker-5");
+    builder.evict("worker-5", "front", 9);
+    builder.advance(2);
+    builder
+        .update_node("worker-5", |row, at| (row.readiness, row.ready_since) = (Readiness::Unknown, Some(at)));
+    builder.cordon("worker-6");
+    builder.evict("worker-6", "front", 1);
+    builder.finish()
 }
 
 /// Returns an update in which a PDB has blocked the drain of worker-4 for 14 minutes.
 pub fn stuck() -> Model {
-    let mut play = Play::new();
-    play.pass(850);
+    let mut builder = UpdateBuilder::new();
+    builder.advance(850);
     for name in ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2", "worker-5"] {
-        play.turn(name);
-        play.pass(6);
+        builder.roll_node(name);
+        builder.advance(6);
     }
-    play.pass(80);
-    play.cordon("worker-4");
-    play.evict("worker-4", "front", 9);
-    play.end()
+    builder.advance(80);
+    builder.cordon("worker-4");
+    builder.evict("worker-4", "front", 9);
+    builder.finish()
 }
 
 /// Returns the stuck update as announced while another pane has focus.
@@ -184,14 +186,14 @@ pub fn announced() -> Model {
 
 /// Returns an update that was abandoned after two of the three control-plane nodes.
 pub fn stopped() -> Model {
-    let mut play = Play::new();
-    play.turn("cp-1");
-    play.pass(5);
-    play.turn("cp-2");
-    play.end()
+    let mut builder = UpdateBuilder::new();
+    builder.roll_node("cp-1");
+    builder.advance(5);
+    builder.roll_node("cp-2");
+    builder.finish()
 }
 
 /// Returns a cluster with no update in progress.
 pub fn idle() -> Model {
-    Play::new().end()
+    UpdateBuilder::new().finish()
 }

@@ -1,16 +1,16 @@
 //! Console fixtures for runs in various states, built from run events.
 
-use super::cluster::{FIRST, etcd_led_by, known};
+use super::cluster::{FIRST_GENERATION, etcd_led_by, loaded};
 use super::{NOW, ago, send};
 use pitstop::console::model::Model;
 use pitstop::console::msg::Msg;
+use pitstop::domain::failure::{Failure, FailureKind};
 use pitstop::domain::feed::{Delta, Observation};
 use pitstop::domain::gate::{Gate, Verdict};
 use pitstop::domain::ids::{NodeName, OpId, RunId};
 use pitstop::domain::lock::LeaseRow;
 use pitstop::domain::node::{CordonNote, NodeRow};
 use pitstop::domain::plan::{Kind, Plan, Step, StepKind};
-use pitstop::domain::report::{FailureKind, Report};
 use pitstop::domain::run::{Outcome, Progress, RunChange, RunEvent, RunState};
 use pitstop::domain::time::Stamp;
 use std::time::Duration;
@@ -23,9 +23,9 @@ fn run_id() -> RunId {
 }
 
 /// A step's kind, description, command, checks and undo action.
-type Row = (StepKind, &'static str, &'static str, &'static [&'static str], Option<&'static str>);
+type StepRow = (StepKind, &'static str, &'static str, &'static [&'static str], Option<&'static str>);
 
-const STEPS: [Row; 16] = [
+const STEPS: [StepRow; 16] = [
     (
         StepKind::Preflight,
         "check every gate before cp-1 is touched",
@@ -134,7 +134,7 @@ const STEPS: [Row; 16] = [
     ),
 ];
 
-fn step(row: &Row) -> Step {
+fn build_step(row: &StepRow) -> Step {
     let (kind, what, command, gates, undo) = row;
     let unchecked = match kind {
         StepKind::Backup => vec!["/etc/kubernetes/pki is not saved yet".to_owned()],
@@ -153,12 +153,12 @@ fn step(row: &Row) -> Step {
 }
 
 /// Sends an event of the fixture run to the model.
-pub fn tell(model: &mut Model, at: Stamp, change: RunChange) {
+pub fn emit(model: &mut Model, at: Stamp, change: RunChange) {
     send(model, Msg::Run(RunEvent { op: OP, run: run_id(), at, change }));
 }
 
 /// The duration in milliseconds and the outcome message of each step.
-const ENDINGS: [(u64, &str); 16] = [
+const STEP_RESULTS: [(u64, &str); 16] = [
     (1_840, "12 gates passed"),
     (38, "held by anna@bastion-2"),
     (74_210, "78.4 MiB from cp-2, verified: 700,212 revisions"),
@@ -178,8 +178,8 @@ const ENDINGS: [(u64, &str); 16] = [
 ];
 
 /// Returns a passed check with the given name.
-fn gate(name: &str) -> Gate {
-    let (asks, evidence) = match name {
+fn passed_gate(name: &str) -> Gate {
+    let (requirement, evidence) = match name {
         "nodes-ready" => ("every other control-plane node is Ready", "cp-2 and cp-3 are Ready"),
         "etcd-quorum" => (
             "etcd keeps its quorum without cp-1",
@@ -190,36 +190,36 @@ fn gate(name: &str) -> Gate {
         "etcd-member" => ("the member on cp-1 has caught up", "3 entries behind"),
         _ => ("etcd has settled", "no alarm, nobody lags, one leader"),
     };
-    Gate::new(name, asks, Verdict::Passed, evidence, ago(6))
+    Gate::new(name, requirement, Verdict::Passed, evidence, ago(6))
 }
 
 /// Starts the run and completes its first `done` steps, updating the cluster state to match.
-fn advanced(done: usize) -> Model {
-    let mut model = known();
-    let spent: u64 = ENDINGS[..done].iter().map(|(took, _)| took + 4_000).sum();
-    let mut at = Stamp(NOW.0 - i64::try_from(spent).unwrap() - 110_000);
-    let steps = STEPS.iter().map(step).collect();
+fn after_steps(done: usize) -> Model {
+    let mut model = loaded();
+    let elapsed_ms: u64 = STEP_RESULTS[..done].iter().map(|(took, _)| took + 4_000).sum();
+    let mut at = Stamp(NOW.0 - i64::try_from(elapsed_ms).unwrap() - 110_000);
+    let steps = STEPS.iter().map(build_step).collect();
     let plan = Plan::new(Kind::Reboot, vec![NODE.into()], steps);
-    tell(&mut model, at, RunChange::Planned { plan });
-    for (index, (took_ms, words)) in ENDINGS[..done].iter().enumerate() {
+    emit(&mut model, at, RunChange::Planned { plan });
+    for (index, (took_ms, message)) in STEP_RESULTS[..done].iter().enumerate() {
         at = at.plus(Duration::from_secs(4));
         send(&mut model, Msg::Tick(at));
-        tell(&mut model, at, RunChange::StepStarted { step: index, attempt: 1 });
+        emit(&mut model, at, RunChange::StepStarted { step: index, attempt: 1 });
         for name in STEPS[index].3 {
-            tell(&mut model, at, RunChange::GateRead { step: index, gate: gate(name) });
+            emit(&mut model, at, RunChange::GateRead { step: index, gate: passed_gate(name) });
         }
         at = at.plus(Duration::from_millis(*took_ms));
         send(&mut model, Msg::Tick(at));
-        moved_along(&mut model, STEPS[index].0);
-        let outcome = Outcome::Done((*words).to_owned());
-        tell(&mut model, at, RunChange::StepEnded { step: index, outcome, took_ms: *took_ms });
+        apply_step_effects(&mut model, STEPS[index].0);
+        let outcome = Outcome::Done((*message).to_owned());
+        emit(&mut model, at, RunChange::StepEnded { step: index, outcome, took_ms: *took_ms });
     }
     send(&mut model, Msg::Tick(NOW));
     model
 }
 
 /// Updates the cluster state to reflect a completed step.
-fn moved_along(model: &mut Model, kind: StepKind) {
+fn apply_step_effects(model: &mut Model, kind: StepKind) {
     let cordon = CordonNote {
         run: Some(run_id()),
         holder: "anna@bastion-2".to_owned(),
@@ -239,7 +239,7 @@ fn moved_along(model: &mut Model, kind: StepKind) {
         observed: None,
     };
     let Some(row) = model.known.cluster.nodes.get(&NODE.into()).cloned() else { return };
-    let seen = match kind {
+    let observation = match kind {
         StepKind::Lock => Observation::Lock(Some(lease)),
         StepKind::Unlock => Observation::Lock(None),
         StepKind::Cordon => {
@@ -252,49 +252,50 @@ fn moved_along(model: &mut Model, kind: StepKind) {
             Observation::Nodes(Delta::Upsert(NodeRow { cordoned: false, cordon: None, ..row }))
         }
         StepKind::Drain => {
-            let gone = model.known.cluster.pods().rows().values().filter(|pod| pod.node == Some(NODE.into()));
-            Observation::Pods(gone.cloned().map(|row| Delta::Remove(row.into())).collect())
+            let evicted =
+                model.known.cluster.pods().rows().values().filter(|pod| pod.node == Some(NODE.into()));
+            Observation::Pods(evicted.cloned().map(|row| Delta::Remove(row.into())).collect())
         }
         StepKind::MoveLeader => {
-            send(model, Msg::Etcd(FIRST, etcd_led_by(2)));
+            send(model, Msg::Etcd(FIRST_GENERATION, etcd_led_by(2)));
             return;
         }
         _ => return,
     };
-    send(model, Msg::Seen(FIRST, seen));
+    send(model, Msg::Seen(FIRST_GENERATION, observation));
 }
 
-fn state(model: &mut Model, state: RunState, automatic: bool) {
-    tell(model, ago(12), RunChange::State { state, automatic });
+fn set_state(model: &mut Model, state: RunState, automatic: bool) {
+    emit(model, ago(12), RunChange::State { state, automatic });
 }
 
 /// Returns a run that has completed six steps and awaits confirmation of the drain.
 pub fn waiting() -> Model {
-    let mut model = advanced(6);
+    let mut model = after_steps(6);
     for name in STEPS[6].3 {
-        tell(&mut model, ago(12), RunChange::GateRead { step: 6, gate: gate(name) });
+        emit(&mut model, ago(12), RunChange::GateRead { step: 6, gate: passed_gate(name) });
     }
-    state(&mut model, RunState::Waiting, false);
+    set_state(&mut model, RunState::Waiting, false);
     model
 }
 
 /// Returns a run that has completed nine steps and awaits confirmation of the reboot.
 pub fn before_reboot() -> Model {
-    let mut model = advanced(9);
+    let mut model = after_steps(9);
     for name in STEPS[9].3 {
-        tell(&mut model, ago(12), RunChange::GateRead { step: 9, gate: gate(name) });
+        emit(&mut model, ago(12), RunChange::GateRead { step: 9, gate: passed_gate(name) });
     }
-    state(&mut model, RunState::Waiting, false);
+    set_state(&mut model, RunState::Waiting, false);
     model
 }
 
 /// Returns a run whose drain is in progress, with two pods blocked by PDBs.
 pub fn draining() -> Model {
-    let mut model = advanced(6);
-    state(&mut model, RunState::Running, true);
-    tell(&mut model, ago(102), RunChange::StepStarted { step: 6, attempt: 2 });
+    let mut model = after_steps(6);
+    set_state(&mut model, RunState::Running, true);
+    emit(&mut model, ago(102), RunChange::StepStarted { step: 6, attempt: 2 });
     for name in STEPS[6].3 {
-        tell(&mut model, ago(12), RunChange::GateRead { step: 6, gate: gate(name) });
+        emit(&mut model, ago(12), RunChange::GateRead { step: 6, gate: passed_gate(name) });
     }
     let progress = Progress {
         text: "5 of 12 pods gone, 1 terminating, 6 waiting; 1 pod is stuck".to_owned(),
@@ -311,30 +312,30 @@ pub fn draining() -> Model {
         ended: vec!["web/front-5c9f4bd7c-tt8lm: gone; front-5c9f4bd7c-qk4zz runs on worker-3, Ready".to_owned()],
         waits: Vec::new(),
     };
-    tell(&mut model, ago(1), RunChange::Progressed { step: 6, progress });
+    emit(&mut model, ago(1), RunChange::Progressed { step: 6, progress });
     model
 }
 
 /// Returns a run that is waiting for the node to come back from its reboot.
 pub fn rebooting() -> Model {
-    let mut model = advanced(11);
-    state(&mut model, RunState::Running, false);
-    tell(&mut model, ago(71), RunChange::StepStarted { step: 11, attempt: 1 });
+    let mut model = after_steps(11);
+    set_state(&mut model, RunState::Running, false);
+    emit(&mut model, ago(71), RunChange::StepStarted { step: 11, attempt: 1 });
     let progress = Progress {
         text: "boot id has not changed yet; cp-1 does not answer".to_owned(),
         deadline: Some(NOW.plus(Duration::from_secs(829))),
         ..Progress::default()
     };
-    tell(&mut model, ago(1), RunChange::Progressed { step: 11, progress });
+    emit(&mut model, ago(1), RunChange::Progressed { step: 11, progress });
     model
 }
 
 /// Returns a run whose checks failed before the reboot.
 pub fn failed() -> Model {
-    let mut model = advanced(8);
-    state(&mut model, RunState::Running, false);
-    tell(&mut model, ago(20), RunChange::StepStarted { step: 8, attempt: 1 });
-    let closed = [
+    let mut model = after_steps(8);
+    set_state(&mut model, RunState::Running, false);
+    emit(&mut model, ago(20), RunChange::StepStarted { step: 8, attempt: 1 });
+    let gates = [
         Gate::new(
             "etcd-quorum",
             "etcd keeps its quorum without cp-1",
@@ -349,25 +350,25 @@ pub fn failed() -> Model {
             "cp-3 did not answer within 2 s",
             ago(14),
         ),
-        gate("nodes-ready"),
+        passed_gate("nodes-ready"),
     ];
-    for gate in closed {
-        tell(&mut model, ago(14), RunChange::GateRead { step: 8, gate });
+    for gate in gates {
+        emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate });
     }
-    let report = Report::new(FailureKind::Denied, "2 of 12 gates are not passed")
-        .because("etcd-quorum: without cp-1 1 voter is left, 2 are needed")
-        .hint("bring cp-3 back, then retry");
-    let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(report), took_ms: 6_200 };
-    tell(&mut model, ago(13), ended);
-    state(&mut model, RunState::Failed, false);
+    let failure = Failure::new(FailureKind::Denied, "2 of 12 gates are not passed")
+        .with_cause("etcd-quorum: without cp-1 1 voter is left, 2 are needed")
+        .with_hint("bring cp-3 back, then retry");
+    let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200 };
+    emit(&mut model, ago(13), ended);
+    set_state(&mut model, RunState::Failed, false);
     model
 }
 
 /// Returns a run that failed before the reboot on a check that the user may override.
-pub fn acceptable() -> Model {
-    let mut model = advanced(8);
-    state(&mut model, RunState::Running, false);
-    tell(&mut model, ago(20), RunChange::StepStarted { step: 8, attempt: 1 });
+pub fn failed_overridable() -> Model {
+    let mut model = after_steps(8);
+    set_state(&mut model, RunState::Running, false);
+    emit(&mut model, ago(20), RunChange::StepStarted { step: 8, attempt: 1 });
     let pods = Gate::new(
         "critical-pods",
         "system-critical pods are Ready",
@@ -375,42 +376,48 @@ pub fn acceptable() -> Model {
         "kube-system/metrics-server-7d9c is not Ready for 4m",
         ago(14),
     );
-    tell(&mut model, ago(14), RunChange::GateRead { step: 8, gate: pods });
-    let report = Report::new(FailureKind::Denied, "1 gate is not passed: critical-pods");
-    let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(report), took_ms: 6_200 };
-    tell(&mut model, ago(13), ended);
-    state(&mut model, RunState::Failed, false);
+    emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate: pods });
+    let failure = Failure::new(FailureKind::Denied, "1 gate is not passed: critical-pods");
+    let ended = RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200 };
+    emit(&mut model, ago(13), ended);
+    set_state(&mut model, RunState::Failed, false);
     model
 }
 
 /// Returns a run that drains two workers and is working on the second. No confirmation is pending.
-pub fn several() -> Model {
+pub fn draining_two_nodes() -> Model {
     let mut model = super::cluster::connected();
     let nodes: Vec<NodeName> = ["worker-1", "worker-3"].map(NodeName::from).to_vec();
-    let of = |node: &NodeName, row: &Row| {
-        let cp = step(row);
-        let own = |text: &str| text.replace(NODE, node.as_str());
-        Step { node: Some(node.clone()), what: own(&cp.what), command: own(&cp.command), ..cp }
+    let step_for = |node: &NodeName, row: &StepRow| {
+        let template = build_step(row);
+        let for_node = |text: &str| text.replace(NODE, node.as_str());
+        Step {
+            node: Some(node.clone()),
+            what: for_node(&template.what),
+            command: for_node(&template.command),
+            ..template
+        }
     };
-    let steps = nodes.iter().flat_map(|node| [of(node, &STEPS[4]), of(node, &STEPS[6])]).collect();
+    let steps =
+        nodes.iter().flat_map(|node| [step_for(node, &STEPS[4]), step_for(node, &STEPS[6])]).collect();
     let plan = Plan::new(Kind::Drain, nodes.clone(), steps);
-    tell(&mut model, ago(60), RunChange::Planned { plan });
-    for (index, words) in
+    emit(&mut model, ago(60), RunChange::Planned { plan });
+    for (index, message) in
         ["was schedulable before", "5 pods moved", "was schedulable before"].iter().enumerate()
     {
-        let began = 58 - 9 * i64::try_from(index).unwrap();
-        let outcome = Outcome::Done((*words).to_owned());
-        tell(&mut model, ago(began), RunChange::StepStarted { step: index, attempt: 1 });
-        tell(&mut model, ago(began - 8), RunChange::StepEnded { step: index, outcome, took_ms: 8_000 });
+        let started = 58 - 9 * i64::try_from(index).unwrap();
+        let outcome = Outcome::Done((*message).to_owned());
+        emit(&mut model, ago(started), RunChange::StepStarted { step: index, attempt: 1 });
+        emit(&mut model, ago(started - 8), RunChange::StepEnded { step: index, outcome, took_ms: 8_000 });
     }
-    tell(&mut model, ago(30), RunChange::StepStarted { step: 3, attempt: 1 });
+    emit(&mut model, ago(30), RunChange::StepStarted { step: 3, attempt: 1 });
     model
 }
 
 /// Returns a run that completed successfully.
 pub fn finished() -> Model {
-    let mut model = advanced(16);
-    tell(
+    let mut model = after_steps(16);
+    emit(
         &mut model,
         ago(2),
         RunChange::Finished { state: RunState::Done, left: Vec::new(), open: Vec::new() },
@@ -419,30 +426,34 @@ pub fn finished() -> Model {
 }
 
 /// Returns a run that was aborted during the drain and awaits confirmation of its first undo step.
-pub fn undo_waits() -> Model {
+pub fn awaiting_undo() -> Model {
     let mut model = draining();
-    tell(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
-    let steps = [&STEPS[13], &STEPS[15]].map(step).to_vec();
-    tell(&mut model, ago(8), RunChange::Undoing { steps });
-    state(&mut model, RunState::Waiting, false);
+    emit(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
+    let steps = [&STEPS[13], &STEPS[15]].map(build_step).to_vec();
+    emit(&mut model, ago(8), RunChange::Undoing { steps });
+    set_state(&mut model, RunState::Waiting, false);
     model
 }
 
 /// Returns a run that was aborted during the drain and has completed its two undo steps.
-pub fn undoing() -> Model {
+pub fn undone() -> Model {
     let mut model = draining();
-    tell(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
-    moved_along(&mut model, StepKind::Uncordon);
-    moved_along(&mut model, StepKind::Unlock);
-    let steps = [&STEPS[13], &STEPS[15]].map(step).to_vec();
-    tell(&mut model, ago(8), RunChange::Undoing { steps });
-    tell(&mut model, ago(8), RunChange::StepStarted { step: 16, attempt: 1 });
+    emit(&mut model, ago(9), RunChange::StepEnded { step: 6, outcome: Outcome::Aborted, took_ms: 93_000 });
+    apply_step_effects(&mut model, StepKind::Uncordon);
+    apply_step_effects(&mut model, StepKind::Unlock);
+    let steps = [&STEPS[13], &STEPS[15]].map(build_step).to_vec();
+    emit(&mut model, ago(8), RunChange::Undoing { steps });
+    emit(&mut model, ago(8), RunChange::StepStarted { step: 16, attempt: 1 });
     let ended = Outcome::Done("schedulable again".to_owned());
-    tell(&mut model, ago(7), RunChange::StepEnded { step: 16, outcome: ended, took_ms: 110 });
-    tell(&mut model, ago(7), RunChange::StepStarted { step: 17, attempt: 1 });
+    emit(&mut model, ago(7), RunChange::StepEnded { step: 16, outcome: ended, took_ms: 110 });
+    emit(&mut model, ago(7), RunChange::StepStarted { step: 17, attempt: 1 });
     let ended = Outcome::Done("given back".to_owned());
-    tell(&mut model, ago(6), RunChange::StepEnded { step: 17, outcome: ended, took_ms: 35 });
-    let left = vec!["5 pods were moved away from cp-1 and do not come back by themselves".to_owned()];
-    tell(&mut model, ago(6), RunChange::Finished { state: RunState::Aborted, left, open: Vec::new() });
+    emit(&mut model, ago(6), RunChange::StepEnded { step: 17, outcome: ended, took_ms: 35 });
+    let leftovers = vec!["5 pods were moved away from cp-1 and do not come back by themselves".to_owned()];
+    emit(
+        &mut model,
+        ago(6),
+        RunChange::Finished { state: RunState::Aborted, left: leftovers, open: Vec::new() },
+    );
     model
 }

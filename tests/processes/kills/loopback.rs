@@ -28,20 +28,20 @@ kill "$sim"
 "#;
 
 #[test]
-fn a_simulated_cluster_leads_to_nobody_elses_host() {
+fn simulated_cluster_sends_no_external_traffic() {
     let home = tempfile::tempdir().expect("a directory");
-    let shaped = pitstop(home.path());
+    let template = pitstop(home.path());
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--net", "bash", "-c", SCRIPT]).env_clear();
-    command.envs(shaped.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.env("PITSTOP", shaped.get_program()).env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command.env("PITSTOP", template.get_program()).env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
     let output = command.output().expect("unshare, of util-linux");
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{told}\n{}", String::from_utf8_lossy(&output.stderr));
-    let left: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("left:")).collect();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    let packet_counts: Vec<&str> = stdout.lines().filter_map(|line| line.strip_prefix("left:")).collect();
     assert_eq!(
-        left,
+        packet_counts,
         ["0", "1"],
-        "packets that left this machine, without and with one sent on purpose\n{told}"
+        "packets that left this machine, without and with one sent on purpose\n{stdout}"
     );
 }

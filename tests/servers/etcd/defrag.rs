@@ -1,33 +1,34 @@
 //! Defragmentation of real etcd members that have reached their quota.
 
-use super::members::{Members, healthy};
-use super::reboot::paced;
-use crate::ended::{all, ended, to_its_end};
+use super::members::{EtcdCluster, healthy_count};
+use super::reboot::env_with_real_etcd;
+use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use crate::rows;
+use pitstop::domain::failure::FailureKind;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
 use pitstop::domain::plan::{Kind, StepKind};
-use pitstop::domain::report::FailureKind;
 use pitstop::domain::run::{RunState, RunView};
 use pitstop::engine::{PlanInput, plan, start};
 
 /// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised NOSPACE.
-async fn full_members(key: impl Fn(usize) -> String) -> Members {
-    let members = Members::start_with(3, &["--quota-backend-bytes=8388608"]).await;
+async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {
+    let members = EtcdCluster::start_with(3, &["--quota-backend-bytes=8388608"]).await;
     let value = vec![b'x'; 1024 * 1024];
     assert!((0..40).take_while(|n| members.put(0, &key(*n), &value)).count() < 40, "never full");
     for index in 0..3 {
         assert!(!members.put(index, "/registry/rejected", &value));
     }
-    members.until(&members.etcd(), |view| view.alarms().len() == 3 && view.leader().is_some()).await;
+    members.wait_until(&members.etcd(), |view| view.alarms().len() == 3 && view.leader().is_some()).await;
     members
 }
 
-async fn defrag(members: &Members) -> RunView {
-    let (stage, _) = paced(members, "[size]\ncontrol_planes = 3\nworkers = 1\n");
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+async fn defrag(members: &EtcdCluster) -> RunView {
+    let (stage, _) = env_with_real_etcd(members, "[size]\ncontrol_planes = 3\nworkers = 1\n");
+    let facts = PlanInput::fetch(&stage.backends).await.expect("facts");
     let plan = plan(&Request::new(Kind::Defrag, Vec::new()), &facts);
-    to_its_end(start(stage.backends.clone(), plan, rows::permit(Kind::Defrag, &[]), OpId(1), true)).await
+    run_to_completion(start(stage.backends.clone(), plan, rows::permit(Kind::Defrag, &[]), OpId(1), true))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,24 +38,24 @@ async fn clears_nospace_on_all_members() {
     let rejected = etcd.test_write(&rows::permit(Kind::Defrag, &[])).await.expect_err("etcd is full");
     assert_eq!(rejected.kind, FailureKind::Denied, "{rejected}");
     let view = defrag(&members).await;
-    assert_eq!(view.state, RunState::Done, "{}", all(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
     assert!(members.put(0, "/registry/new", b"written"));
-    let now = members.until(&etcd, |view| healthy(view) == 3).await;
+    let now = members.wait_until(&etcd, |view| healthy_count(view) == 3).await;
     assert!(now.members.iter().flat_map(|row| &row.status).all(|status| status.db_size < 4 << 20), "{now:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refuses_until_the_live_data_fits_the_enforced_quota() {
     // The simulated etcd pods declare the default quota, so the real one has to come from the members' metrics.
-    let mut members = Members::start(3).await;
+    let mut members = EtcdCluster::start(3).await;
     members.fill(12);
     members.restart_with(&["--quota-backend-bytes=8388608"]).await;
     assert!(!members.put(0, "/registry/rejected", b"x"));
-    let preflight = ended(&defrag(&members).await, StepKind::Preflight);
+    let preflight = describe_step(&defrag(&members).await, StepKind::Preflight);
     assert!(preflight.contains("more live data than its quota of 8.0 MiB"), "{preflight}");
 
     members.etcdctl(0, &["del", "--prefix", "/registry/large/"]);
     let view = defrag(&members).await;
-    assert_eq!(view.state, RunState::Done, "{}", all(&view));
+    assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
     assert!(members.put(0, "/registry/new", b"written"));
 }

@@ -23,10 +23,10 @@ pub struct Member {
 }
 
 /// How long to wait for a condition. Generous enough for a heavily loaded machine.
-const LIMIT: Duration = Duration::from_mins(2);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A running etcd cluster and the certificates needed to connect to it.
-pub struct Members {
+pub struct EtcdCluster {
     pub dir: tempfile::TempDir,
     pub all: Vec<Member>,
     flags: Vec<String>,
@@ -39,21 +39,21 @@ pub fn write_pair(dir: &Path, name: &str, pair: &Pair) {
 }
 
 /// Issues a client certificate.
-pub fn client_of(authority: &Authority) -> Pair {
+pub fn issue_client_cert(authority: &Authority) -> Pair {
     let subject =
         Subject { common_name: "pitstop", organization: None, names: &[], server: false, client: true };
     authority.issue(&subject).expect("certificate")
 }
 
 /// Issues a server certificate for the loopback interface.
-pub fn server_of(authority: &Authority) -> Pair {
+pub fn issue_server_cert(authority: &Authority) -> Pair {
     let names = ["127.0.0.1".to_owned(), "localhost".to_owned()];
     let subject =
         Subject { common_name: "etcd", organization: None, names: &names, server: true, client: true };
     authority.issue(&subject).expect("certificate")
 }
 
-impl Members {
+impl EtcdCluster {
     /// Starts `count` members, `cp-1` to `cp-N`, and waits until all are healthy and a leader is elected.
     pub async fn start(count: usize) -> Self {
         Self::start_with(count, &[]).await
@@ -64,8 +64,8 @@ impl Members {
         let dir = tempfile::tempdir().expect("directory");
         let authority = Authority::generate("etcd-ca").expect("authority");
         std::fs::write(dir.path().join("ca.crt"), &authority.pair.cert).expect("write");
-        write_pair(dir.path(), "server", &server_of(&authority));
-        write_pair(dir.path(), "client", &client_of(&authority));
+        write_pair(dir.path(), "server", &issue_server_cert(&authority));
+        write_pair(dir.path(), "client", &issue_client_cert(&authority));
         let all = (0..count)
             .map(|index| Member {
                 name: format!("cp-{}", index + 1),
@@ -82,7 +82,7 @@ impl Members {
             members.launch(index, &initial, "new");
         }
         let etcd = members.etcd();
-        members.until(&etcd, |view| healthy(view) == count && view.leader().is_some()).await;
+        members.wait_until(&etcd, |view| healthy_count(view) == count && view.leader().is_some()).await;
         members
     }
 
@@ -149,8 +149,8 @@ impl Members {
     /// Stops a member and waits for its process to exit.
     pub fn stop(&mut self, index: usize) {
         self.signal(index, "-TERM");
-        let ended = self.all[index].process.take().map(|mut process| process.wait());
-        assert!(matches!(ended, Some(Ok(_))));
+        let status = self.all[index].process.take().map(|mut process| process.wait());
+        assert!(matches!(status, Some(Ok(_))));
     }
 
     /// Restarts all members with other flags, and waits until one leads.
@@ -160,7 +160,10 @@ impl Members {
         for index in 0..self.all.len() {
             self.stop(index);
             self.launch(index, &initial, "existing");
-            self.until(&self.etcd(), |view| healthy(view) == self.all.len() && view.leader().is_some()).await;
+            self.wait_until(&self.etcd(), |view| {
+                healthy_count(view) == self.all.len() && view.leader().is_some()
+            })
+            .await;
         }
     }
 
@@ -193,7 +196,7 @@ impl Members {
     }
 
     /// Returns an `etcdctl` command configured for the member at `index`.
-    pub fn client(&self, index: usize) -> Command {
+    pub fn etcdctl_command(&self, index: usize) -> Command {
         let mut command = Command::new("etcdctl");
         command
             .env("ETCDCTL_API", "3")
@@ -207,7 +210,7 @@ impl Members {
     /// Writes a value through stdin, so it can exceed the command-line limit. Returns whether the write succeeded.
     pub fn put(&self, index: usize, key: &str, value: &[u8]) -> bool {
         let mut child = self
-            .client(index)
+            .etcdctl_command(index)
             .args(["put", key])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -222,56 +225,56 @@ impl Members {
     pub fn fill(&self, count: usize) {
         let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
         for number in 0..count {
-            let word = || {
+            let next_random = || {
                 seed ^= seed << 13;
                 seed ^= seed >> 7;
                 seed ^= seed << 17;
                 seed
             };
             let value: Vec<u8> =
-                std::iter::repeat_with(word).take(128 * 1024).flat_map(u64::to_le_bytes).collect();
+                std::iter::repeat_with(next_random).take(128 * 1024).flat_map(u64::to_le_bytes).collect();
             assert!(self.put(0, &format!("/registry/large/{number}"), &value), "put {number}");
         }
     }
 
     /// Runs `etcdctl` against a member and returns its output. Panics if it fails.
-    pub fn etcdctl(&self, index: usize, arguments: &[&str]) -> String {
-        let output = self.client(index).args(arguments).output().unwrap_or_else(|error| {
+    pub fn etcdctl(&self, index: usize, args: &[&str]) -> String {
+        let output = self.etcdctl_command(index).args(args).output().unwrap_or_else(|error| {
             panic!("etcdctl cannot be started ({error}): tests/run installs what the tests need")
         });
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "etcdctl {arguments:?}: {errors}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "etcdctl {args:?}: {stderr}");
         String::from_utf8(output.stdout).expect("text")
     }
 
     /// Runs a `snapshot` subcommand such as `status` or `restore` with `etcdutl` (etcd 3.5 and later), falling back to
     /// `etcdctl`.
-    pub fn snapshot_file(&self, arguments: &[&str]) -> String {
-        let arguments = [&["snapshot"], arguments].concat();
-        let Ok(output) = Command::new("etcdutl").args(&arguments).output() else {
-            return self.etcdctl(0, &arguments);
+    pub fn run_snapshot_tool(&self, args: &[&str]) -> String {
+        let args = [&["snapshot"], args].concat();
+        let Ok(output) = Command::new("etcdutl").args(&args).output() else {
+            return self.etcdctl(0, &args);
         };
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "etcdutl {arguments:?}: {errors}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "etcdutl {args:?}: {stderr}");
         String::from_utf8(output.stdout).expect("text")
     }
 
     /// Polls the cluster until `predicate` holds and returns that view. Panics with the members' logs on timeout.
-    pub async fn until(&self, etcd: &Etcd, holds: impl Fn(&EtcdView) -> bool) -> EtcdView {
+    pub async fn wait_until(&self, etcd: &Etcd, predicate: impl Fn(&EtcdView) -> bool) -> EtcdView {
         let mut last = String::new();
-        let end = Instant::now() + LIMIT;
-        while Instant::now() < end {
-            match etcd.look().await {
-                Ok(view) if holds(&view) => return view,
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while Instant::now() < deadline {
+            match etcd.fetch_status().await {
+                Ok(view) if predicate(&view) => return view,
                 Ok(view) => last = format!("{view:#?}"),
                 Err(error) => last = error.to_string(),
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        panic!("it did not come to be; the last view was {last}\n{}", self.logs());
+        panic!("it did not come to be; the last view was {last}\n{}", self.log_tails());
     }
 
-    fn logs(&self) -> String {
+    fn log_tails(&self) -> String {
         self.all.iter().fold(String::new(), |mut all, member| {
             let text =
                 std::fs::read_to_string(self.path(&format!("{}.log", member.name))).unwrap_or_default();
@@ -283,7 +286,7 @@ impl Members {
     }
 }
 
-impl Drop for Members {
+impl Drop for EtcdCluster {
     fn drop(&mut self) {
         for member in &mut self.all {
             if let Some(mut process) = member.process.take() {
@@ -295,6 +298,6 @@ impl Drop for Members {
 }
 
 /// Returns the number of healthy members.
-pub fn healthy(view: &EtcdView) -> usize {
+pub fn healthy_count(view: &EtcdView) -> usize {
     view.members.iter().filter(|member| member.health.is_healthy()).count()
 }

@@ -1,10 +1,10 @@
 //! Tests complete control-plane reboots in real time, with real etcd members that stop and start with their simulated
 //! machines. Covers the checks before the reboot, the leadership transfer and the checks afterwards.
 
-use super::members::{Members, healthy};
-use crate::ended::{all, ended, to_its_end};
+use super::members::{EtcdCluster, healthy_count};
+use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use crate::rows;
-use crate::stage::Stage;
+use crate::test_env::TestEnv;
 use pitstop::backend::etcd::Etcd;
 use pitstop::domain::guard::Request;
 use pitstop::domain::ids::OpId;
@@ -18,53 +18,53 @@ use std::time::Duration;
 
 /// The state in which a member restarts with its machine.
 #[derive(Clone, Copy)]
-enum Comes {
-    Whole,
+enum RestartMode {
+    DataIntact,
     /// With an empty data directory, as a new member of the same name.
-    Anew,
+    DataLost,
 }
 
-fn stage(members: &Members) -> Stage {
-    paced(members, "[size]\ncontrol_planes = 3\nworkers = 2\n").0
+fn default_env(members: &EtcdCluster) -> TestEnv {
+    env_with_real_etcd(members, "[size]\ncontrol_planes = 3\nworkers = 2\n").0
 }
 
 /// Returns a simulated cluster backed by real etcd members, and a client for the simulated members that they replace.
-pub fn paced(members: &Members, scenario: &str) -> (Stage, Etcd) {
-    let mut stage = Stage::paced(scenario, None, Pace::new(20.0));
-    let simulated = stage.backends.etcd.replace(members.etcd()).expect("a way to etcd");
-    stage.backends.settings.timing = Timing {
+pub fn env_with_real_etcd(members: &EtcdCluster, scenario: &str) -> (TestEnv, Etcd) {
+    let mut env = TestEnv::with_pace(scenario, None, Pace::new(20.0));
+    let simulated = env.backends.etcd.replace(members.etcd()).expect("a way to etcd");
+    env.backends.settings.timing = Timing {
         settle_control_plane: Duration::from_millis(100),
         verify_interval: Duration::from_millis(300),
         etcd_sample_interval: Duration::from_millis(200),
         poll: Duration::from_millis(50),
         ..Timing::default()
     };
-    (stage, simulated)
+    (env, simulated)
 }
 
-async fn reboot(stage: &Stage, node: &str) -> RunView {
+async fn run_reboot(env: &TestEnv, node: &str) -> RunView {
     let request = Request::new(Kind::Reboot, vec![node.into()]);
-    let facts = PlanInput::read(&stage.backends).await.expect("facts");
+    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let permit = rows::permit(Kind::Reboot, &[node]);
-    let run = start(stage.backends.clone(), plan(&request, &facts), permit, OpId(1), true);
-    to_its_end(run).await
+    let run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
+    run_to_completion(run).await
 }
 
 /// Returns the verdict and evidence of a step's check.
-pub fn evidence(view: &RunView, kind: StepKind, gate: &str) -> String {
+pub fn gate_evidence(view: &RunView, kind: StepKind, gate: &str) -> String {
     let step = view.steps.iter().find(|step| step.step.kind == kind).expect("a step");
     let found = step.gates.iter().find(|found| found.name == gate).expect("a gate");
     format!("{:?}: {}", found.verdict, found.evidence)
 }
 
 /// Stops and starts a machine's etcd member as the machine powers off and on.
-async fn follow(members: Arc<Mutex<Members>>, machine: Machine, comes: Comes) {
+async fn follow_power_state(members: Arc<Mutex<EtcdCluster>>, machine: Machine, mode: RestartMode) {
     let mut power = machine.power();
     let mut was_on = true;
     while power.changed().await.is_ok() {
         let is_on = power.borrow_and_update().on;
         match (std::mem::replace(&mut was_on, is_on), is_on) {
-            (true, false) => take_away(&mut members.lock().expect("lock"), machine.name(), comes),
+            (true, false) => stop_member(&mut members.lock().expect("lock"), machine.name(), mode),
             (false, true) => {
                 let mut members = members.lock().expect("lock");
                 let (index, initial) = (members.index_of(machine.name()), members.initial_cluster());
@@ -75,10 +75,10 @@ async fn follow(members: Arc<Mutex<Members>>, machine: Machine, comes: Comes) {
     }
 }
 
-fn take_away(members: &mut Members, name: &str, comes: Comes) {
+fn stop_member(members: &mut EtcdCluster, name: &str, mode: RestartMode) {
     let index = members.index_of(name);
     members.stop(index);
-    if let Comes::Anew = comes {
+    if let RestartMode::DataLost = mode {
         let other = usize::from(index == 0);
         let listed = members.etcdctl(other, &["member", "list"]);
         let line = listed.lines().find(|line| line.contains(&format!(" {name},"))).expect("the member");
@@ -86,7 +86,7 @@ fn take_away(members: &mut Members, name: &str, comes: Comes) {
         members.etcdctl(other, &["member", "remove", id]);
         let peer = format!("--peer-urls=https://127.0.0.1:{}", members.all[index].peer);
         // etcd rejects a new member until the others have been connected for 5 seconds.
-        let add = || members.client(other).args(["member", "add", name, &peer]).output();
+        let add = || members.etcdctl_command(other).args(["member", "add", name, &peer]).output();
         let is_added = (0..40).any(|_| {
             std::thread::sleep(Duration::from_millis(500));
             add().is_ok_and(|output| output.status.success())
@@ -97,68 +97,73 @@ fn take_away(members: &mut Members, name: &str, comes: Comes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_goes_and_returns_as_the_member_that_it_was() {
-    let members = Members::start(3).await;
+async fn rebooted_leader_rejoins_with_same_member_id() {
+    let members = EtcdCluster::start(3).await;
     for key in 0..50 {
         members.etcdctl(0, &["put", &format!("/registry/pods/{key}"), &"x".repeat(500)]);
     }
-    let stage = stage(&members);
+    let env = default_env(&members);
     let etcd = members.etcd();
-    let before = etcd.look().await.expect("view").leader().expect("a leader").clone();
-    let machine = stage.sim.machine(&before.name).expect("a machine").clone();
+    let before = etcd.fetch_status().await.expect("view").leader().expect("a leader").clone();
+    let machine = env.sim.machine(&before.name).expect("a machine").clone();
     let members = Arc::new(Mutex::new(members));
-    let following = tokio::spawn(follow(Arc::clone(&members), machine.clone(), Comes::Whole));
+    let power_task =
+        tokio::spawn(follow_power_state(Arc::clone(&members), machine.clone(), RestartMode::DataIntact));
 
-    let view = reboot(&stage, &before.name).await;
-    assert_eq!(view.state, RunState::Done, "{}", all(&view));
-    let moved = ended(&view, StepKind::MoveLeader);
+    let view = run_reboot(&env, &before.name).await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
+    let moved = describe_step(&view, StepKind::MoveLeader);
     assert!(moved.ends_with("leads now") && !moved.contains(&before.name), "{moved}");
-    let said = evidence(&view, StepKind::Preflight, "etcd-healthy");
-    assert!(said.starts_with(&format!("Passed: leader {}, term", before.name)), "{said}");
-    assert!(evidence(&view, StepKind::Recheck, "etcd-read").starts_with("Passed: answered in"));
-    let said = evidence(&view, StepKind::Verify, "etcd-member");
-    assert!(said.starts_with(&format!("Passed: {:x}, applied", before.id)), "{said}");
-    let said = evidence(&view, StepKind::Verify, "etcd-hash");
-    assert_eq!(said, "Passed: 3 members agree at revision 51");
+    let detail = gate_evidence(&view, StepKind::Preflight, "etcd-healthy");
+    assert!(detail.starts_with(&format!("Passed: leader {}, term", before.name)), "{detail}");
+    assert!(gate_evidence(&view, StepKind::Recheck, "etcd-read").starts_with("Passed: answered in"));
+    let detail = gate_evidence(&view, StepKind::Verify, "etcd-member");
+    assert!(detail.starts_with(&format!("Passed: {:x}, applied", before.id)), "{detail}");
+    let detail = gate_evidence(&view, StepKind::Verify, "etcd-hash");
+    assert_eq!(detail, "Passed: 3 members agree at revision 51");
     assert_eq!(machine.reboots(), 1);
-    let now = etcd.look().await.expect("view");
+    let after = etcd.fetch_status().await.expect("view");
     assert_eq!(
-        (healthy(&now), now.on_node(&before.name.as_str().into()).map(|row| row.id)),
+        (healthy_count(&after), after.member_on(&before.name.as_str().into()).map(|row| row.id)),
         (3, Some(before.id))
     );
-    following.abort();
+    power_task.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_returns_as_another_one_stops_the_run() {
-    let members = Members::start(3).await;
-    let stage = stage(&members);
-    let machine = stage.sim.machine("cp-2").expect("a machine").clone();
-    let following = tokio::spawn(follow(Arc::new(Mutex::new(members)), machine.clone(), Comes::Anew));
-    let view = reboot(&stage, "cp-2").await;
-    let words = ended(&view, StepKind::Verify);
-    assert_eq!(view.state, RunState::Failed, "{words}");
-    assert!(words.contains("its data directory was lost or replaced. Stop here"), "{words}");
-    assert!(view.left.iter().any(|left| left.contains("cp-2 is cordoned")), "{:?}", view.left);
-    following.abort();
+async fn run_fails_if_member_rejoins_with_new_id() {
+    let members = EtcdCluster::start(3).await;
+    let env = default_env(&members);
+    let machine = env.sim.machine("cp-2").expect("a machine").clone();
+    let power_task = tokio::spawn(follow_power_state(
+        Arc::new(Mutex::new(members)),
+        machine.clone(),
+        RestartMode::DataLost,
+    ));
+    let view = run_reboot(&env, "cp-2").await;
+    let outcome = describe_step(&view, StepKind::Verify);
+    assert_eq!(view.state, RunState::Failed, "{outcome}");
+    assert!(outcome.contains("its data directory was lost or replaced. Stop here"), "{outcome}");
+    assert!(view.left.iter().any(|leftover| leftover.contains("cp-2 is cordoned")), "{:?}", view.left);
+    power_task.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_another_member_stopped_nothing_is_touched_and_with_its_own_it_may_go() {
-    let mut members = Members::start(3).await;
+async fn only_node_of_stopped_member_may_reboot() {
+    let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
     members.stop(2);
-    members.until(&etcd, |view| healthy(view) == 2 && view.leader().is_some()).await;
-    let stage = stage(&members);
-    let view = reboot(&stage, "cp-2").await;
-    let words = ended(&view, StepKind::Preflight);
-    assert!(words.contains("2 of 3 voters are healthy; without cp-2 1, quorum is 2"), "{words}");
+    members.wait_until(&etcd, |view| healthy_count(view) == 2 && view.leader().is_some()).await;
+    let env = default_env(&members);
+    let view = run_reboot(&env, "cp-2").await;
+    let outcome = describe_step(&view, StepKind::Preflight);
+    assert!(outcome.contains("2 of 3 voters are healthy; without cp-2 1, quorum is 2"), "{outcome}");
     assert_eq!(view.state, RunState::Failed);
     assert!(view.left.is_empty(), "{:?}", view.left);
 
     // The member starts again when its machine reboots.
-    let machine = stage.sim.machine("cp-3").expect("a machine").clone();
-    let starting = tokio::spawn(async move {
+    let machine = env.sim.machine("cp-3").expect("a machine").clone();
+    let restart_task = tokio::spawn(async move {
         let mut power = machine.power();
         let _ = power.wait_for(|power| !power.on).await;
         let _ = power.wait_for(|power| power.on).await;
@@ -166,9 +171,9 @@ async fn with_another_member_stopped_nothing_is_touched_and_with_its_own_it_may_
         members.launch(2, &initial, "existing");
         members
     });
-    let view = reboot(&stage, "cp-3").await;
-    let said = evidence(&view, StepKind::Preflight, "etcd-healthy");
-    assert!(said.contains("cp-3, which goes, does not answer"), "{said}");
-    assert_eq!(view.state, RunState::Done, "{}", all(&view));
-    drop(starting.await.expect("the members"));
+    let view = run_reboot(&env, "cp-3").await;
+    let detail = gate_evidence(&view, StepKind::Preflight, "etcd-healthy");
+    assert!(detail.contains("cp-3, which goes, does not answer"), "{detail}");
+    assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
+    drop(restart_task.await.expect("the members"));
 }

@@ -20,12 +20,12 @@ pub struct Simulator {
 /// Returns whether `program` is installed, and prints a notice if it is not.
 #[expect(clippy::print_stderr, reason = "who runs the tests is to see what was not run")]
 fn is_installed(program: &str) -> bool {
-    let looked = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
-    let is_there = looked.is_ok_and(|output| output.status.success());
-    if !is_there {
+    let result = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
+    let found = result.is_ok_and(|output| output.status.success());
+    if !found {
         eprintln!("passed over: {program} is not installed; tests/run installs it");
     }
-    is_there
+    found
 }
 
 impl Simulator {
@@ -84,7 +84,7 @@ impl Simulator {
             .spawn()
             .expect("ipmi_sim");
         let sim = Self { dir, port, program, process };
-        sim.wait();
+        sim.wait_until_ready();
         Some(sim)
     }
 
@@ -93,10 +93,10 @@ impl Simulator {
         std::fs::read_to_string(self.dir.path().join("power.boot")).unwrap_or_default()
     }
 
-    fn wait(&self) {
-        let end = Instant::now() + Duration::from_mins(1);
-        while Instant::now() < end {
-            let asked = Command::new(&self.program)
+    fn wait_until_ready(&self) {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        while Instant::now() < deadline {
+            let result = Command::new(&self.program)
                 .args([
                     "-I",
                     "lanplus",
@@ -111,7 +111,7 @@ impl Simulator {
                 .args(["-N", "1", "-R", "1", "chassis", "power", "status"])
                 .env("IPMI_PASSWORD", PASSWORD)
                 .output();
-            if asked.is_ok_and(|output| output.status.success()) {
+            if result.is_ok_and(|output| output.status.success()) {
                 return;
             }
             std::thread::sleep(Duration::from_millis(100));

@@ -20,18 +20,18 @@ pub const PASSWORD: &str = "PLANTED-good";
 
 /// Vendor-specific behavior of a BMC.
 #[derive(Clone, Copy, Default)]
-pub struct Ways {
+pub struct Quirks {
     /// Whether paths without a trailing slash are redirected, using the BMC's own host name.
-    pub wants_slash: bool,
+    pub requires_trailing_slash: bool,
     /// Where the BMC advertises its allowed reset types.
-    pub tells: Tells,
+    pub advertised: ResetTypeListing,
     /// The reset types that the BMC accepts.
-    pub kinds: &'static [&'static str],
+    pub reset_types: &'static [&'static str],
 }
 
 /// The location of the allowed reset types: in the action, in a separate `ActionInfo` resource, or nowhere.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Tells {
+pub enum ResetTypeListing {
     #[default]
     InAction,
     InActionInfo,
@@ -39,22 +39,22 @@ pub enum Tells {
 }
 
 #[derive(Default)]
-struct World {
-    ways: Ways,
+struct BmcState {
+    quirks: Quirks,
     power: String,
     resets: Vec<String>,
     sessions: usize,
     requests: usize,
 }
 
-type Shared = Arc<Mutex<World>>;
+type SharedState = Arc<Mutex<BmcState>>;
 
 /// A mock Redfish server on loopback. It stops on drop.
 pub struct Server {
     pub dir: tempfile::TempDir,
     pub port: u16,
     pub fingerprint: String,
-    world: Shared,
+    state: SharedState,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -64,103 +64,105 @@ impl Drop for Server {
     }
 }
 
-fn may(headers: &HeaderMap) -> bool {
+fn is_authorized(headers: &HeaderMap) -> bool {
     let basic =
         format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(format!("ops:{PASSWORD}")));
-    let has = |name: &str, value: &str| headers.get(name).is_some_and(|given| given == value);
+    let has = |name: &str, value: &str| headers.get(name).is_some_and(|actual| actual == value);
     has("authorization", &basic) || has("x-auth-token", "PLANTED-token")
 }
 
-fn refused() -> Response {
+fn unauthorized() -> Response {
     (StatusCode::UNAUTHORIZED, Json(json!({"error": {"message": "no"}}))).into_response()
 }
 
-async fn answer(
-    State(world): State<Shared>,
+async fn handle_request(
+    State(state): State<SharedState>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let mut world = world.lock().expect("lock");
-    world.requests += 1;
+    let mut state = state.lock().expect("lock");
+    state.requests += 1;
     let path = uri.path();
-    if world.ways.wants_slash && !path.ends_with('/') {
-        let place = format!("https://ilo-7.example.org{path}/");
-        return (StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, place)]).into_response();
+    if state.quirks.requires_trailing_slash && !path.ends_with('/') {
+        let location = format!("https://ilo-7.example.org{path}/");
+        return (StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, location)]).into_response();
     }
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = path.trim_end_matches('/').trim_start_matches("/redfish/v1/");
     if path == "SessionService/Sessions" {
-        return log_in(&mut world, &body);
+        return handle_login(&mut state, &body);
     }
-    if !may(&headers) {
-        return refused();
+    if !is_authorized(&headers) {
+        return unauthorized();
     }
     match (method.as_str(), path) {
         ("GET", "Systems") => {
             Json(json!({"Members": [{"@odata.id": "/redfish/v1/Systems/one"}]})).into_response()
         }
-        ("GET", "Systems/one") => Json(system(&world)).into_response(),
+        ("GET", "Systems/one") => Json(system_resource(&state)).into_response(),
         ("PATCH", "Systems/one") => {
             let boot = &body["Boot"];
             assert_eq!(boot["BootSourceOverrideEnabled"], "Once");
-            world
+            state
                 .resets
                 .push(format!("boots from {}", boot["BootSourceOverrideTarget"].as_str().expect("a target")));
             StatusCode::NO_CONTENT.into_response()
         }
         ("GET", "Systems/one/ResetActionInfo") => Json(json!({
-            "Parameters": [{"Name": "ResetType", "AllowableValues": world.ways.kinds, "Required": true}],
+            "Parameters": [{"Name": "ResetType", "AllowableValues": state.quirks.reset_types, "Required": true}],
         }))
         .into_response(),
-        ("POST", "Systems/one/Actions/ComputerSystem.Reset") => reset(&mut world, &body),
+        ("POST", "Systems/one/Actions/ComputerSystem.Reset") => handle_reset(&mut state, &body),
         ("DELETE", "SessionService/Sessions/7") => {
-            world.sessions -= 1;
+            state.sessions -= 1;
             StatusCode::NO_CONTENT.into_response()
         }
         _ => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
-fn system(world: &World) -> Value {
+fn system_resource(state: &BmcState) -> Value {
     let mut action = json!({"target": "/redfish/v1/Systems/one/Actions/ComputerSystem.Reset"});
-    match world.ways.tells {
-        Tells::InAction => action["ResetType@Redfish.AllowableValues"] = json!(world.ways.kinds),
-        Tells::InActionInfo => {
+    match state.quirks.advertised {
+        ResetTypeListing::InAction => {
+            action["ResetType@Redfish.AllowableValues"] = json!(state.quirks.reset_types)
+        }
+        ResetTypeListing::InActionInfo => {
             action["@Redfish.ActionInfo"] = json!("/redfish/v1/Systems/one/ResetActionInfo");
         }
-        Tells::Nowhere => {}
+        ResetTypeListing::Nowhere => {}
     }
-    json!({"PowerState": world.power, "Actions": {"#ComputerSystem.Reset": action}})
+    json!({"PowerState": state.power, "Actions": {"#ComputerSystem.Reset": action}})
 }
 
-fn reset(world: &mut World, body: &Value) -> Response {
+fn handle_reset(state: &mut BmcState, body: &Value) -> Response {
     let kind = body["ResetType"].as_str().expect("a kind").to_owned();
-    if !world.ways.kinds.contains(&kind.as_str()) {
-        let words =
+    if !state.quirks.reset_types.contains(&kind.as_str()) {
+        let message =
             format!("The value {kind} for the property ResetType is not in the list of acceptable values.");
-        return (StatusCode::BAD_REQUEST, Json(json!({"error": {"message": words}}))).into_response();
+        return (StatusCode::BAD_REQUEST, Json(json!({"error": {"message": message}}))).into_response();
     }
-    world.power = if kind == "ForceOff" { "Off" } else { "On" }.to_owned();
-    world.resets.push(kind);
+    state.power = if kind == "ForceOff" { "Off" } else { "On" }.to_owned();
+    state.resets.push(kind);
     StatusCode::NO_CONTENT.into_response()
 }
 
-fn log_in(world: &mut World, body: &Value) -> Response {
+fn handle_login(state: &mut BmcState, body: &Value) -> Response {
     if body["UserName"] != "ops" || body["Password"] != PASSWORD {
-        return refused();
+        return unauthorized();
     }
-    world.sessions += 1;
-    let place = [
+    state.sessions += 1;
+    let headers = [
         ("x-auth-token", "PLANTED-token"),
         (header::LOCATION.as_str(), "/redfish/v1/SessionService/Sessions/7"),
     ];
-    (StatusCode::CREATED, place, Json(json!({}))).into_response()
+    (StatusCode::CREATED, headers, Json(json!({}))).into_response()
 }
 
 impl Server {
-    pub async fn start(ways: Ways) -> Self {
+    pub async fn start(quirks: Quirks) -> Self {
         let dir = tempfile::tempdir().expect("dir");
         let key = rcgen::KeyPair::generate().expect("key");
         let certificate = rcgen::CertificateParams::new(vec!["localhost".to_owned()])
@@ -179,8 +181,9 @@ impl Server {
                 .with_no_client_auth()
                 .with_single_cert(vec![certificate.der().clone()], key)
                 .expect("config");
-        let world: Shared = Arc::new(Mutex::new(World { ways, power: "On".to_owned(), ..World::default() }));
-        let router = Router::new().fallback(answer).with_state(world.clone());
+        let state: SharedState =
+            Arc::new(Mutex::new(BmcState { quirks, power: "On".to_owned(), ..BmcState::default() }));
+        let router = Router::new().fallback(handle_request).with_state(state.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listener");
         let port = listener.local_addr().expect("address").port();
         let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -196,25 +199,25 @@ impl Server {
             }
         });
         let fingerprint = fingerprint.trim_end_matches(':').to_owned();
-        Self { dir, port, fingerprint, world, task }
+        Self { dir, port, fingerprint, state, task }
     }
 
-    pub fn set(&self, power: &str) {
-        self.world.lock().expect("lock").power = power.to_owned();
+    pub fn set_power(&self, power: &str) {
+        self.state.lock().expect("lock").power = power.to_owned();
     }
 
     /// Returns the resets and boot overrides received so far.
     pub fn resets(&self) -> Vec<String> {
-        self.world.lock().expect("lock").resets.clone()
+        self.state.lock().expect("lock").resets.clone()
     }
 
     /// Returns the number of open sessions.
     pub fn sessions(&self) -> usize {
-        self.world.lock().expect("lock").sessions
+        self.state.lock().expect("lock").sessions
     }
 
     /// Returns the number of requests received so far.
     pub fn requests(&self) -> usize {
-        self.world.lock().expect("lock").requests
+        self.state.lock().expect("lock").requests
     }
 }

@@ -1,89 +1,89 @@
 //! Tests SSH authentication with encrypted keys and user certificates, and the verification of host keys and host
 //! certificates.
 
-use super::server::{Agent, Server, generate, must, public};
-use super::{node, whoami};
+use super::server::{Agent, Server, generate_key, read_public_key, run_checked};
+use super::{test_node, whoami};
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::host::{Hosts, SshOptions};
-use pitstop::domain::host::HostQuestion;
-use pitstop::domain::report::FailureKind;
+use pitstop::domain::failure::FailureKind;
+use pitstop::domain::host::SshPrompt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-const PLANTED: &str = "correct horse battery staple";
+const PASSPHRASE: &str = "correct horse battery staple";
 
-fn secret() -> Zeroizing<String> {
-    Zeroizing::new(PLANTED.to_owned())
+fn passphrase() -> Zeroizing<String> {
+    Zeroizing::new(PASSPHRASE.to_owned())
 }
 
-fn passphrases(hosts: &Hosts) -> Vec<String> {
-    let questions = hosts.questions().borrow().clone();
-    questions
+fn pending_passphrase_prompts(hosts: &Hosts) -> Vec<String> {
+    let prompts = hosts.watch_prompts().borrow().clone();
+    prompts
         .into_iter()
-        .filter_map(|question| match question {
-            HostQuestion::Passphrase(path) => Some(path),
-            HostQuestion::HostKey(_) => None,
+        .filter_map(|prompt| match prompt {
+            SshPrompt::Passphrase(path) => Some(path),
+            SshPrompt::HostKey(_) => None,
         })
         .collect()
 }
 
 #[tokio::test]
-async fn an_encrypted_key_asks_for_its_passphrase_once_and_never_tells_it() {
+async fn encrypted_key_prompts_once_and_never_leaks_passphrase() {
     let server = Server::start("");
     for (kind, format) in [("ed25519", "RFC4716"), ("rsa", "PEM"), ("ecdsa", "PKCS8")] {
-        let key = generate(server.dir.path(), &format!("locked_{kind}"), kind, "");
+        let key = generate_key(server.dir.path(), &format!("locked_{kind}"), kind, "");
         server.authorize(&key);
         let path = key.display().to_string();
-        must("ssh-keygen", &["-q", "-p", "-N", PLANTED, "-m", format, "-f", &path]);
+        run_checked("ssh-keygen", &["-q", "-p", "-N", PASSPHRASE, "-m", format, "-f", &path]);
         let options = SshOptions { identity_files: vec![key.clone()], ..server.options() };
         let hosts = Hosts::new(options, Dialer::tcp());
-        let error = hosts.run(&node(), &["true"]).await.expect_err("locked");
+        let error = hosts.run(&test_node(), &["true"]).await.expect_err("locked");
         assert_eq!(error.kind, FailureKind::Unauthorized);
         assert!(error.to_string().contains("needs a passphrase"), "{error}");
-        assert_eq!(passphrases(&hosts), std::slice::from_ref(&path));
+        assert_eq!(pending_passphrase_prompts(&hosts), std::slice::from_ref(&path));
 
         let wrong = hosts.unlock(&key, Zeroizing::new("PLANTED-WRONG".to_owned())).await.expect_err("wrong");
         assert!(wrong.to_string().ends_with("the passphrase is wrong"), "{wrong}");
         assert!(!format!("{wrong:?}").contains("PLANTED-WRONG"));
-        assert_eq!(passphrases(&hosts), [path], "{format}: still open");
+        assert_eq!(pending_passphrase_prompts(&hosts), [path], "{format}: still open");
 
-        hosts.unlock(&key, secret()).await.expect("unlocked");
-        assert_eq!(passphrases(&hosts), Vec::<String>::new());
-        let output = hosts.run(&node(), &["true"]).await.expect("logged in");
+        hosts.unlock(&key, passphrase()).await.expect("unlocked");
+        assert_eq!(pending_passphrase_prompts(&hosts), Vec::<String>::new());
+        let output = hosts.run(&test_node(), &["true"]).await.expect("logged in");
         assert_eq!(output.status, Some(0));
-        assert!(!format!("{hosts:?}").contains(PLANTED));
+        assert!(!format!("{hosts:?}").contains(PASSPHRASE));
     }
     let log = std::fs::read_to_string(server.path("sshd.log")).expect("log");
-    assert!(!log.contains(PLANTED));
+    assert!(!log.contains(PASSPHRASE));
 }
 
 /// Signs `public_key` with the CA key at `ca`.
-fn sign(ca: &Path, public_key: &Path, principal: &str, more: &[&str]) {
+fn sign_key(ca: &Path, public_key: &Path, principal: &str, extra_args: &[&str]) {
     let (ca, file) = (ca.display().to_string(), public_key.display().to_string());
     let base = ["-q", "-s", &ca, "-I", "a certificate", "-n", principal];
-    must("ssh-keygen", &[&base[..], more, &[&file]].concat());
+    run_checked("ssh-keygen", &[&base[..], extra_args, &[&file]].concat());
 }
 
 #[tokio::test]
-async fn user_certificates_log_in_from_files_and_from_an_agent() {
+async fn authenticates_with_user_certificate_from_file_or_agent() {
     let dir = tempfile::tempdir().expect("dir");
-    let ca = generate(dir.path(), "ca", "ed25519", "");
+    let ca = generate_key(dir.path(), "ca", "ed25519", "");
     let server = Server::start(&format!("TrustedUserCAKeys {}", ca.with_extension("pub").display()));
     for kind in ["ed25519", "rsa", "ecdsa"] {
-        let key = generate(dir.path(), kind, kind, "");
-        let with = |certificates: Vec<PathBuf>| SshOptions {
+        let key = generate_key(dir.path(), kind, kind, "");
+        let options_with = |certificates: Vec<PathBuf>| SshOptions {
             identity_files: vec![key.clone()],
             certificates,
             ..server.options()
         };
-        whoami(with(Vec::new())).await.expect_err("the key alone is unknown");
-        sign(&ca, &key.with_extension("pub"), &server.user, &[]);
-        assert_eq!(whoami(with(Vec::new())).await.expect(kind), server.user);
+        whoami(options_with(Vec::new())).await.expect_err("the key alone is unknown");
+        sign_key(&ca, &key.with_extension("pub"), &server.user, &[]);
+        assert_eq!(whoami(options_with(Vec::new())).await.expect(kind), server.user);
         let agent = Agent::start(&tempfile::tempdir_in(dir.path()).expect("dir").keep());
         agent.add(&key);
         let by_agent = SshOptions {
             identity_files: vec![server.path("none")],
-            agent: true,
+            use_agent: true,
             agent_socket: Some(agent.socket.clone()),
             ..server.options()
         };
@@ -91,12 +91,12 @@ async fn user_certificates_log_in_from_files_and_from_an_agent() {
         // A certificate that is not next to its key must be configured explicitly.
         let moved = dir.path().join(format!("{kind}.moved"));
         std::fs::rename(dir.path().join(format!("{kind}-cert.pub")), &moved).expect("move");
-        whoami(with(Vec::new())).await.expect_err("nobody names it");
-        assert_eq!(whoami(with(vec![moved])).await.expect("named"), server.user);
+        whoami(options_with(Vec::new())).await.expect_err("nobody names it");
+        assert_eq!(whoami(options_with(vec![moved])).await.expect("named"), server.user);
     }
     // A certificate issued for another principal is rejected.
-    let key = generate(dir.path(), "foreign", "ed25519", "");
-    sign(&ca, &key.with_extension("pub"), "somebody-else", &[]);
+    let key = generate_key(dir.path(), "foreign", "ed25519", "");
+    sign_key(&ca, &key.with_extension("pub"), "somebody-else", &[]);
     let options = SshOptions { identity_files: vec![key], ..server.options() };
     let error = whoami(options).await.expect_err("another's");
     assert!(error.to_string().contains("with certificate \"a certificate\": refused"), "{error}");
@@ -106,24 +106,24 @@ async fn user_certificates_log_in_from_files_and_from_an_agent() {
 type Case<'a> = (&'a Path, &'a str, &'a [&'a str], String, Result<(), &'a str>);
 
 #[tokio::test]
-async fn host_certificates_are_held_against_the_recorded_authority() {
+async fn verifies_host_certificate_against_known_ca() {
     let dir = tempfile::tempdir().expect("dir");
-    let ca = generate(dir.path(), "ca", "ed25519", "");
-    let other = generate(dir.path(), "other", "ed25519", "");
+    let ca = generate_key(dir.path(), "ca", "ed25519", "");
+    let other = generate_key(dir.path(), "other", "ed25519", "");
     let certificate = dir.path().join("cert.pub");
     let server = Server::start(&format!("HostCertificate {}", certificate.display()));
     let host_key = server.path("host_ed25519.pub");
     let name = format!("[127.0.0.1]:{}", server.port);
     // sshd reads its certificate only at startup.
-    let certify = |server: &mut Server, by: &Path, principal: &str, more: &[&str]| {
-        sign(by, &host_key, principal, &[&["-h"][..], more].concat());
+    let certify = |server: &mut Server, signer: &Path, principal: &str, extra_args: &[&str]| {
+        sign_key(signer, &host_key, principal, &[&["-h"][..], extra_args].concat());
         std::fs::rename(server.path("host_ed25519-cert.pub"), &certificate).expect("certificate");
         server.restart();
     };
     let mut server = server;
-    let authority = format!("@cert-authority {name} {}\n", public(&ca));
-    let plain = format!("{name} {}\n", public(&server.path("host_ed25519")));
-    let revoked = format!("@revoked * {}\n", public(&ca));
+    let authority = format!("@cert-authority {name} {}\n", read_public_key(&ca));
+    let plain = format!("{name} {}\n", read_public_key(&server.path("host_ed25519")));
+    let revoked = format!("@revoked * {}\n", read_public_key(&ca));
     let cases: [Case<'_>; 8] = [
         (&ca, "127.0.0.1", &[], authority.clone(), Ok(())),
         (&ca, "127.0.0.1", &[], plain.clone(), Ok(())),
@@ -134,54 +134,59 @@ async fn host_certificates_are_held_against_the_recorded_authority() {
         (&other, "127.0.0.1", &[], format!("{authority}{plain}"), Ok(())),
         (&ca, "127.0.0.1", &[], format!("{authority}{revoked}"), Err("revoked")),
     ];
-    for (by, principal, more, known, wanted) in cases {
-        certify(&mut server, by, principal, more);
-        server.know(&known);
-        assert_eq!(server.does_ssh_trust(), wanted.is_ok(), "OpenSSH itself: {principal} {more:?} {known}");
-        match (whoami(server.options()).await, wanted) {
+    for (signer, principal, extra_args, known_hosts, expected) in cases {
+        certify(&mut server, signer, principal, extra_args);
+        server.set_known_hosts(&known_hosts);
+        assert_eq!(
+            server.is_trusted_by_openssh(),
+            expected.is_ok(),
+            "OpenSSH itself: {principal} {extra_args:?} {known_hosts}"
+        );
+        match (whoami(server.options()).await, expected) {
             (Ok(user), Ok(())) => assert_eq!(user, server.user),
-            (Err(error), Err(words)) => {
+            (Err(error), Err(message)) => {
                 assert_eq!(error.kind, FailureKind::Identity, "{error}");
-                assert!(error.to_string().contains(words), "{words}: {error}");
+                assert!(error.to_string().contains(message), "{message}: {error}");
             }
-            (answer, wanted) => panic!("{principal} {more:?}: {answer:?}, but {wanted:?}"),
+            (result, expected) => panic!("{principal} {extra_args:?}: {result:?}, but {expected:?}"),
         }
     }
 }
 
 #[tokio::test]
-async fn an_unknown_host_is_asked_about_and_recorded_in_our_own_file_only() {
+async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
     let server = Server::start("");
-    server.know("");
+    server.set_known_hosts("");
     let record = server.path("state/known_hosts");
-    let options = SshOptions { record: Some(record.clone()), ..server.options() };
+    let options = SshOptions { accepted_keys_file: Some(record.clone()), ..server.options() };
     let hosts = Hosts::new(options.clone(), Dialer::tcp());
-    hosts.run(&node(), &["true"]).await.expect_err("unknown");
-    let questions = hosts.questions().borrow().clone();
-    let [HostQuestion::HostKey(host)] = &questions[..] else { panic!("{questions:?}") };
-    let printed = must("ssh-keygen", &["-lf", &server.path("host_ed25519.pub").display().to_string()]);
+    hosts.run(&test_node(), &["true"]).await.expect_err("unknown");
+    let prompts = hosts.watch_prompts().borrow().clone();
+    let [SshPrompt::HostKey(host)] = &prompts[..] else { panic!("{prompts:?}") };
+    let printed = run_checked("ssh-keygen", &["-lf", &server.path("host_ed25519.pub").display().to_string()]);
     assert!(printed.contains(&host.fingerprint), "{printed}");
-    assert_eq!(host.node, Some(node().name));
+    assert_eq!(host.node, Some(test_node().name));
 
     let mut forged = host.clone();
-    forged.key = public(&server.path("good"));
+    forged.key = read_public_key(&server.path("good"));
     assert_eq!(hosts.trust(&forged).expect_err("never shown").kind, FailureKind::Conflict);
     hosts.trust(host).expect("recorded");
-    assert_eq!(*hosts.questions().borrow(), Vec::<HostQuestion>::new());
-    hosts.run(&node(), &["true"]).await.expect("trusted now");
+    assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());
+    hosts.run(&test_node(), &["true"]).await.expect("trusted now");
     let file = record.display().to_string();
-    must("ssh-keygen", &["-F", &host.name, "-f", &file]);
-    let (text, theirs) = (
+    run_checked("ssh-keygen", &["-F", &host.name, "-f", &file]);
+    let (text, user_file) = (
         std::fs::read_to_string(&record).expect("ours"),
         server.path("known_hosts").metadata().expect("theirs"),
     );
-    assert_eq!((text, theirs.len()), (format!("{} {}\n", host.name, host.key), 0));
+    assert_eq!((text, user_file.len()), (format!("{} {}\n", host.name, host.key), 0));
 
     // A changed key is rejected without a prompt.
-    std::fs::write(&record, format!("{} {}\n", host.name, public(&server.path("good")))).expect("write");
+    std::fs::write(&record, format!("{} {}\n", host.name, read_public_key(&server.path("good"))))
+        .expect("write");
     let hosts = Hosts::new(options, Dialer::tcp());
-    let error = hosts.run(&node(), &["true"]).await.expect_err("changed");
+    let error = hosts.run(&test_node(), &["true"]).await.expect_err("changed");
     assert!(error.to_string().contains("another key than the one in"), "{error}");
-    assert_eq!(*hosts.questions().borrow(), Vec::<HostQuestion>::new());
+    assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());
     assert_eq!(hosts.trust(host).expect_err("not asked").kind, FailureKind::Conflict);
 }

@@ -16,42 +16,42 @@ use tokio::task::JoinHandle;
 
 /// How `systemctl reboot` behaves before the machine goes down.
 #[derive(Clone, Copy)]
-pub enum Answer {
+pub enum RebootBehavior {
     /// The command exits 0 immediately.
-    Accepts,
+    Exits,
     /// The command is still running when sshd stops, so there is no exit status.
-    IsCut,
+    Disconnects,
 }
 
 /// The SSH endpoint of a simulated machine.
-pub struct Host {
+pub struct SshHost {
     pub hosts: Hosts,
     root: PathBuf,
-    following: JoinHandle<()>,
+    power_task: JoinHandle<()>,
 }
 
-impl Drop for Host {
+impl Drop for SshHost {
     fn drop(&mut self) {
-        self.following.abort();
+        self.power_task.abort();
         let _ = std::fs::remove_dir_all(&self.root);
     }
 }
 
-impl Host {
-    pub fn start(machine: &Machine, answer: Answer) -> Self {
+impl SshHost {
+    pub fn start(machine: &Machine, behavior: RebootBehavior) -> Self {
         let root = tempfile::tempdir().expect("dir").keep();
         let server = Server::start(&format!("ForceCommand {}", root.join("answer").display()));
-        lay_out(&root, machine, answer);
+        write_machine_files(&root, machine, behavior);
         let address = format!("127.0.0.1:{}", server.port);
         let options = SshOptions { addresses: [(machine.name().into(), address)].into(), ..server.options() };
-        let following = tokio::spawn(follow(server, machine.clone(), root.clone()));
-        Self { hosts: Hosts::new(options, Dialer::tcp()), root, following }
+        let power_task = tokio::spawn(follow_power_state(server, machine.clone(), root.clone()));
+        Self { hosts: Hosts::new(options, Dialer::tcp()), root, power_task }
     }
 
     /// Returns the exact command line of every reboot request.
-    pub fn reboots_asked(&self) -> Vec<String> {
-        let asked = std::fs::read_to_string(self.root.join("asked")).unwrap_or_default();
-        asked
+    pub fn reboot_requests(&self) -> Vec<String> {
+        let commands = std::fs::read_to_string(self.root.join("asked")).unwrap_or_default();
+        commands
             .lines()
             .filter(|line| line.ends_with("systemctl reboot") && !line.contains(" -l "))
             .map(str::to_owned)
@@ -60,63 +60,63 @@ impl Host {
 }
 
 /// Writes the machine's fake files and the scripts that handle SSH commands.
-fn lay_out(root: &Path, machine: &Machine, answer: Answer) {
+fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior) {
     let write = |name: &str, text: &str, mode: u32| {
         let path = root.join(name);
         std::fs::write(&path, text).expect("write");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).expect("mode");
     };
-    let here = root.display();
+    let dir = root.display();
     std::fs::set_permissions(root, std::fs::Permissions::from_mode(0o755)).expect("mode");
     write("boot_id", &machine.boot_id(), 0o644);
     write("machine-id", &machine.machine_id(), 0o644);
     write("sudoers", "nobody ALL=(root) NOPASSWD: /usr/bin/systemctl reboot\n", 0o440);
-    let goes = match answer {
-        Answer::Accepts => "exit 0",
-        Answer::IsCut => "sleep 60",
+    let on_reboot = match behavior {
+        RebootBehavior::Exits => "exit 0",
+        RebootBehavior::Disconnects => "sleep 60",
     };
     let systemctl = format!(
-        "#!/bin/sh\ncase \"$*\" in\nreboot) echo once >> {here}/reboots; {goes} ;;\nis-system-running) echo running ;;\n\
+        "#!/bin/sh\ncase \"$*\" in\nreboot) echo once >> {dir}/reboots; {on_reboot} ;;\nis-system-running) echo running ;;\n\
          is-active*) echo inactive; exit 3 ;;\nesac\n"
     );
     write("systemctl", &systemctl, 0o755);
     let inside = format!(
         "#!/bin/sh\nfor pair in boot_id:/proc/sys/kernel/random/boot_id machine-id:/etc/machine-id sudoers:/etc/sudoers \
-         systemctl:/usr/bin/systemctl; do\n  mount --bind \"{here}/${{pair%%:*}}\" \"${{pair#*:}}\" || exit 97\ndone\n\
+         systemctl:/usr/bin/systemctl; do\n  mount --bind \"{dir}/${{pair%%:*}}\" \"${{pair#*:}}\" || exit 97\ndone\n\
          exec setpriv --reuid nobody --regid nogroup --clear-groups sh -c \"$SSH_ORIGINAL_COMMAND\"\n"
     );
     write("inside", &inside, 0o755);
-    let way = if can_mount() && Path::new("/usr/bin/systemctl").exists() {
-        format!("exec unshare -mpf --mount-proc -- {here}/inside")
+    let launcher = if can_mount() && Path::new("/usr/bin/systemctl").exists() {
+        format!("exec unshare -mpf --mount-proc -- {dir}/inside")
     } else {
         format!(
             "exec sh -c \"$(printf '%s' \"$SSH_ORIGINAL_COMMAND\" | sed -e \"s#^env 'LC_ALL=C' ##\" -e 's#^sudo -n ##' -e 's#^/usr/bin/systemctl#systemctl#' \
-             -e 's#^systemctl#{here}/systemctl#' -e 's#/proc/sys/kernel/random/boot_id#{here}/boot_id#' \
-             -e 's#/etc/machine-id#{here}/machine-id#')\""
+             -e 's#^systemctl#{dir}/systemctl#' -e 's#/proc/sys/kernel/random/boot_id#{dir}/boot_id#' \
+             -e 's#/etc/machine-id#{dir}/machine-id#')\""
         )
     };
     write(
         "answer",
-        &format!("#!/bin/sh\nprintf '%s\\n' \"$SSH_ORIGINAL_COMMAND\" >> {here}/asked\n{way}\n"),
+        &format!("#!/bin/sh\nprintf '%s\\n' \"$SSH_ORIGINAL_COMMAND\" >> {dir}/asked\n{launcher}\n"),
         0o755,
     );
 }
 
 /// Reboots the machine when its fake `systemctl` is called, and keeps sshd running only while the machine is on.
-async fn follow(mut server: Server, machine: Machine, root: PathBuf) {
+async fn follow_power_state(mut server: Server, machine: Machine, root: PathBuf) {
     let mut power = machine.power();
-    let (mut begun, mut was_on) = (0, true);
+    let (mut handled, mut was_on) = (0, true);
     loop {
-        let asked = std::fs::read_to_string(root.join("reboots")).unwrap_or_default().lines().count();
-        if asked > begun {
-            begun = asked;
+        let requested = std::fs::read_to_string(root.join("reboots")).unwrap_or_default().lines().count();
+        if requested > handled {
+            handled = requested;
             machine.reboot();
         }
-        let now = power.borrow_and_update().clone();
-        match (std::mem::replace(&mut was_on, now.on), now.on) {
+        let state = power.borrow_and_update().clone();
+        match (std::mem::replace(&mut was_on, state.on), state.on) {
             (true, false) => server.stop(),
             (false, true) => {
-                std::fs::write(root.join("boot_id"), &now.boot_id).expect("boot id");
+                std::fs::write(root.join("boot_id"), &state.boot_id).expect("boot id");
                 server.start_again();
             }
             _ => {}

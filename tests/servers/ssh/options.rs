@@ -1,24 +1,24 @@
 //! Tests the `ssh_config` options that control host trust and key selection. Each case is compared with `ssh` itself,
 //! using the same configuration.
 
-use super::server::{Agent, Server, generate, must, public, run};
-use super::{node, whoami};
+use super::server::{Agent, Server, generate_key, read_public_key, run_checked, run_program};
+use super::{test_node, whoami};
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{Hosts, OpenSsh, SshOptions};
-use pitstop::domain::host::{HostQuestion, NoLogin};
+use pitstop::domain::failure::FailureKind;
+use pitstop::domain::host::{LoginFailure, SshPrompt};
 use pitstop::domain::node::NodeRow;
-use pitstop::domain::report::FailureKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// An SSH server and the user's `ssh_config` for it.
-struct Bench {
+struct Fixture {
     server: Server,
     config: PathBuf,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let server = Server::start("");
         let config = server.path("ssh_config");
@@ -27,7 +27,7 @@ impl Bench {
 
     /// Writes a configuration that consists of `lines` followed by the common settings.
     fn configure(&self, lines: &str) {
-        let usual = format!(
+        let common = format!(
             "Host *\n  User {}\n  Port {}\n  IdentitiesOnly yes\n  IdentityAgent none\n  IdentityFile {}\n  \
              UserKnownHostsFile {}\n  GlobalKnownHostsFile none\n",
             self.server.user,
@@ -35,7 +35,7 @@ impl Bench {
             self.path("good"),
             self.path("known_hosts")
         );
-        std::fs::write(&self.config, format!("{lines}\n{usual}")).expect("write");
+        std::fs::write(&self.config, format!("{lines}\n{common}")).expect("write");
     }
 
     fn path(&self, name: &str) -> String {
@@ -43,179 +43,191 @@ impl Bench {
     }
 
     /// Returns whether `ssh` can log in.
-    fn does_ssh(&self) -> bool {
+    fn can_openssh_log_in(&self) -> bool {
         let config = self.config.display().to_string();
         let options = ["-oBatchMode=yes", "-oStrictHostKeyChecking=yes", "-oUpdateHostKeys=no"];
-        run("ssh", &[&["-F", &config], &options[..], &["127.0.0.1", "true"]].concat()).status.success()
+        run_program("ssh", &[&["-F", &config], &options[..], &["127.0.0.1", "true"]].concat())
+            .status
+            .success()
     }
 
     fn options(&self) -> SshOptions {
         SshOptions {
             openssh: Some(OpenSsh { program: "ssh".into(), config: Some(self.config.clone()) }),
-            record: Some(self.server.path("record")),
+            accepted_keys_file: Some(self.server.path("record")),
             ..SshOptions::default()
         }
     }
 
     /// Logs in with the given configuration and asserts that `ssh` succeeds or fails likewise.
-    async fn agrees(&self, lines: &str) -> Result<String, Error> {
+    async fn login_and_compare(&self, lines: &str) -> Result<String, Error> {
         self.configure(lines);
-        let answer = whoami(self.options()).await;
-        assert_eq!(self.does_ssh(), answer.is_ok(), "{lines}: {answer:?}");
-        answer
+        let result = whoami(self.options()).await;
+        assert_eq!(self.can_openssh_log_in(), result.is_ok(), "{lines}: {result:?}");
+        result
     }
 }
 
 #[tokio::test]
-async fn an_alias_is_looked_for_whatever_the_port() {
-    let bench = Bench::new();
-    let (key, other) = (public(&bench.server.path("host_ed25519")), public(&bench.server.path("good")));
-    let port = bench.server.port;
+async fn host_key_alias_is_matched_without_port() {
+    let fixture = Fixture::new();
+    let (key, other) = (
+        read_public_key(&fixture.server.path("host_ed25519")),
+        read_public_key(&fixture.server.path("good")),
+    );
+    let port = fixture.server.port;
     let alias = "HostKeyAlias node-alias";
-    bench.server.know(&format!("node-alias {key}\n"));
-    bench.agrees(alias).await.expect("recorded");
+    fixture.server.set_known_hosts(&format!("node-alias {key}\n"));
+    fixture.login_and_compare(alias).await.expect("recorded");
 
-    bench.server.know(&format!("node-alias {other}\n[node-alias]:{port} {key}\n"));
-    let error = bench.agrees(alias).await.expect_err("changed");
+    fixture.server.set_known_hosts(&format!("node-alias {other}\n[node-alias]:{port} {key}\n"));
+    let error = fixture.login_and_compare(alias).await.expect_err("changed");
     assert!(error.to_string().contains("another key than the one in"), "{error}");
-    let hosts = Hosts::new(bench.options(), Dialer::tcp());
-    hosts.run(&node(), &["true"]).await.expect_err("changed");
-    assert_eq!(*hosts.questions().borrow(), Vec::<HostQuestion>::new(), "there is nothing to answer");
+    let hosts = Hosts::new(fixture.options(), Dialer::tcp());
+    hosts.run(&test_node(), &["true"]).await.expect_err("changed");
+    assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new(), "there is nothing to answer");
 
     // A new key is recorded in a form that `ssh` finds too.
-    bench.server.know("");
-    let hosts = Hosts::new(bench.options(), Dialer::tcp());
-    hosts.run(&node(), &["true"]).await.expect_err("unknown");
-    let questions = hosts.questions().borrow().clone();
-    let [HostQuestion::HostKey(host)] = &questions[..] else { panic!("{questions:?}") };
+    fixture.server.set_known_hosts("");
+    let hosts = Hosts::new(fixture.options(), Dialer::tcp());
+    hosts.run(&test_node(), &["true"]).await.expect_err("unknown");
+    let prompts = hosts.watch_prompts().borrow().clone();
+    let [SshPrompt::HostKey(host)] = &prompts[..] else { panic!("{prompts:?}") };
     assert_eq!(host.name, "node-alias");
     hosts.trust(host).expect("recorded");
-    bench.server.know(&std::fs::read_to_string(bench.server.path("record")).expect("record"));
-    bench.agrees(alias).await.expect("recorded for both");
+    fixture.server.set_known_hosts(&std::fs::read_to_string(fixture.server.path("record")).expect("record"));
+    fixture.login_and_compare(alias).await.expect("recorded for both");
 }
 
 #[tokio::test]
-async fn files_of_known_hosts_are_found_by_tokens_and_variables() {
-    let bench = Bench::new();
-    let known = std::fs::read_to_string(bench.server.path("known_hosts")).expect("known hosts");
-    std::fs::write(bench.server.path(&format!("127.0.0.1-{}-al", bench.server.port)), &known).expect("write");
-    bench.server.know("");
-    bench.agrees("").await.expect_err("unknown");
-    let key = public(&bench.server.path("host_ed25519"));
-    std::fs::write(bench.server.path("al-0.0"), format!("al {key}\n")).expect("write");
-    let lines = format!("HostKeyAlias al\nUserKnownHostsFile {}", bench.path("%k-0.0"));
-    bench.agrees(&lines).await.expect("by its alias");
-    let lines = format!("UserKnownHostsFile {}", bench.path("%h-%p-al"));
-    bench.agrees(&lines).await.expect("by host and port");
-    let lines = format!("UserKnownHostsFile {}", bench.path("${NO_SUCH_VARIABLE}"));
-    bench.agrees(&lines).await.expect_err("a variable that is not set");
+async fn expands_tokens_and_variables_in_known_hosts_paths() {
+    let fixture = Fixture::new();
+    let known_hosts = std::fs::read_to_string(fixture.server.path("known_hosts")).expect("known hosts");
+    std::fs::write(fixture.server.path(&format!("127.0.0.1-{}-al", fixture.server.port)), &known_hosts)
+        .expect("write");
+    fixture.server.set_known_hosts("");
+    fixture.login_and_compare("").await.expect_err("unknown");
+    let key = read_public_key(&fixture.server.path("host_ed25519"));
+    std::fs::write(fixture.server.path("al-0.0"), format!("al {key}\n")).expect("write");
+    let lines = format!("HostKeyAlias al\nUserKnownHostsFile {}", fixture.path("%k-0.0"));
+    fixture.login_and_compare(&lines).await.expect("by its alias");
+    let lines = format!("UserKnownHostsFile {}", fixture.path("%h-%p-al"));
+    fixture.login_and_compare(&lines).await.expect("by host and port");
+    let lines = format!("UserKnownHostsFile {}", fixture.path("${NO_SUCH_VARIABLE}"));
+    fixture.login_and_compare(&lines).await.expect_err("a variable that is not set");
 }
 
 #[tokio::test]
-async fn revoked_host_keys_are_refused_in_a_list_and_in_a_krl() {
-    let bench = Bench::new();
-    let (key, other) = (public(&bench.server.path("host_ed25519")), public(&bench.server.path("good")));
-    let list = bench.server.path("revoked");
+async fn rejects_host_keys_revoked_by_list_or_krl() {
+    let fixture = Fixture::new();
+    let (key, other) = (
+        read_public_key(&fixture.server.path("host_ed25519")),
+        read_public_key(&fixture.server.path("good")),
+    );
+    let list = fixture.server.path("revoked");
     let lines = format!("RevokedHostKeys {}", list.display());
-    let error = bench.agrees(&lines).await.expect_err("a list that is not there revokes all");
+    let error = fixture.login_and_compare(&lines).await.expect_err("a list that is not there revokes all");
     assert_eq!(error.kind, FailureKind::Identity);
     std::fs::write(&list, format!("# lost\n{other}\n")).expect("write");
-    bench.agrees(&lines).await.expect("another one");
+    fixture.login_and_compare(&lines).await.expect("another one");
     std::fs::write(&list, format!("{other}\n{key}\n")).expect("write");
-    let error = bench.agrees(&lines).await.expect_err("revoked");
+    let error = fixture.login_and_compare(&lines).await.expect_err("revoked");
     assert!(error.to_string().contains("the host's key is revoked"), "{error}");
 
-    let krl =
-        |of: &str| must("ssh-keygen", &["-q", "-k", "-f", &list.display().to_string(), &bench.path(of)]);
+    let krl = |key_file: &str| {
+        run_checked("ssh-keygen", &["-q", "-k", "-f", &list.display().to_string(), &fixture.path(key_file)])
+    };
     krl("good.pub");
-    bench.agrees(&lines).await.expect("another one");
+    fixture.login_and_compare(&lines).await.expect("another one");
     krl("host_ed25519.pub");
-    let error = bench.agrees(&lines).await.expect_err("revoked");
+    let error = fixture.login_and_compare(&lines).await.expect_err("revoked");
     assert!(error.to_string().contains("the host's key is revoked"), "{error}");
 }
 
 #[tokio::test]
-async fn a_program_may_know_hosts() {
-    let bench = Bench::new();
-    let known = std::fs::read_to_string(bench.server.path("known_hosts")).expect("known hosts");
-    bench.server.know("");
-    std::fs::write(bench.server.path("told"), known).expect("write");
-    let program = script(&bench.server.path("keys"), "echo \"$1 $2\" >> \"$0.asked\"; cat \"$3\"");
-    let lines = |file: &str| format!("KnownHostsCommand {program} %I %H \"{}\"", bench.path(file));
-    bench.agrees(&lines("told")).await.expect("known by the program");
-    let asked = std::fs::read_to_string(bench.server.path("keys.asked")).expect("asked");
-    let port = bench.server.port;
+async fn supports_known_hosts_command() {
+    let fixture = Fixture::new();
+    let known_hosts = std::fs::read_to_string(fixture.server.path("known_hosts")).expect("known hosts");
+    fixture.server.set_known_hosts("");
+    std::fs::write(fixture.server.path("told"), known_hosts).expect("write");
+    let program = write_script(&fixture.server.path("keys"), "echo \"$1 $2\" >> \"$0.asked\"; cat \"$3\"");
+    let lines = |file: &str| format!("KnownHostsCommand {program} %I %H \"{}\"", fixture.path(file));
+    fixture.login_and_compare(&lines("told")).await.expect("known by the program");
+    let calls = std::fs::read_to_string(fixture.server.path("keys.asked")).expect("asked");
+    let port = fixture.server.port;
     assert!(
-        asked.starts_with(&format!("ORDER [127.0.0.1]:{port}\nHOSTNAME [127.0.0.1]:{port}\n")),
-        "{asked}"
+        calls.starts_with(&format!("ORDER [127.0.0.1]:{port}\nHOSTNAME [127.0.0.1]:{port}\n")),
+        "{calls}"
     );
-    bench.agrees(&lines("no-such-file")).await.expect_err("the program fails");
+    fixture.login_and_compare(&lines("no-such-file")).await.expect_err("the program fails");
 }
 
 #[tokio::test]
-async fn a_program_may_be_the_connection() {
-    let bench = Bench::new();
+async fn supports_proxy_command() {
+    let fixture = Fixture::new();
     // ssh stops the proxy with SIGHUP. Its last bytes must still reach the server, which otherwise keeps waiting.
-    let tunnel =
-        format!("trap : HUP\nexec 3<>/dev/tcp/127.0.0.1/{}\ncat <&3 &\ncat >&3\nkill $!", bench.server.port);
-    let program = bench.server.path("tunnel");
+    let tunnel = format!(
+        "trap : HUP\nexec 3<>/dev/tcp/127.0.0.1/{}\ncat <&3 &\ncat >&3\nkill $!",
+        fixture.server.port
+    );
+    let program = fixture.server.path("tunnel");
     std::fs::write(&program, format!("#!/bin/bash\necho \"$@\" >> \"$0.asked\"\n{tunnel}\n")).expect("write");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("mode");
-    let key = public(&bench.server.path("host_ed25519"));
-    bench.server.know(&format!("[127.0.0.1]:7 {key}\n"));
+    let key = read_public_key(&fixture.server.path("host_ed25519"));
+    fixture.server.set_known_hosts(&format!("[127.0.0.1]:7 {key}\n"));
     let lines = format!("Port 7\nProxyCommand {} %h %p %r \"$HOME\"", program.display());
-    bench.agrees(&lines).await.expect("through it");
-    let asked = std::fs::read_to_string(bench.server.path("tunnel.asked")).expect("asked");
+    fixture.login_and_compare(&lines).await.expect("through it");
+    let calls = std::fs::read_to_string(fixture.server.path("tunnel.asked")).expect("asked");
     let home = std::env::var("HOME").unwrap_or_default();
-    assert_eq!(asked.lines().next(), Some(format!("127.0.0.1 7 {} {home}", bench.server.user).as_str()));
-    bench.agrees("ProxyCommand false").await.expect_err("no connection");
+    assert_eq!(calls.lines().next(), Some(format!("127.0.0.1 7 {} {home}", fixture.server.user).as_str()));
+    fixture.login_and_compare("ProxyCommand false").await.expect_err("no connection");
 }
 
 /// Writes a shell script and returns its path.
-fn script(path: &Path, text: &str) -> String {
+fn write_script(path: &Path, text: &str) -> String {
     std::fs::write(path, format!("#!/bin/sh\n{text}\n")).expect("write");
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("mode");
     path.display().to_string()
 }
 
 #[tokio::test]
-async fn a_public_key_picks_one_of_an_agents() {
-    let bench = Bench::new();
-    let agent = Agent::start(bench.server.dir.path());
+async fn public_key_file_selects_agent_key() {
+    let fixture = Fixture::new();
+    let agent = Agent::start(fixture.server.dir.path());
     // Load more keys than the server allows attempts, so that only the right one may be offered.
     for number in 0..7 {
-        agent.add(&generate(bench.server.dir.path(), &format!("other{number}"), "ed25519", ""));
+        agent.add(&generate_key(fixture.server.dir.path(), &format!("other{number}"), "ed25519", ""));
     }
-    let key = generate(bench.server.dir.path(), "work", "rsa", "");
+    let key = generate_key(fixture.server.dir.path(), "work", "rsa", "");
     agent.add(&key);
-    bench.server.authorize(&key);
+    fixture.server.authorize(&key);
     std::fs::remove_file(&key).expect("the private half is in the agent only");
-    let with = |file: &str, more: &str| {
+    let config_for = |file: &str, extra: &str| {
         format!(
-            "IdentityAgent {}\nIdentitiesOnly yes\nIdentityFile {}\n{more}",
+            "IdentityAgent {}\nIdentitiesOnly yes\nIdentityFile {}\n{extra}",
             agent.socket.display(),
-            bench.path(file)
+            fixture.path(file)
         )
     };
     // Only the first identity file is under test. Remove the default key, which would also log in.
-    std::fs::remove_file(bench.server.path("good")).expect("remove");
-    std::fs::remove_file(bench.server.path("good.pub")).expect("remove");
-    bench.agrees(&with("work.pub", "")).await.expect("its public half");
-    bench.agrees(&with("work", "")).await.expect("the file beside it");
-    let error = bench.agrees(&with("other0.pub", "")).await.expect_err("not authorized");
-    assert_eq!((error.kind, error.no_login), (FailureKind::Unauthorized, Some(NoLogin::NotAccepted)));
+    std::fs::remove_file(fixture.server.path("good")).expect("remove");
+    std::fs::remove_file(fixture.server.path("good.pub")).expect("remove");
+    fixture.login_and_compare(&config_for("work.pub", "")).await.expect("its public half");
+    fixture.login_and_compare(&config_for("work", "")).await.expect("the file beside it");
+    let error = fixture.login_and_compare(&config_for("other0.pub", "")).await.expect_err("not authorized");
+    assert_eq!((error.kind, error.no_login), (FailureKind::Unauthorized, Some(LoginFailure::NotAccepted)));
 }
 
 #[tokio::test]
-async fn a_certificate_in_a_file_is_proven_by_an_agent() {
+async fn certificate_file_works_with_agent_key() {
     let dir = tempfile::tempdir().expect("dir");
-    let ca = generate(dir.path(), "ca", "ed25519", "");
+    let ca = generate_key(dir.path(), "ca", "ed25519", "");
     let server = Server::start(&format!("TrustedUserCAKeys {}", ca.with_extension("pub").display()));
     let config = server.path("ssh_config");
-    let bench = Bench { server, config };
+    let fixture = Fixture { server, config };
     let agent = Agent::start(dir.path());
     for kind in ["ed25519", "rsa"] {
-        let key = generate(dir.path(), kind, kind, "");
+        let key = generate_key(dir.path(), kind, kind, "");
         agent.add(&key);
         std::fs::remove_file(&key).expect("the private half is in the agent only");
         let public = key.with_extension("pub").display().to_string();
@@ -224,16 +236,16 @@ async fn a_certificate_in_a_file_is_proven_by_an_agent() {
             agent.socket.display(),
             dir.path().join(format!("{kind}-cert.pub")).display()
         );
-        std::fs::remove_file(bench.server.path("good")).ok();
-        bench.agrees(&lines).await.expect_err("the key alone is unknown");
+        std::fs::remove_file(fixture.server.path("good")).ok();
+        fixture.login_and_compare(&lines).await.expect_err("the key alone is unknown");
         let authority = ca.display().to_string();
-        must("ssh-keygen", &["-q", "-s", &authority, "-I", kind, "-n", &bench.server.user, &public]);
-        bench.agrees(&lines).await.expect(kind);
+        run_checked("ssh-keygen", &["-q", "-s", &authority, "-I", kind, "-n", &fixture.server.user, &public]);
+        fixture.login_and_compare(&lines).await.expect(kind);
     }
 }
 
 #[tokio::test]
-async fn a_shell_is_opened_as_the_console_logs_in() {
+async fn shell_command_uses_console_settings() {
     let server = Server::start("");
     let record = server.path("record");
     std::fs::copy(server.path("known_hosts"), &record).expect("recorded by the console");
@@ -242,16 +254,16 @@ async fn a_shell_is_opened_as_the_console_logs_in() {
         user: Some(server.user.clone()),
         identity_files: vec![server.path("good")],
         known_hosts: vec![server.path("known_hosts")],
-        record: Some(record),
-        agent: false,
-        jump: Some(Vec::new()),
+        accepted_keys_file: Some(record),
+        use_agent: false,
+        jump_hosts: Some(Vec::new()),
         ..SshOptions::default()
     };
-    let row = NodeRow { address: Some(format!("127.0.0.1:{}", server.port)), ..node() };
-    let words = Hosts::new(options.clone(), Dialer::tcp()).login(&row).expect("a command");
-    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
-    words.extend(["echo", "in"]);
-    assert_eq!(must(words[0], &words[1..]), "in\n");
+    let row = NodeRow { address: Some(format!("127.0.0.1:{}", server.port)), ..test_node() };
+    let argv = Hosts::new(options.clone(), Dialer::tcp()).ssh_command(&row).expect("a command");
+    let mut argv: Vec<&str> = argv.iter().map(String::as_str).collect();
+    argv.extend(["echo", "in"]);
+    assert_eq!(run_checked(argv[0], &argv[1..]), "in\n");
     let option = NodeRow { address: Some("-oProxyCommand=id".to_owned()), ..row };
-    assert!(Hosts::new(options, Dialer::tcp()).login(&option).is_err());
+    assert!(Hosts::new(options, Dialer::tcp()).ssh_command(&option).is_err());
 }

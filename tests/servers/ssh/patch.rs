@@ -1,7 +1,7 @@
 //! The scripts that start and poll a patch command, run by a real shell behind a real SSH server.
 
-use super::node;
-use super::systems::Host;
+use super::systems::StubHost;
+use super::test_node;
 use crate::rows::permit;
 use pitstop::backend::error::Error;
 use pitstop::backend::host::{PatchLaunch, PatchProcess, patch_directory};
@@ -16,13 +16,13 @@ const SYSTEMD_RUN: &str =
 
 /// A host with a stand-in for `systemd-run`, and a unique patch name whose directory is removed afterwards.
 struct PatchHost {
-    host: Host,
+    host: StubHost,
     name: String,
 }
 
 impl PatchHost {
     fn new(systemd_run: &str) -> Self {
-        let host = Host::new(&[SUDO, ("systemd-run", systemd_run), ("from-login-path", "echo found")]);
+        let host = StubHost::new(&[SUDO, ("systemd-run", systemd_run), ("from-login-path", "echo found")]);
         let name = format!("pitstop-test-{}-{}", std::process::id(), host.server.port);
         Self { host, name }
     }
@@ -30,13 +30,13 @@ impl PatchHost {
     /// Starts a script over a connection that is dropped right away.
     async fn start(&self, script: &str) -> Result<PatchLaunch, Error> {
         let (hosts, permit) = (self.host.server.hosts(), permit(Kind::Reboot, &["cp-1"]));
-        hosts.start_patch(&node(), &self.name, &["sh", "-c", script], &permit, async { Ok(()) }).await
+        hosts.start_patch(&test_node(), &self.name, &["sh", "-c", script], &permit, async { Ok(()) }).await
     }
 
     async fn poll_until(&self, is_over: impl Fn(PatchProcess, &str) -> bool) -> (PatchProcess, String) {
         let (hosts, mut output, mut offset) = (self.host.server.hosts(), String::new(), 0);
         for _ in 0..500 {
-            let status = hosts.patch_status(&node(), &self.name, offset).await.expect("a status");
+            let status = hosts.patch_status(&test_node(), &self.name, offset).await.expect("a status");
             output.push_str(&status.output);
             offset = status.offset;
             if is_over(status.process, &output) {
@@ -69,7 +69,7 @@ async fn a_patch_runs_once_with_the_login_environment_and_no_stdin() {
     ] {
         let host = PatchHost::new(systemd_run);
         assert_eq!(host.wait().await.0, PatchProcess::Absent);
-        let direct = host.host.server.hosts().run(&node(), &["sh", "-c", script]).await.expect("output");
+        let direct = host.host.server.hosts().run(&test_node(), &["sh", "-c", script]).await.expect("output");
         assert!(direct.stdout.starts_with("found\n"), "{direct:?}");
         assert_eq!(host.start(script).await.expect("started"), launch);
         host.start(script).await.expect_err("a second start");

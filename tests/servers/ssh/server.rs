@@ -18,42 +18,42 @@ pub struct Server {
     process: Child,
 }
 
-fn missing(program: &str, error: &std::io::Error) -> ! {
+fn panic_not_installed(program: &str, error: &std::io::Error) -> ! {
     panic!("{program} cannot be started ({error}): tests/run installs what the tests need")
 }
 
 /// How long to wait for a program, including any child processes that keep its output open.
-const PATIENCE: Duration = Duration::from_mins(2);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Runs a program and returns its output. Panics if it cannot start or times out.
-pub fn run(program: &str, arguments: &[&str]) -> Output {
+pub fn run_program(program: &str, args: &[&str]) -> Output {
     let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::null());
-    let (done, end) = std::sync::mpsc::channel();
-    std::thread::spawn(move || done.send(command.output()));
+    command.args(args).stdin(Stdio::null());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(command.output()));
     let output =
-        end.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("{program} {arguments:?} does not end"));
-    output.unwrap_or_else(|error| missing(program, &error))
+        receiver.recv_timeout(COMMAND_TIMEOUT).unwrap_or_else(|_| panic!("{program} {args:?} does not end"));
+    output.unwrap_or_else(|error| panic_not_installed(program, &error))
 }
 
 /// Runs a program and returns its stdout. Panics if it fails.
-pub fn must(program: &str, arguments: &[&str]) -> String {
-    let output = run(program, arguments);
-    assert!(output.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+pub fn run_checked(program: &str, args: &[&str]) -> String {
+    let output = run_program(program, args);
+    assert!(output.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
 }
 
 /// Generates a key pair and returns the path of the private key.
-pub fn generate(dir: &Path, name: &str, kind: &str, passphrase: &str) -> PathBuf {
+pub fn generate_key(dir: &Path, name: &str, kind: &str, passphrase: &str) -> PathBuf {
     let path = dir.join(name);
     let bits = if kind == "rsa" { "2048" } else { "256" };
     let file = path.display().to_string();
-    must("ssh-keygen", &["-q", "-t", kind, "-b", bits, "-N", passphrase, "-C", name, "-f", &file]);
+    run_checked("ssh-keygen", &["-q", "-t", kind, "-b", bits, "-N", passphrase, "-C", name, "-f", &file]);
     path
 }
 
 /// Returns the type and data of the public key that belongs to `private`, without the comment.
-pub fn public(private: &Path) -> String {
+pub fn read_public_key(private: &Path) -> String {
     let text = std::fs::read_to_string(private.with_extension("pub")).expect("public key");
     text.split(' ').take(2).collect::<Vec<_>>().join(" ").trim().to_owned()
 }
@@ -68,8 +68,8 @@ impl Server {
     pub fn with_host_keys(kinds: &[&str], extra: &str) -> Self {
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path();
-        generate(path, "good", "ed25519", "");
-        let host_keys = kinds.iter().map(|kind| generate(path, &format!("host_{kind}"), kind, ""));
+        generate_key(path, "good", "ed25519", "");
+        let host_keys = kinds.iter().map(|kind| generate_key(path, &format!("host_{kind}"), kind, ""));
         let host_keys: Vec<PathBuf> = host_keys.collect();
         std::fs::copy(path.join("good.pub"), path.join("authorized")).expect("copy");
         let port = free_port();
@@ -86,14 +86,17 @@ impl Server {
         let _ =
             writeln!(config, "KbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n{extra}");
         std::fs::write(path.join("sshd_config"), config).expect("write");
-        let user = must("id", &["-un"]).trim().to_owned();
+        let user = run_checked("id", &["-un"]).trim().to_owned();
         if user == "root" {
             std::fs::create_dir_all("/run/sshd").expect("the directory that sshd runs in");
         }
-        let process = spawn(&path.join("sshd_config"));
+        let process = spawn_sshd(&path.join("sshd_config"));
         let mut server = Self { dir, port, user, process };
-        server.wait();
-        server.know(&format!("[127.0.0.1]:{port} {}\n", public(&server.path("host_ed25519"))));
+        server.wait_until_listening();
+        server.set_known_hosts(&format!(
+            "[127.0.0.1]:{port} {}\n",
+            read_public_key(&server.path("host_ed25519"))
+        ));
         server
     }
 
@@ -101,8 +104,8 @@ impl Server {
     pub fn restart(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        self.process = spawn(&self.path("sshd_config"));
-        self.wait();
+        self.process = spawn_sshd(&self.path("sshd_config"));
+        self.wait_until_listening();
     }
 
     /// Kills the server and all its connections, like a machine that goes down.
@@ -113,26 +116,26 @@ impl Server {
 
     /// Sends a signal to the server and all its descendants.
     pub fn signal_all(&self, signal: &str) {
-        let mut all = vec![self.process.id()];
-        let mut at = 0;
-        while let Some(parent) = all.get(at) {
-            all.extend(children(*parent));
-            at += 1;
+        let mut pids = vec![self.process.id()];
+        let mut index = 0;
+        while let Some(parent) = pids.get(index) {
+            pids.extend(child_pids(*parent));
+            index += 1;
         }
-        for process in all {
+        for process in pids {
             // Ignore failures: some processes exit along with their parent.
-            let _ = run("kill", &[signal, &process.to_string()]);
+            let _ = run_program("kill", &[signal, &process.to_string()]);
         }
     }
 
     /// Starts a stopped server, like a machine that boots.
     pub fn start_again(&mut self) {
-        self.process = spawn(&self.path("sshd_config"));
+        self.process = spawn_sshd(&self.path("sshd_config"));
     }
 
-    fn wait(&mut self) {
-        let end = Instant::now() + Duration::from_mins(1);
-        while Instant::now() < end && matches!(self.process.try_wait(), Ok(None)) {
+    fn wait_until_listening(&mut self) {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        while Instant::now() < deadline && matches!(self.process.try_wait(), Ok(None)) {
             if TcpStream::connect(("127.0.0.1", self.port)).is_ok() {
                 return;
             }
@@ -149,14 +152,14 @@ impl Server {
     }
 
     /// Replaces the contents of the `known_hosts` file.
-    pub fn know(&self, text: &str) {
+    pub fn set_known_hosts(&self, text: &str) {
         std::fs::write(self.path("known_hosts"), text).expect("write");
     }
 
     /// Adds the public key of `private` to the authorized keys.
     pub fn authorize(&self, private: &Path) {
         let file = self.path("authorized");
-        let text = std::fs::read_to_string(&file).expect("read") + &public(private) + "\n";
+        let text = std::fs::read_to_string(&file).expect("read") + &read_public_key(private) + "\n";
         std::fs::write(file, text).expect("write");
     }
 
@@ -167,7 +170,7 @@ impl Server {
             port: Some(self.port),
             identity_files: vec![self.path("good")],
             known_hosts: vec![self.path("known_hosts")],
-            agent: false,
+            use_agent: false,
             ..SshOptions::default()
         }
     }
@@ -177,9 +180,9 @@ impl Server {
     }
 
     /// Returns whether the OpenSSH client trusts this server with the current `known_hosts` file.
-    pub fn does_ssh_trust(&self) -> bool {
+    pub fn is_trusted_by_openssh(&self) -> bool {
         let option = |name: &str, value: &str| format!("-o{name}={value}");
-        let output = run(
+        let output = run_program(
             "ssh",
             &[
                 "-F/dev/null",
@@ -208,7 +211,7 @@ impl Drop for Server {
 
 /// Returns the child processes of `parent`. According to proc(5), the parent PID is the second field after the command
 /// name.
-fn children(parent: u32) -> Vec<u32> {
+fn child_pids(parent: u32) -> Vec<u32> {
     let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
     let ids = entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok());
     ids.filter(|id: &u32| {
@@ -219,20 +222,20 @@ fn children(parent: u32) -> Vec<u32> {
     .collect()
 }
 
-fn spawn(config: &Path) -> Child {
+fn spawn_sshd(config: &Path) -> Child {
     let log = std::fs::File::create(config.with_file_name("sshd.log")).expect("log");
-    Command::new(sshd())
+    Command::new(sshd_path())
         .args(["-D", "-e", "-f", &config.display().to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(log)
         .spawn()
-        .unwrap_or_else(|error| missing("sshd", &error))
+        .unwrap_or_else(|error| panic_not_installed("sshd", &error))
 }
 
-fn sshd() -> &'static str {
-    let places = ["/usr/sbin/sshd", "/usr/local/sbin/sshd", "/sbin/sshd"];
-    places.into_iter().find(|place| Path::new(place).exists()).unwrap_or("sshd")
+fn sshd_path() -> &'static str {
+    let candidates = ["/usr/sbin/sshd", "/usr/local/sbin/sshd", "/sbin/sshd"];
+    candidates.into_iter().find(|path| Path::new(path).exists()).unwrap_or("sshd")
 }
 
 /// A running `ssh-agent`. It is killed on drop.
@@ -251,7 +254,7 @@ impl Agent {
             .stderr(Stdio::null())
             .spawn()
             .map_or_else(
-                |error| missing("ssh-agent", &error),
+                |error| panic_not_installed("ssh-agent", &error),
                 |process| Self { socket: socket.clone(), process },
             );
         for _ in 0..200 {
@@ -270,7 +273,7 @@ impl Agent {
             .arg(private)
             .env("SSH_AUTH_SOCK", &self.socket)
             .status()
-            .unwrap_or_else(|error| missing("ssh-add", &error));
+            .unwrap_or_else(|error| panic_not_installed("ssh-add", &error));
         assert!(added.success());
     }
 }

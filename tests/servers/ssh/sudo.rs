@@ -1,14 +1,14 @@
 //! Tests the detection of sudo privileges against a real sudo. Each case mounts its own sudoers file in a private
 //! namespace, so the machine is not modified. This requires root; otherwise the cases are skipped with a notice.
 
-use super::node;
-use super::server::{Server, run};
+use super::server::{Server, run_program};
+use super::test_node;
 use pitstop::domain::host::Privilege;
 
 const REBOOT: &str = "/usr/bin/systemctl reboot";
 
 /// Starts a server that runs commands as an unprivileged user, with the given sudoers rules and a German locale.
-fn server(sudoers: &str) -> Server {
+fn server_with_sudoers(sudoers: &str) -> Server {
     let dir = tempfile::tempdir().expect("dir").keep();
     let (rules, script) = (dir.join("sudoers"), dir.join("as-nobody"));
     std::fs::write(&rules, format!("{sudoers}\n")).expect("write");
@@ -27,14 +27,14 @@ fn server(sudoers: &str) -> Server {
     Server::start(&format!("ForceCommand {}", script.display()))
 }
 
-fn must_succeed(program: &str, arguments: &[&str]) {
-    let output = run(program, arguments);
-    assert!(output.status.success(), "{program} {arguments:?}: {output:?}");
+fn must_succeed(program: &str, args: &[&str]) {
+    let output = run_program(program, args);
+    assert!(output.status.success(), "{program} {args:?}: {output:?}");
 }
 
-async fn privilege(sudoers: &str) -> Privilege {
-    let server = server(sudoers);
-    server.hosts().readiness(&node()).await.expect("readiness").privilege
+async fn detect_privilege(sudoers: &str) -> Privilege {
+    let server = server_with_sudoers(sudoers);
+    server.hosts().check_readiness(&test_node()).await.expect("readiness").privilege
 }
 
 /// Returns whether this process can create bind mounts in a new mount namespace.
@@ -46,13 +46,16 @@ pub fn can_mount() -> bool {
 }
 
 #[tokio::test]
-async fn each_kind_of_rule_is_told_as_it_is() {
+async fn classifies_sudoers_rules() {
     if !can_mount() {
         eprintln!("passed over: the cases of sudo need root and a mount namespace");
         return;
     }
-    assert_eq!(privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
-    assert_eq!(privilege(&format!("nobody ALL=(root) NOPASSWD: {REBOOT}")).await, Privilege::RebootOnly);
+    assert_eq!(detect_privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
+    assert_eq!(
+        detect_privilege(&format!("nobody ALL=(root) NOPASSWD: {REBOOT}")).await,
+        Privilege::RebootOnly
+    );
     // Common spellings of the rule, and rules that may precede it.
     for rule in [
         "nobody ALL=(root) NOPASSWD: /bin/systemctl reboot",
@@ -60,12 +63,12 @@ async fn each_kind_of_rule_is_told_as_it_is() {
         "Defaults:nobody !authenticate\nnobody ALL=(root) /usr/bin/systemctl reboot",
         "nobody ALL=(ALL:ALL) ALL\nnobody ALL=(root) NOPASSWD: /usr/bin/systemctl reboot",
     ] {
-        assert_eq!(privilege(rule).await, Privilege::RebootOnly, "{rule}");
+        assert_eq!(detect_privilege(rule).await, Privilege::RebootOnly, "{rule}");
     }
     // `use_pty` makes no difference, even though pitstop allocates no terminal.
     let with_pty = format!("Defaults use_pty\nnobody ALL=(root) NOPASSWD: {REBOOT}");
-    assert_eq!(privilege(&with_pty).await, Privilege::RebootOnly);
-    for (rules, words) in [
+    assert_eq!(detect_privilege(&with_pty).await, Privilege::RebootOnly);
+    for (rules, expected) in [
         ("nobody ALL=(ALL:ALL) ALL".to_owned(), "asks for a password"),
         (
             "nobody ALL=(ALL:ALL) ALL\nnobody ALL=(root) NOPASSWD: /usr/bin/id".to_owned(),
@@ -81,18 +84,18 @@ async fn each_kind_of_rule_is_told_as_it_is() {
         (String::from("root ALL=(ALL:ALL) ALL"), "asks for a password"),
         (format!("Defaults requiretty\nnobody ALL=(root) NOPASSWD: {REBOOT}"), "requiretty"),
     ] {
-        match privilege(&rules).await {
-            Privilege::Doubtful(why) => assert!(why.contains(words), "{rules}: {why}"),
+        match detect_privilege(&rules).await {
+            Privilege::Doubtful(reason) => assert!(reason.contains(expected), "{rules}: {reason}"),
             other => panic!("{rules}: {other:?}"),
         }
     }
 }
 
 #[tokio::test]
-async fn a_host_without_sudo_says_so() {
+async fn reports_missing_sudo() {
     let server = Server::start(
         "ForceCommand case \"$SSH_ORIGINAL_COMMAND\" in 'id -u') echo 1000;; *sudo*) exit 127;; *) exit 1;; esac",
     );
-    let found = server.hosts().readiness(&node()).await.expect("readiness");
-    assert_eq!(found.privilege, Privilege::Doubtful("sudo is not there".to_owned()));
+    let readiness = server.hosts().check_readiness(&test_node()).await.expect("readiness");
+    assert_eq!(readiness.privilege, Privilege::Doubtful("sudo is not there".to_owned()));
 }

@@ -1,59 +1,60 @@
 //! Tests the detection of reboot blockers from the command output of various distributions, through a real SSH server.
 //! Locks are real, held on files that a stub `stat` presents as the package managers' lock files.
 
-use super::node;
 use super::server::Server;
+use super::test_node;
 use pitstop::domain::host::HostFinding;
 use pitstop::domain::node::NodeRow;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 /// A host on which selected programs are replaced by stub scripts.
-pub(super) struct Host {
+pub(super) struct StubHost {
     pub(super) server: Server,
     programs: PathBuf,
 }
 
-impl Host {
+impl StubHost {
     /// Starts a host with the given stubs, as pairs of program name and script.
     pub(super) fn new(programs: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().expect("dir").keep();
         // Hide the test machine's own processes and locks.
-        let usual = [
+        let defaults = [
             ("pgrep", "exit 1"),
             ("systemd-inhibit", "echo 'No inhibitors.'"),
             ("stat", "exit 1"),
             ("systemctl", "exit 1"),
         ];
-        for (name, text) in usual.iter().chain(programs) {
+        for (name, text) in defaults.iter().chain(programs) {
             let path = dir.join(name);
             std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).expect("write");
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("mode");
         }
-        let answer = dir.join("answer");
+        let wrapper = dir.join("answer");
         let text = format!("#!/bin/sh\nPATH={}:$PATH\nexec sh -c \"$SSH_ORIGINAL_COMMAND\"\n", dir.display());
-        std::fs::write(&answer, text).expect("write");
-        std::fs::set_permissions(&answer, std::fs::Permissions::from_mode(0o755)).expect("mode");
-        let server = Server::start(&format!("ForceCommand {}", answer.display()));
+        std::fs::write(&wrapper, text).expect("write");
+        std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).expect("mode");
+        let server = Server::start(&format!("ForceCommand {}", wrapper.display()));
         Self { server, programs: dir }
     }
 
     /// Returns whether each finding of `check` blocks a reboot, and its message.
-    async fn found(&self, check: &str) -> Vec<(bool, String)> {
-        let found = self.server.hosts().readiness(&node()).await.expect("readiness").findings;
-        let of = |finding: HostFinding| (finding.check == check).then_some((finding.blocks, finding.text));
-        found.into_iter().filter_map(of).collect()
+    async fn findings(&self, check: &str) -> Vec<(bool, String)> {
+        let findings = self.server.hosts().check_readiness(&test_node()).await.expect("readiness").findings;
+        let select =
+            |finding: HostFinding| (finding.check == check).then_some((finding.blocks, finding.text));
+        findings.into_iter().filter_map(select).collect()
     }
 }
 
-impl Drop for Host {
+impl Drop for StubHost {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.programs);
     }
 }
 
 #[tokio::test]
-async fn kubeadm_stands_in_the_way_while_it_changes_the_host() {
+async fn mutating_kubeadm_command_blocks_reboot() {
     for (line, verb) in [
         ("/usr/bin/kubeadm upgrade apply v1.34.3 --yes", Some("upgrade apply")),
         ("kubeadm -v 5 upgrade node", Some("upgrade node")),
@@ -62,16 +63,16 @@ async fn kubeadm_stands_in_the_way_while_it_changes_the_host() {
         ("kubeadm upgrade plan", None),
         ("kubeadm config images pull", None),
     ] {
-        let host = Host::new(&[("pgrep", &format!("case $3 in *kubeadm*) echo '77 {line}' ;; esac"))]);
-        let told =
+        let host = StubHost::new(&[("pgrep", &format!("case $3 in *kubeadm*) echo '77 {line}' ;; esac"))]);
+        let expected =
             verb.map(|verb| (true, format!("kubeadm {verb} is running there: wait until it has ended")));
-        assert_eq!(host.found("kubeadm").await, Vec::from_iter(told), "{line}");
-        assert_eq!(host.found("package-manager").await, [], "{line}");
+        assert_eq!(host.findings("kubeadm").await, Vec::from_iter(expected), "{line}");
+        assert_eq!(host.findings("package-manager").await, [], "{line}");
     }
 }
 
 #[tokio::test]
-async fn a_transaction_under_way_is_seen_on_every_kind_of_system() {
+async fn detects_package_transaction_on_each_distribution() {
     let paragraphs = "printf '     Who: RPM (UID 0/root, PID 77/dnf)\\n    What: idle:sleep:shutdown\\n     Why: Transaction running\\n    Mode: block\\n\\n1 inhibitors listed.\\n'";
     let table = "printf 'WHO UID USER PID COMM WHAT WHY MODE\\nRPM 0 root 77 dnf shutdown:sleep:idle Transaction running block\\n'";
     for (system, program, text, check) in [
@@ -87,17 +88,17 @@ async fn a_transaction_under_way_is_seen_on_every_kind_of_system() {
         ("SUSE", "pgrep", "echo '77 zypper --non-interactive patch'", "package-manager"),
         ("Flatcar", "update_engine_client", "echo CURRENT_OP=UPDATE_STATUS_FINALIZING", "package-manager"),
     ] {
-        let found = Host::new(&[(program, text)]).found(check).await;
-        assert!(matches!(&found[..], [(true, _)]), "{system}: {found:?}");
+        let findings = StubHost::new(&[(program, text)]).findings(check).await;
+        assert!(matches!(&findings[..], [(true, _)]), "{system}: {findings:?}");
     }
     let daemon = ("pgrep", "echo '77 /usr/bin/rpm-ostree start-daemon'");
     let busy = ("rpm-ostree", "printf 'State: busy\\nTransaction: upgrade\\n'");
-    let found = Host::new(&[daemon, busy]).found("package-manager").await;
-    assert!(matches!(&found[..], [(true, text)] if text.contains("rpm-ostree upgrade")), "{found:?}");
+    let findings = StubHost::new(&[daemon, busy]).findings("package-manager").await;
+    assert!(matches!(&findings[..], [(true, text)] if text.contains("rpm-ostree upgrade")), "{findings:?}");
 }
 
 #[tokio::test]
-async fn a_daemon_that_waits_and_a_program_that_reads_are_none() {
+async fn ignores_idle_daemons_and_read_only_commands() {
     for (system, programs) in [
         (
             "Fedora CoreOS",
@@ -106,43 +107,43 @@ async fn a_daemon_that_waits_and_a_program_that_reads_are_none() {
         ("RHEL", [("pgrep", "echo '77 /usr/bin/python3 /usr/bin/dnf makecache --timer'"), ("true", "")]),
         ("Flatcar", [("update_engine_client", "echo CURRENT_OP=UPDATE_STATUS_IDLE"), ("true", "")]),
     ] {
-        let found = Host::new(&programs).found("package-manager").await;
-        assert_eq!(found, [], "{system}");
+        let findings = StubHost::new(&programs).findings("package-manager").await;
+        assert_eq!(findings, [], "{system}");
     }
 }
 
 #[tokio::test]
-async fn a_lock_of_a_package_manager_is_seen_while_it_is_held() {
+async fn detects_held_package_manager_lock() {
     let dir = tempfile::tempdir().expect("dir");
     let path = dir.path().join("lock");
     let file = std::fs::File::create(&path).expect("a file");
     let stat =
         format!("echo \"$(/usr/bin/stat -c '%D %i' {}) /var/lib/rpm/.rpm.lock\"; exit 1", path.display());
-    let host = Host::new(&[("stat", &stat)]);
-    assert_eq!(host.found("package-manager").await, []);
+    let host = StubHost::new(&[("stat", &stat)]);
+    assert_eq!(host.findings("package-manager").await, []);
     file.lock().expect("locked");
-    let found = host.found("package-manager").await;
-    let words = format!(
+    let findings = host.findings("package-manager").await;
+    let expected = format!(
         "packages are being changed: /var/lib/rpm/.rpm.lock is locked by process {}",
         std::process::id()
     );
-    assert_eq!(found, [(true, words)]);
+    assert_eq!(findings, [(true, expected)]);
 }
 
 #[tokio::test]
-async fn a_boot_partition_that_is_always_full_keeps_no_host_up() {
+async fn full_boot_partition_blocks_reboot_except_on_flatcar() {
     let full = (
         "df",
         "printf 'Filesystem 1024-blocks Used Available Capacity Mounted on\\n/dev/vda1 129039 128258 781 100%% /boot\\n'",
     );
-    let found = Host::new(&[full]).found("boot-room").await;
-    assert!(matches!(&found[..], [(true, _)]), "a package manager's kernel: {found:?}");
+    let findings = StubHost::new(&[full]).findings("boot-room").await;
+    assert!(matches!(&findings[..], [(true, _)]), "a package manager's kernel: {findings:?}");
     let flatcar = "case \"$1\" in /etc/os-release) printf 'ID=flatcar\\nID_LIKE=coreos\\n' ;; *) exec /bin/cat \"$@\" ;; esac";
-    assert_eq!(Host::new(&[full, ("cat", flatcar)]).found("boot-room").await, []);
+    assert_eq!(StubHost::new(&[full, ("cat", flatcar)]).findings("boot-room").await, []);
 }
 
 /// Returns an expired certificate in PEM format.
-fn ended() -> String {
+fn expired_certificate() -> String {
     let key = rcgen::KeyPair::generate().expect("key");
     let mut params = rcgen::CertificateParams::new(vec!["x".to_owned()]).expect("params");
     (params.not_before, params.not_after) =
@@ -151,18 +152,21 @@ fn ended() -> String {
 }
 
 #[tokio::test]
-async fn a_reboot_that_renews_its_certificates_is_not_refused_for_them() {
+async fn expired_certificate_does_not_block_if_reboot_renews_it() {
     let cat = format!(
         "case \"$1\" in *apiserver.crt) printf '%s' '{}' ;; *.crt|*.pem) echo \"cat: $1: No such file or directory\" >&2; exit 1 ;; *) exec /bin/cat \"$@\" ;; esac",
-        ended()
+        expired_certificate()
     );
-    let host = Host::new(&[("cat", &cat)]);
+    let host = StubHost::new(&[("cat", &cat)]);
     let blocks = async |version: &str| {
-        let row = NodeRow { version: version.to_owned(), ..node() };
-        let found = host.server.hosts().readiness(&row).await.expect("readiness").findings;
-        let found: Vec<bool> =
-            found.iter().filter(|one| one.check == "certificates").map(|one| one.blocks).collect();
-        found
+        let row = NodeRow { version: version.to_owned(), ..test_node() };
+        let findings = host.server.hosts().check_readiness(&row).await.expect("readiness").findings;
+        let findings: Vec<bool> = findings
+            .iter()
+            .filter(|finding| finding.check == "certificates")
+            .map(|finding| finding.blocks)
+            .collect();
+        findings
     };
     assert_eq!(blocks("v1.36.2").await, [true], "kubeadm renews nothing by itself");
     assert_eq!(blocks("v1.36.2+k3s1").await, [false]);

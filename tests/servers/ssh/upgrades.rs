@@ -1,47 +1,49 @@
 //! Tests the host commands that an upgrade uses, through a real SSH server: package queries on various distributions
 //! and detached systemd units.
 
-use super::node;
-use super::systems::Host;
+use super::systems::StubHost;
+use super::test_node;
 use crate::rows::permit;
 use pitstop::domain::plan::Kind;
-use pitstop::domain::upgrade::{Manager, Software};
+use pitstop::domain::upgrade::{HostSoftware, PackageManager};
 
 /// Returns the software inventory of a host with the given package manager, query stub and repository source.
-async fn software(program: &str, query: (&str, &str), source: &str) -> Software {
+async fn query_software(program: &str, query: (&str, &str), source: &str) -> HostSoftware {
     let ls = format!("echo {program}; echo 'ls: no such file' >&2; exit 2");
     let grep = format!("case \"$1\" in -rsE) echo '{source}' ;; *) exit 1 ;; esac");
     let df = "printf 'Filesystem 1024-blocks Used Available Capacity Mounted\\n/dev/a 9 9 524288 9%% /\\n'";
     let programs = [("ls", ls.as_str()), query, ("grep", &grep), ("df", df), ("stat", "echo cgroup2fs")];
-    Host::new(&programs).server.hosts().software(&node()).await.expect("software")
+    StubHost::new(&programs).server.hosts().fetch_software(&test_node()).await.expect("software")
 }
 
 #[tokio::test]
-async fn packages_are_read_as_each_manager_tells_them() {
+async fn reads_packages_from_each_package_manager() {
     // The format string must arrive intact, even though intermediate shells could expand `$`.
     let dpkg = r#"[ "$3" = '${Package} ${Version} ${db:Status-Abbrev}\n' ] && printf 'kubeadm 1.35.5-1.1 hi \nkubelet 1.35.5-1.1 ii \n'; exit 1"#;
     let deb = "/etc/apt/sources.list.d/k.list:deb https://pkgs.k8s.io/core:/stable:/v1.35/deb/ /";
-    let debian = software("/usr/bin/apt-get", ("dpkg-query", dpkg), deb).await;
-    assert_eq!((debian.manager, debian.free, debian.packages.len()), (Manager::Apt, Some(524_288), 2));
+    let debian = query_software("/usr/bin/apt-get", ("dpkg-query", dpkg), deb).await;
+    assert_eq!((debian.manager, debian.free, debian.packages.len()), (PackageManager::Apt, Some(524_288), 2));
     assert_eq!(debian.held, ["kubeadm"]);
-    let to = "v1.36.2".parse().expect("a version");
-    let names: Vec<&str> = debian.fetch(to).iter().map(|task| task.name).collect();
+    let target = "v1.36.2".parse().expect("a version");
+    let names: Vec<&str> = debian.kubeadm_tasks(target).iter().map(|task| task.name).collect();
     assert_eq!(names, ["repository", "refresh", "kubeadm-package"]);
 
     let rpm = r"printf 'kubeadm 1.36.2-150500.1.1 ii\npackage kubectl is not installed\nkubelet 1.35.5-150500.1.1 ii\n'; exit 1";
     let repo = "/etc/yum.repos.d/kubernetes.repo:baseurl=https://pkgs.k8s.io/core:/stable:/v1.36/rpm/";
-    for (program, manager) in
-        [("/usr/bin/dnf", Manager::Dnf), ("/usr/bin/yum", Manager::Yum), ("/usr/bin/zypper", Manager::Zypper)]
-    {
-        let host = software(program, ("rpm", rpm), repo).await;
+    for (program, manager) in [
+        ("/usr/bin/dnf", PackageManager::Dnf),
+        ("/usr/bin/yum", PackageManager::Yum),
+        ("/usr/bin/zypper", PackageManager::Zypper),
+    ] {
+        let host = query_software(program, ("rpm", rpm), repo).await;
         assert_eq!((host.manager, host.sources[0].minor), (manager, 36));
-        assert_eq!(host.fetch(to), [], "it is there");
-        assert!(host.kubelet(to)[0].argv.iter().any(|word| word.contains("1.36.2")));
+        assert_eq!(host.kubeadm_tasks(target), [], "it is there");
+        assert!(host.kubelet_tasks(target)[0].argv.iter().any(|arg| arg.contains("1.36.2")));
     }
 }
 
 #[tokio::test]
-async fn a_flag_that_is_gone_is_found_in_a_drop_in_of_the_kubelet() {
+async fn finds_removed_flag_in_kubelet_drop_in() {
     let root = tempfile::tempdir().expect("dir");
     let drop_ins = root.path().join("etc/systemd/system/kubelet.service.d");
     std::fs::create_dir_all(&drop_ins).expect("made");
@@ -54,43 +56,43 @@ async fn a_flag_that_is_gone_is_found_in_a_drop_in_of_the_kubelet() {
          command -p grep \"$@\" | cut -c2-",
         root.path().display()
     );
-    let host = Host::new(&[("ls", "echo /usr/bin/apt-get"), ("dpkg-query", "exit 1"), ("grep", &grep)]);
-    let software = host.server.hosts().software(&node()).await.expect("software");
+    let host = StubHost::new(&[("ls", "echo /usr/bin/apt-get"), ("dpkg-query", "exit 1"), ("grep", &grep)]);
+    let software = host.server.hosts().fetch_software(&test_node()).await.expect("software");
     assert_eq!(software.old_flags, ["/etc/systemd/system/kubelet.service.d/20-pause.conf"]);
 }
 
 #[tokio::test]
-async fn a_host_without_packages_is_told_so() {
-    let host = Host::new(&[("ls", "exit 2")]);
-    let error = host.server.hosts().software(&node()).await.expect_err("no package manager");
+async fn reports_missing_package_manager() {
+    let host = StubHost::new(&[("ls", "exit 2")]);
+    let error = host.server.hosts().fetch_software(&test_node()).await.expect_err("no package manager");
     assert!(error.to_string().contains("none of apt, dnf, yum and zypper"), "{error}");
 }
 
 #[tokio::test]
-async fn work_goes_on_by_itself_and_is_asked_for_its_lines_and_its_end() {
+async fn detached_unit_reports_output_and_exit_status() {
     let dir = tempfile::tempdir().expect("dir");
-    let at = dir.path().display();
+    let dir_path = dir.path().display();
     let run = format!(
         "for word; do shift; case \"$word\" in --unit=*) name=${{word#--unit=}} ;; --) break ;; esac; done\n\
-         \"$@\" >{at}/$name.log 2>&1; echo $? >{at}/$name.status"
+         \"$@\" >{dir_path}/$name.log 2>&1; echo $? >{dir_path}/$name.status"
     );
     let control = format!(
-        "for name; do :; done\n[ \"$1\" = show ] || {{ rm -f {at}/$name.*; exit 0; }}\n\
-         [ -f {at}/$name.status ] || {{ echo LoadState=not-found; exit 0; }}\nstatus=$(cat {at}/$name.status)\n\
+        "for name; do :; done\n[ \"$1\" = show ] || {{ rm -f {dir_path}/$name.*; exit 0; }}\n\
+         [ -f {dir_path}/$name.status ] || {{ echo LoadState=not-found; exit 0; }}\nstatus=$(cat {dir_path}/$name.status)\n\
          if [ $status = 0 ]; then echo ActiveState=active; echo SubState=exited; else echo ActiveState=failed; echo Result=exit-code; fi\n\
          echo LoadState=loaded; echo ExecMainStatus=$status; echo InvocationID=$name"
     );
-    let journal = format!("for word; do :; done\ncat {at}/${{word#_SYSTEMD_INVOCATION_ID=}}.log");
-    let host = Host::new(&[("systemd-run", &run), ("systemctl", &control), ("journalctl", &journal)]);
-    let (hosts, node) = (host.server.hosts(), node());
+    let journal = format!("for word; do :; done\ncat {dir_path}/${{word#_SYSTEMD_INVOCATION_ID=}}.log");
+    let host = StubHost::new(&[("systemd-run", &run), ("systemctl", &control), ("journalctl", &journal)]);
+    let (hosts, node) = (host.server.hosts(), test_node());
     let permit = permit(Kind::Reboot, &[node.name.as_str()]);
-    assert_eq!(hosts.unit(&node, "pitstop-x").await.expect("an answer"), None);
+    assert_eq!(hosts.fetch_unit(&node, "pitstop-x").await.expect("an answer"), None);
     let argv = ["sh", "-c", "echo 'one $HOME * two'; echo token=abc >&2; exit 3"].map(str::to_owned);
-    hosts.begin_unit(&node, "pitstop-x", &argv, &permit).await.expect("begun");
-    let unit = hosts.unit(&node, "pitstop-x").await.expect("an answer").expect("a unit");
-    assert_eq!(unit.ended, Some(3));
-    let lines = hosts.unit_lines(&node, &unit).await.expect("lines");
+    hosts.start_unit(&node, "pitstop-x", &argv, &permit).await.expect("begun");
+    let unit = hosts.fetch_unit(&node, "pitstop-x").await.expect("an answer").expect("a unit");
+    assert_eq!(unit.exit_code, Some(3));
+    let lines = hosts.fetch_unit_log(&node, &unit).await.expect("lines");
     assert_eq!(lines.first().map(String::as_str), Some("one $HOME * two"));
-    hosts.forget_unit(&node, &unit, "pitstop-x").await.expect("forgotten");
-    assert_eq!(hosts.unit(&node, "pitstop-x").await.expect("an answer"), None);
+    hosts.remove_unit(&node, &unit, "pitstop-x").await.expect("forgotten");
+    assert_eq!(hosts.fetch_unit(&node, "pitstop-x").await.expect("an answer"), None);
 }

@@ -14,24 +14,26 @@ use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
 /// The storage account name. Signatures are not verified, only their presence.
-pub const ACCOUNT: &str = "planted";
+pub const AZURE_STORAGE_NAME: &str = "planted";
 
 #[derive(Default)]
-struct World {
+struct StoreState {
     blocks: BTreeMap<String, Bytes>,
     blobs: BTreeMap<String, Bytes>,
-    is_strange: bool,
+    rejects_all: bool,
 }
 
 /// An in-memory blob store. Clones share the same contents.
 #[derive(Clone, Default)]
-pub struct Blobs(Arc<Mutex<World>>);
+pub struct MockBlobStore(Arc<Mutex<StoreState>>);
 
-impl Blobs {
+impl MockBlobStore {
     /// Starts serving and returns the URL, `http://127.0.0.1:PORT`.
     pub async fn serve(&self) -> String {
-        let router =
-            Router::new().fallback(answer).layer(DefaultBodyLimit::disable()).with_state(self.clone());
+        let router = Router::new()
+            .fallback(handle_request)
+            .layer(DefaultBodyLimit::disable())
+            .with_state(self.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("address");
         tokio::spawn(async move {
@@ -47,8 +49,8 @@ impl Blobs {
     }
 
     /// Rejects all further requests as unauthenticated.
-    pub fn refuse(&self) {
-        self.0.lock().expect("lock").is_strange = true;
+    pub fn reject_credentials(&self) {
+        self.0.lock().expect("lock").rejects_all = true;
     }
 
     /// Returns the stored blobs by path.
@@ -57,85 +59,86 @@ impl Blobs {
     }
 }
 
-fn failed(status: StatusCode, code: &str) -> Response {
+fn error_response(status: StatusCode, code: &str) -> Response {
     (status, format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>x</Message></Error>"))
         .into_response()
 }
 
-fn stored() -> Response {
-    let about = [(header::ETAG, "\"1\""), (header::LAST_MODIFIED, "Fri, 20 Nov 2026 12:00:00 GMT")];
-    (StatusCode::CREATED, about).into_response()
+fn created_response() -> Response {
+    let headers = [(header::ETAG, "\"1\""), (header::LAST_MODIFIED, "Fri, 20 Nov 2026 12:00:00 GMT")];
+    (StatusCode::CREATED, headers).into_response()
 }
 
 /// Concatenates the listed blocks into a blob.
-fn assemble(world: &mut World, path: String, list: &[u8]) -> Response {
+fn commit_block_list(state: &mut StoreState, path: String, list: &[u8]) -> Response {
     let list = String::from_utf8_lossy(list).into_owned();
     let mut blob = Vec::new();
     for item in list.split("<Uncommitted>").skip(1) {
         let id = item.split('<').next().unwrap_or_default();
-        let Some(block) = world.blocks.remove(id) else {
-            return failed(StatusCode::BAD_REQUEST, "InvalidBlockList");
+        let Some(block) = state.blocks.remove(id) else {
+            return error_response(StatusCode::BAD_REQUEST, "InvalidBlockList");
         };
         blob.extend_from_slice(&block);
     }
-    world.blobs.insert(path, blob.into());
-    stored()
+    state.blobs.insert(path, blob.into());
+    created_response()
 }
 
-fn shown(blob: Option<&Bytes>) -> Response {
-    let about = [(header::ETAG, "\"1\""), (header::LAST_MODIFIED, "Fri, 20 Nov 2026 12:00:00 GMT")];
+fn blob_response(blob: Option<&Bytes>) -> Response {
+    let headers = [(header::ETAG, "\"1\""), (header::LAST_MODIFIED, "Fri, 20 Nov 2026 12:00:00 GMT")];
     match blob {
-        Some(blob) => (about, blob.clone()).into_response(),
-        None => failed(StatusCode::NOT_FOUND, "BlobNotFound"),
+        Some(blob) => (headers, blob.clone()).into_response(),
+        None => error_response(StatusCode::NOT_FOUND, "BlobNotFound"),
     }
 }
 
-async fn answer(
-    State(blobs): State<Blobs>,
+async fn handle_request(
+    State(blobs): State<MockBlobStore>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let mut world = blobs.0.lock().expect("lock");
-    let signed = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let mut state = blobs.0.lock().expect("lock");
+    let authorization =
+        headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
     // The GCS client is configured without authentication.
-    let is_known = !uri.path().starts_with(&format!("/{ACCOUNT}/"))
-        || signed.starts_with(&format!("SharedKey {ACCOUNT}:"));
-    if world.is_strange || !is_known {
-        return failed(StatusCode::FORBIDDEN, "AuthenticationFailed");
+    let is_authorized = !uri.path().starts_with(&format!("/{AZURE_STORAGE_NAME}/"))
+        || authorization.starts_with(&format!("SharedKey {AZURE_STORAGE_NAME}:"));
+    if state.rejects_all || !is_authorized {
+        return error_response(StatusCode::FORBIDDEN, "AuthenticationFailed");
     }
     let (path, query) = (uri.path().to_owned(), uri.query().unwrap_or_default().to_owned());
-    let asked = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    match (method, asked("comp").or(asked("uploadId")).or(asked("uploads"))) {
+    let param = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+    match (method, param("comp").or(param("uploadId")).or(param("uploads"))) {
         (Method::POST, Some("")) => {
             "<InitiateMultipartUploadResult><UploadId>7</UploadId></InitiateMultipartUploadResult>"
                 .into_response()
         }
         (Method::PUT, Some("7")) => {
-            let part: usize = asked("partNumber").expect("a part has a number").parse().expect("a number");
-            world.blocks.insert(format!("{part:05}"), body);
-            stored()
+            let part: usize = param("partNumber").expect("a part has a number").parse().expect("a number");
+            state.blocks.insert(format!("{part:05}"), body);
+            created_response()
         }
         (Method::POST, Some("7")) => {
-            let blob = std::mem::take(&mut world.blocks).into_values().collect::<Vec<_>>().concat();
-            world.blobs.insert(path, blob.into());
+            let blob = std::mem::take(&mut state.blocks).into_values().collect::<Vec<_>>().concat();
+            state.blobs.insert(path, blob.into());
             "<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>".into_response()
         }
         (Method::PUT, Some("block")) => {
-            let id = asked("blockid").expect("a block has an id").replace("%3D", "=");
-            world.blocks.insert(id, body);
-            stored()
+            let id = param("blockid").expect("a block has an id").replace("%3D", "=");
+            state.blocks.insert(id, body);
+            created_response()
         }
-        (Method::PUT, Some("blocklist")) => assemble(&mut world, path, &body),
+        (Method::PUT, Some("blocklist")) => commit_block_list(&mut state, path, &body),
         (Method::PUT, None) => {
-            world.blobs.insert(path, body);
-            stored()
+            state.blobs.insert(path, body);
+            created_response()
         }
-        (Method::GET, None) => shown(world.blobs.get(&path)),
-        (Method::DELETE, None) => match world.blobs.remove(&path) {
+        (Method::GET, None) => blob_response(state.blobs.get(&path)),
+        (Method::DELETE, None) => match state.blobs.remove(&path) {
             Some(_) => StatusCode::ACCEPTED.into_response(),
-            None => failed(StatusCode::NOT_FOUND, "BlobNotFound"),
+            None => error_response(StatusCode::NOT_FOUND, "BlobNotFound"),
         },
         (method, _) => panic!("{method} {uri} is unknown here"),
     }

@@ -13,67 +13,73 @@ use tokio_rustls::TlsAcceptor;
 pub struct Proxy {
     /// The listen address, `127.0.0.1:PORT`.
     pub address: String,
-    heard: Arc<Mutex<Vec<String>>>,
+    request_lines: Arc<Mutex<Vec<String>>>,
 }
 
 impl Proxy {
     /// Starts a proxy that forwards to `http://HOST:PORT`. If `auth` (`USER:PASSWORD`) is set, clients must present it.
-    pub async fn start(to: &str, auth: Option<&str>) -> Self {
-        let to = to.trim_start_matches("http://").to_owned();
+    pub async fn start(target: &str, auth: Option<&str>) -> Self {
+        let target = target.trim_start_matches("http://").to_owned();
         let auth = auth.map(|auth| base64::engine::general_purpose::STANDARD.encode(auth));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("address").to_string();
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let hears = Arc::clone(&heard);
+        let request_lines = Arc::new(Mutex::new(Vec::new()));
+        let recorder = Arc::clone(&request_lines);
         tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(lead(near, to.clone(), auth.clone(), Arc::clone(&hears)));
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(forward_connection(client, target.clone(), auth.clone(), Arc::clone(&recorder)));
             }
         });
-        Self { address, heard }
+        Self { address, request_lines }
     }
 
     /// Returns the first request line of each connection.
-    pub fn heard(&self) -> Vec<String> {
-        self.heard.lock().expect("lock").clone()
+    pub fn request_lines(&self) -> Vec<String> {
+        self.request_lines.lock().expect("lock").clone()
     }
 }
 
-async fn lead(mut near: TcpStream, to: String, auth: Option<String>, heard: Arc<Mutex<Vec<String>>>) {
+async fn forward_connection(
+    mut client: TcpStream,
+    target: String,
+    auth: Option<String>,
+    request_lines: Arc<Mutex<Vec<String>>>,
+) {
     let mut head = Vec::new();
     let mut byte = [0; 1];
     while !head.ends_with(b"\r\n\r\n") {
-        match near.read(&mut byte).await {
+        match client.read(&mut byte).await {
             Ok(1) => head.push(byte[0]),
             _ => return,
         }
     }
     let text = String::from_utf8_lossy(&head).into_owned();
-    let first = text.lines().next().unwrap_or_default().to_owned();
-    heard.lock().expect("lock").push(first.clone());
-    let says = |auth: &String| {
+    let request_line = text.lines().next().unwrap_or_default().to_owned();
+    request_lines.lock().expect("lock").push(request_line.clone());
+    let has_credentials = |auth: &String| {
         text.contains(&format!("roxy-authorization: Basic {auth}\r\n"))
             || text.contains(&format!("Proxy-Authorization: Basic {auth}\r\n"))
     };
-    if !auth.as_ref().is_none_or(says) {
-        let _ =
-            near.write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n").await;
+    if !auth.as_ref().is_none_or(has_credentials) {
+        let _ = client
+            .write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n")
+            .await;
         return;
     }
-    let Ok(mut far) = TcpStream::connect(&to).await else { return };
-    let begun = if first.starts_with("CONNECT ") {
-        near.write_all(b"HTTP/1.1 200 Connected\r\n\r\n").await
+    let Ok(mut upstream) = TcpStream::connect(&target).await else { return };
+    let result = if request_line.starts_with("CONNECT ") {
+        client.write_all(b"HTTP/1.1 200 Connected\r\n\r\n").await
     } else {
-        far.write_all(&head).await
+        upstream.write_all(&head).await
     };
-    if begun.is_ok() {
-        let _ = copy_bidirectional(&mut near, &mut far).await;
+    if result.is_ok() {
+        let _ = copy_bidirectional(&mut client, &mut upstream).await;
     }
 }
 
 /// Serves TLS for `name` in front of a server. Returns the listen address and the CA certificate in PEM format.
-pub async fn with_tls(to: &str, name: &str) -> (String, String) {
-    let to = to.trim_start_matches("http://").to_owned();
+pub async fn start_tls_terminator(target: &str, name: &str) -> (String, String) {
+    let target = target.trim_start_matches("http://").to_owned();
     let authority = Authority::generate("store-ca").expect("authority");
     let names = [name.to_owned()];
     let subject =
@@ -92,12 +98,12 @@ pub async fn with_tls(to: &str, name: &str) -> (String, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("address").to_string();
     tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let (acceptor, to) = (acceptor.clone(), to.clone());
+        while let Ok((client, _)) = listener.accept().await {
+            let (acceptor, target) = (acceptor.clone(), target.clone());
             tokio::spawn(async move {
-                let Ok(mut near) = acceptor.accept(near).await else { return };
-                let Ok(mut far) = TcpStream::connect(&to).await else { return };
-                let _ = copy_bidirectional(&mut near, &mut far).await;
+                let Ok(mut client) = acceptor.accept(client).await else { return };
+                let Ok(mut upstream) = TcpStream::connect(&target).await else { return };
+                let _ = copy_bidirectional(&mut client, &mut upstream).await;
             });
         }
     });

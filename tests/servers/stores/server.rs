@@ -38,7 +38,7 @@ pub async fn serve(root: &Path) -> String {
                         if has_checksum(&request) {
                             service.call(request.map(Body::from)).await
                         } else {
-                            Ok(without_checksum())
+                            Ok(missing_checksum_response())
                         }
                     }
                 });
@@ -56,7 +56,7 @@ fn has_checksum(request: &Request<Incoming>) -> bool {
     request.method() != Method::PUT || names.iter().any(|name| request.headers().contains_key(*name))
 }
 
-fn without_checksum() -> Response<Body> {
+fn missing_checksum_response() -> Response<Body> {
     let text = "<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is required for Put \
                 Object requests with Object Lock parameters</Message></Error>";
     let mut response = Response::new(Body::from(text.to_owned()));
@@ -66,61 +66,61 @@ fn without_checksum() -> Response<Body> {
 
 /// A fault that the TCP proxy injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Line {
+pub enum NetworkFault {
     /// Drops each of the first N connections after 100 kB of upload.
-    Breaks(usize),
+    DropConnections(usize),
     /// Corrupts one byte of a connection's download after 1 MB.
-    Alters,
+    CorruptDownload,
 }
 
 /// Starts a faulty proxy in front of a server. Returns its URL and its connection count.
-pub async fn line(to: &str, line: Line) -> (String, Arc<AtomicUsize>) {
-    let to = to.trim_start_matches("http://").to_owned();
+pub async fn start_faulty_proxy(target: &str, fault: NetworkFault) -> (String, Arc<AtomicUsize>) {
+    let target = target.trim_start_matches("http://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("address");
     let count = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&count);
+    let counter = Arc::clone(&count);
     tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let number = counted.fetch_add(1, Ordering::SeqCst);
-            let Ok(far) = TcpStream::connect(&to).await else { return };
-            tokio::spawn(pass(near, far, line, number));
+        while let Ok((client, _)) = listener.accept().await {
+            let number = counter.fetch_add(1, Ordering::SeqCst);
+            let Ok(upstream) = TcpStream::connect(&target).await else { return };
+            tokio::spawn(forward_connection(client, upstream, fault, number));
         }
     });
     (format!("http://{address}"), count)
 }
 
-async fn pass(near: TcpStream, far: TcpStream, line: Line, number: usize) {
-    let (mut near_in, mut near_out) = near.into_split();
-    let (mut far_in, mut far_out) = far.into_split();
-    let up = async {
+async fn forward_connection(client: TcpStream, upstream: TcpStream, fault: NetworkFault, number: usize) {
+    let (mut client_read, mut client_write) = client.into_split();
+    let (mut upstream_read, mut upstream_write) = upstream.into_split();
+    let upload = async {
         let (mut buffer, mut sent) = (vec![0; 64 * 1024], 0);
-        while let Ok(count @ 1..) = near_in.read(&mut buffer).await {
+        while let Ok(count @ 1..) = client_read.read(&mut buffer).await {
             sent += count;
-            if matches!(line, Line::Breaks(first) if number < first && sent > 100_000) {
+            if matches!(fault, NetworkFault::DropConnections(first) if number < first && sent > 100_000) {
                 return;
             }
-            if far_out.write_all(&buffer[..count]).await.is_err() {
+            if upstream_write.write_all(&buffer[..count]).await.is_err() {
                 return;
             }
         }
     };
-    let down = async {
-        let (mut buffer, mut came) = (vec![0; 64 * 1024], 0);
+    let download = async {
+        let (mut buffer, mut received) = (vec![0; 64 * 1024], 0);
         let mut is_altered = false;
-        while let Ok(count @ 1..) = far_in.read(&mut buffer).await {
-            came += count;
-            if line == Line::Alters && came > 1_000_000 && !is_altered {
+        while let Ok(count @ 1..) = upstream_read.read(&mut buffer).await {
+            received += count;
+            if fault == NetworkFault::CorruptDownload && received > 1_000_000 && !is_altered {
                 buffer[count / 2] ^= 1;
                 is_altered = true;
             }
-            if near_out.write_all(&buffer[..count]).await.is_err() {
+            if client_write.write_all(&buffer[..count]).await.is_err() {
                 return;
             }
         }
     };
     tokio::select! {
-        () = up => {}
-        () = down => {}
+        () = upload => {}
+        () = download => {}
     }
 }

@@ -3,8 +3,8 @@
 //! A change counts as in effect once it is announced, because an interrupted request may still have reached the server.
 
 use super::Change;
-use crate::report::FailureKind;
-use crate::run::{Outcome, Skip, StepState, StepView};
+use crate::failure::FailureKind;
+use crate::run::{Outcome, SkipReason, StepState, StepView};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,75 +24,76 @@ pub struct RecordedChanges(Vec<RecordedChange>);
 impl RecordedChanges {
     /// Reconstructs the list for a view stored by an older version, assuming that every started step may have requested
     /// its change.
-    pub fn of_steps(steps: &[StepView]) -> Self {
+    pub fn from_steps(steps: &[StepView]) -> Self {
         let mut changes = Self::default();
         for view in steps {
             if let Some(change) = view.step.change().filter(|_| view.attempts > 0) {
-                changes.announced(&change, 1);
+                changes.record_announced(&change, 1);
             }
-            changes.ended(view);
+            changes.record_step_outcome(view);
         }
         changes
     }
 
     /// Iterates over the changes, newest first.
-    pub fn last_first(&self) -> impl Iterator<Item = &Change> {
-        self.0.iter().rev().map(|known| &known.change)
+    pub fn in_undo_order(&self) -> impl Iterator<Item = &Change> {
+        self.0.iter().rev().map(|recorded| &recorded.change)
     }
 
     /// Returns `true` if `change` was made, or may have been.
-    pub fn stands(&self, change: &Change) -> bool {
-        self.0.iter().any(|known| known.change == *change)
+    pub fn contains(&self, change: &Change) -> bool {
+        self.0.iter().any(|recorded| recorded.change == *change)
     }
 
     /// Returns `true` if `change` is known to be in effect.
-    pub fn is_sure(&self, change: &Change) -> bool {
-        self.0.iter().any(|known| known.change == *change && known.is_sure)
+    pub fn is_confirmed(&self, change: &Change) -> bool {
+        self.0.iter().any(|recorded| recorded.change == *change && recorded.is_sure)
     }
 
     /// Records that `change` is about to be requested. Any change that it would undo is no longer confirmed.
-    pub fn announced(&mut self, change: &Change, attempt: u32) {
-        self.mark(|known| known.inverse().as_ref() == Some(change), false);
-        if change.inverse().is_some() && !self.stands(change) {
+    pub fn record_announced(&mut self, change: &Change, attempt: u32) {
+        self.set_confirmed(|recorded| recorded.inverse().as_ref() == Some(change), false);
+        if change.inverse().is_some() && !self.contains(change) {
             self.0.push(RecordedChange { change: change.clone(), attempt, is_sure: false });
         }
     }
 
     /// Records that `change` succeeded, and removes any change that it undoes.
-    pub fn made(&mut self, change: &Change) {
-        self.announced(change, 0);
-        self.0.retain(|known| known.change.inverse().as_ref() != Some(change));
-        self.mark(|known| known == change, true);
+    pub fn record_applied(&mut self, change: &Change) {
+        self.record_announced(change, 0);
+        self.0.retain(|recorded| recorded.change.inverse().as_ref() != Some(change));
+        self.set_confirmed(|recorded| recorded == change, true);
     }
 
     /// Updates the list from the outcome of a finished step, whether or not the step had to send a request.
-    pub fn ended(&mut self, view: &StepView) {
+    pub fn record_step_outcome(&mut self, view: &StepView) {
         let (Some(change), StepState::Ended(outcome, _)) = (view.step.change(), &view.state) else { return };
         match outcome {
-            Outcome::Done(_) | Outcome::Warned(_) => self.made(&change),
+            Outcome::Done(_) | Outcome::Warned(_) => self.record_applied(&change),
             // There was nothing to undo, or the current state was set by someone else.
-            Outcome::Skipped(Skip::Needless(_)) => self
-                .0
-                .retain(|known| known.change != change && known.change.inverse().as_ref() != Some(&change)),
-            Outcome::Failed(report) => match report.kind {
+            Outcome::Skipped(SkipReason::NotNeeded(_)) => self.0.retain(|recorded| {
+                recorded.change != change && recorded.change.inverse().as_ref() != Some(&change)
+            }),
+            Outcome::Failed(failure) => match failure.kind {
                 FailureKind::Denied | FailureKind::Forbidden | FailureKind::Refused => {
                     // A request from an earlier attempt may have succeeded. The lock is exempt because its holder is
                     // read on every attempt.
-                    let is_earlier = |known: &RecordedChange| known.is_sure || known.attempt != view.attempts;
-                    self.0.retain(|known| {
-                        known.change != change || is_earlier(known) && change != Change::TakeLock
+                    let is_earlier =
+                        |recorded: &RecordedChange| recorded.is_sure || recorded.attempt != view.attempts;
+                    self.0.retain(|recorded| {
+                        recorded.change != change || is_earlier(recorded) && change != Change::TakeLock
                     });
                 }
-                FailureKind::Conflict => self.mark(|known| *known == change, false),
+                FailureKind::Conflict => self.set_confirmed(|recorded| *recorded == change, false),
                 _ => {}
             },
-            Outcome::Skipped(Skip::LeftOut) | Outcome::Aborted => {}
+            Outcome::Skipped(SkipReason::LeftOut) | Outcome::Aborted => {}
         }
     }
 
-    fn mark(&mut self, is_meant: impl Fn(&Change) -> bool, is_sure: bool) {
-        for known in self.0.iter_mut().filter(|known| is_meant(&known.change)) {
-            known.is_sure = is_sure;
+    fn set_confirmed(&mut self, predicate: impl Fn(&Change) -> bool, is_sure: bool) {
+        for recorded in self.0.iter_mut().filter(|recorded| predicate(&recorded.change)) {
+            recorded.is_sure = is_sure;
         }
     }
 }

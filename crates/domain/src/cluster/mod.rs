@@ -11,19 +11,19 @@ mod stored;
 mod tests;
 
 pub use pods::Pods;
-pub use roles::name_control_planes;
+pub use roles::infer_control_plane_roles;
 
 use super::actor::Actor;
 use super::budget::BudgetRow;
 use super::etcd::EtcdView;
-use super::feed::{Delta, KeptTable, Liveness, Observation, apply, beat};
+use super::failure::{Failure, FailureKind};
+use super::feed::{Delta, Liveness, Observation, TableKind, apply, apply_heartbeats};
 use super::ids::{NodeName, Text};
 use super::job::JobRow;
 use super::lock::LeaseRow;
 use super::node::NodeRow;
 use super::placement::{SlotRow, VolumeRow};
 use super::pod::PodRow;
-use super::report::{FailureKind, Report};
 use super::shared::Shared;
 use super::table::Table;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The last observed state of a cluster.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(from = "stored::Stored", into = "stored::Stored")]
+#[serde(from = "stored::StoredState", into = "stored::StoredState")]
 pub struct ClusterState {
     pub nodes: Table<NodeRow>,
     pods: Pods,
@@ -47,114 +47,116 @@ pub struct ClusterState {
     pub lock: Option<LeaseRow>,
     pub actors: Vec<Actor>,
     /// Tables that have been listed at least once.
-    listed: BTreeSet<KeptTable>,
+    listed: BTreeSet<TableKind>,
     /// Tables that currently cannot be read, with the cause.
-    trouble: BTreeMap<KeptTable, Report>,
-    is_away: bool,
-    order: order::Order,
+    #[serde(rename = "trouble")]
+    failures: BTreeMap<TableKind, Failure>,
+    #[serde(rename = "is_away")]
+    is_api_down: bool,
+    order: order::OrderCache,
 }
 
 impl ClusterState {
     /// Builds a state from complete lists of nodes, pods and PDBs.
-    pub fn of(
+    pub fn from_rows(
         nodes: impl IntoIterator<Item = impl Into<Shared<NodeRow>>>,
         pods: impl IntoIterator<Item = impl Into<Shared<PodRow>>>,
         budgets: impl IntoIterator<Item = BudgetRow>,
     ) -> Self {
-        let mut state = Self::of_nodes(nodes);
-        state.put_budgets(budgets.into_iter().collect());
-        state.put_pods(pods.into_iter().collect());
+        let mut state = Self::from_nodes(nodes);
+        state.set_budgets(budgets.into_iter().collect());
+        state.set_pods(pods.into_iter().collect());
         state
     }
 
     /// Replaces all pods and indexes them by PDB.
-    pub fn put_pods(&mut self, mut pods: Pods) {
+    pub fn set_pods(&mut self, mut pods: Pods) {
         for budget in self.budgets.values() {
-            pods.cover(budget);
+            pods.index_budget(budget);
         }
         self.pods = pods;
-        self.name_control_planes();
-        self.is_listed(KeptTable::Pods);
+        self.infer_control_plane_roles();
+        self.mark_listed(TableKind::Pods);
     }
 
     /// Stores the result of listing a table: passes the rows to `store` on success, or records the failure.
-    pub fn read<T>(
+    pub fn store_result<T>(
         &mut self,
-        kept: KeptTable,
-        answer: Result<T, impl Into<Report>>,
-        put: impl FnOnce(&mut Self, T),
+        table: TableKind,
+        result: Result<T, impl Into<Failure>>,
+        store: impl FnOnce(&mut Self, T),
     ) {
-        match answer {
+        match result {
             Ok(rows) => {
-                put(self, rows);
-                self.is_listed(kept);
+                store(self, rows);
+                self.mark_listed(table);
             }
-            Err(error) => drop(self.trouble.insert(kept, error.into())),
+            Err(error) => drop(self.failures.insert(table, error.into())),
         }
     }
 
     /// Returns `self` if `table` has been listed and is readable, or the failure otherwise.
-    pub fn knowing(&self, kept: KeptTable) -> Result<&Self, Report> {
-        match self.trouble(kept) {
-            Some(report) => Err(report.clone()),
-            None if self.has(kept) => Ok(self),
-            None => Err(Report::new(FailureKind::Local, "not listed yet")),
+    pub fn require(&self, table: TableKind) -> Result<&Self, Failure> {
+        match self.failure(table) {
+            Some(failure) => Err(failure.clone()),
+            None if self.was_listed(table) => Ok(self),
+            None => Err(Failure::new(FailureKind::Local, "not listed yet")),
         }
     }
 
     /// Builds a state from nodes only. Pods and PDBs remain unknown.
-    pub fn of_nodes(nodes: impl IntoIterator<Item = impl Into<Shared<NodeRow>>>) -> Self {
+    pub fn from_nodes(nodes: impl IntoIterator<Item = impl Into<Shared<NodeRow>>>) -> Self {
         Self {
             nodes: nodes.into_iter().collect(),
-            listed: BTreeSet::from([KeptTable::Nodes]),
+            listed: BTreeSet::from([TableKind::Nodes]),
             ..Self::default()
         }
     }
 
     /// Applies an observation from a watch and returns whether the state changed.
-    pub fn see(&mut self, seen: Observation) -> bool {
-        match seen {
+    pub fn observe(&mut self, observation: Observation) -> bool {
+        match observation {
             Observation::Nodes(delta) => {
-                self.change_nodes(delta);
-                self.is_listed(KeptTable::Nodes);
+                self.apply_node_delta(delta);
+                self.mark_listed(TableKind::Nodes);
             }
-            Observation::Heartbeats(beats) => beat(&mut self.nodes, beats),
+            Observation::Heartbeats(heartbeats) => apply_heartbeats(&mut self.nodes, heartbeats),
             Observation::PodsArriving(rows) => {
-                self.pods.arrive(rows, &self.budgets);
+                self.pods.add_list_page(rows, &self.budgets);
                 return false;
             }
-            Observation::Pods(deltas) => self.change_pods(deltas),
-            Observation::Budgets(delta) => self.change_budgets(delta),
+            Observation::Pods(deltas) => self.apply_pod_deltas(deltas),
+            Observation::Budgets(delta) => self.apply_budget_delta(delta),
             Observation::Volumes(delta) => {
                 apply(&mut self.volumes, delta);
-                self.is_listed(KeptTable::Volumes);
+                self.mark_listed(TableKind::Volumes);
             }
             Observation::Slots(delta) => {
                 apply(&mut self.slots, delta);
-                self.is_listed(KeptTable::Slots);
+                self.mark_listed(TableKind::Slots);
             }
             Observation::Jobs(delta) => {
                 apply(&mut self.jobs, delta);
-                self.is_listed(KeptTable::Jobs);
+                self.mark_listed(TableKind::Jobs);
             }
             Observation::Lock(mut lock) => {
                 // Listing the lease again is not a renewal.
                 if let Some((new, old)) =
-                    lock.as_mut().zip(self.lock.as_ref()).filter(|(new, old)| new.is_still(old))
+                    lock.as_mut().zip(self.lock.as_ref()).filter(|(new, old)| new.is_unchanged_since(old))
                 {
                     new.observed = old.observed.or(new.observed);
                 }
                 self.lock = lock;
             }
-            Observation::ApiServers(addresses) => self.served_at(addresses),
+            Observation::ApiServers(addresses) => self.set_api_servers(addresses),
             Observation::EtcdHosts(hosts) => self.etcd_hosts = hosts,
-            Observation::Trouble(kept, Some(report)) => {
-                return self.trouble.insert(kept, report).is_none();
+            Observation::TableFailure(table, Some(failure)) => {
+                return self.failures.insert(table, failure).is_none();
             }
-            Observation::Trouble(kept, None) => return self.trouble.remove(&kept).is_some(),
-            Observation::Liveness(Liveness::Live(_)) => return std::mem::take(&mut self.is_away),
+            Observation::TableFailure(table, None) => return self.failures.remove(&table).is_some(),
+            Observation::Liveness(Liveness::Live(_)) => return std::mem::take(&mut self.is_api_down),
             Observation::Liveness(Liveness::Failing { .. }) => {
-                return !std::mem::replace(&mut self.is_away, true);
+                return !std::mem::replace(&mut self.is_api_down, true);
             }
             Observation::Liveness(_) | Observation::Event(_) | Observation::Version(_) => return false,
         }
@@ -162,69 +164,70 @@ impl ClusterState {
     }
 
     /// Marks a table as listed and clears its failure.
-    pub fn is_listed(&mut self, kept: KeptTable) {
-        self.listed.insert(kept);
-        self.trouble.remove(&kept);
+    pub fn mark_listed(&mut self, table: TableKind) {
+        self.listed.insert(table);
+        self.failures.remove(&table);
     }
 
-    fn change_nodes(&mut self, delta: Delta<NodeRow>) {
+    fn apply_node_delta(&mut self, delta: Delta<NodeRow>) {
         match delta {
-            Delta::Upsert(row) => self.put_node(row),
+            Delta::Upsert(row) => self.upsert_node(row),
             delta => {
                 apply(&mut self.nodes, delta);
-                self.name_control_planes();
+                self.infer_control_plane_roles();
             }
         }
     }
 
     /// Applies pod changes in order and marks the pods as listed.
-    pub fn change_pods(&mut self, deltas: Vec<Delta<Shared<PodRow>>>) {
-        let mut tells_roles = false;
+    pub fn apply_pod_deltas(&mut self, deltas: Vec<Delta<Shared<PodRow>>>) {
+        let mut affects_roles = false;
         for delta in deltas {
-            tells_roles |= match &delta {
+            affects_roles |= match &delta {
                 Delta::Reset(_) => true,
                 Delta::Upsert(row) => roles::is_control_plane_pod(row),
                 Delta::Remove(_) => false,
             };
-            self.pods.change(delta, &self.budgets);
+            self.pods.apply_delta(delta, &self.budgets);
         }
-        if tells_roles {
-            self.name_control_planes();
+        if affects_roles {
+            self.infer_control_plane_roles();
         }
-        self.is_listed(KeptTable::Pods);
+        self.mark_listed(TableKind::Pods);
     }
 
     /// Applies a PDB change, updates the pod index and marks the PDBs as listed.
-    pub fn change_budgets(&mut self, delta: Delta<BudgetRow>) {
+    pub fn apply_budget_delta(&mut self, delta: Delta<BudgetRow>) {
         match delta {
             Delta::Reset(rows) => {
                 let fresh: BTreeSet<_> = rows.iter().map(|row| row.key.clone()).collect();
-                let gone: Vec<_> = self.budgets.keys().filter(|key| !fresh.contains(*key)).cloned().collect();
-                for key in gone {
+                let removed: Vec<_> =
+                    self.budgets.keys().filter(|key| !fresh.contains(*key)).cloned().collect();
+                for key in removed {
                     self.budgets.remove(&key);
-                    self.pods.uncover(&key);
+                    self.pods.remove_budget(&key);
                 }
                 for row in rows {
-                    self.put_budget(row);
+                    self.upsert_budget(row);
                 }
             }
-            Delta::Upsert(row) => self.put_budget(row),
+            Delta::Upsert(row) => self.upsert_budget(row),
             Delta::Remove(row) => {
                 self.budgets.remove(&row.key);
-                self.pods.uncover(&row.key);
+                self.pods.remove_budget(&row.key);
             }
         }
-        self.is_listed(KeptTable::Budgets);
+        self.mark_listed(TableKind::Budgets);
     }
 
     /// Replaces all PDBs.
-    pub fn put_budgets(&mut self, rows: Vec<BudgetRow>) {
-        self.change_budgets(Delta::Reset(rows));
+    pub fn set_budgets(&mut self, rows: Vec<BudgetRow>) {
+        self.apply_budget_delta(Delta::Reset(rows));
     }
 
-    fn put_budget(&mut self, row: BudgetRow) {
+    fn upsert_budget(&mut self, row: BudgetRow) {
         if self.budgets.get(&row.key).is_none_or(|old| old.selector != row.selector) {
-            self.pods.cover(&row);
+            self.pods.index_budget(&row);
         }
         self.budgets.insert(row);
     }
@@ -238,7 +241,7 @@ impl ClusterState {
     }
 
     /// Returns the PDBs that cover `pod`. The API server refuses to evict a pod that has more than one.
-    pub fn budgets_of<'s>(&'s self, pod: &PodRow) -> impl Iterator<Item = &'s BudgetRow> {
+    pub fn budgets_covering<'s>(&'s self, pod: &PodRow) -> impl Iterator<Item = &'s BudgetRow> {
         pods::budgets_in(&self.budgets, &pod.key.namespace).filter(|budget| budget.covers(pod))
     }
 
@@ -248,38 +251,38 @@ impl ClusterState {
     }
 
     /// Returns the unfinished pods that `budget` covers.
-    pub fn covered(&self, budget: &BudgetRow) -> impl Iterator<Item = &PodRow> {
-        self.pods.covered(&budget.key).iter().map(|pod| &**pod).filter(|pod| !pod.is_finished())
+    pub fn pods_covered_by(&self, budget: &BudgetRow) -> impl Iterator<Item = &PodRow> {
+        self.pods.covered_by(&budget.key).iter().map(|pod| &**pod).filter(|pod| !pod.is_finished())
     }
 
     /// Returns `true` if the table has been listed, so that a missing row means the object does not exist.
-    pub fn has(&self, kept: KeptTable) -> bool {
-        self.listed.contains(&kept)
+    pub fn was_listed(&self, table: TableKind) -> bool {
+        self.listed.contains(&table)
     }
 
     /// Returns `true` if the table has been listed and is currently readable.
-    pub fn knows(&self, kept: KeptTable) -> bool {
-        self.has(kept) && !self.trouble.contains_key(&kept)
+    pub fn is_available(&self, table: TableKind) -> bool {
+        self.was_listed(table) && !self.failures.contains_key(&table)
     }
 
     /// Returns `true` if both pods and PDBs are available, which predicting evictions requires.
-    pub fn knows_pods(&self) -> bool {
-        self.knows(KeptTable::Pods) && self.knows(KeptTable::Budgets)
+    pub fn has_pods_and_budgets(&self) -> bool {
+        self.is_available(TableKind::Pods) && self.is_available(TableKind::Budgets)
     }
 
     /// Returns the reason why a table currently cannot be read.
-    pub fn trouble(&self, kept: KeptTable) -> Option<&Report> {
-        self.trouble.get(&kept)
+    pub fn failure(&self, table: TableKind) -> Option<&Failure> {
+        self.failures.get(&table)
     }
 
     /// Clears all table failures, which no longer apply after a reconnect.
-    pub fn forget_trouble(&mut self) {
-        self.trouble.clear();
+    pub fn clear_failures(&mut self) {
+        self.failures.clear();
     }
 
     /// Returns `true` unless the API server is unreachable or nodes cannot be read.
     pub fn is_live(&self) -> bool {
-        !self.is_away && !self.trouble.contains_key(&KeptTable::Nodes)
+        !self.is_api_down && !self.failures.contains_key(&TableKind::Nodes)
     }
 }
 
@@ -293,6 +296,7 @@ impl PartialEq for ClusterState {
             && self.etcd == other.etcd
             && self.lock == other.lock
             && self.actors == other.actors
-            && (&self.listed, &self.trouble, self.is_away) == (&other.listed, &other.trouble, other.is_away)
+            && (&self.listed, &self.failures, self.is_api_down)
+                == (&other.listed, &other.failures, other.is_api_down)
     }
 }

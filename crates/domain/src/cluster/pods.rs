@@ -48,11 +48,11 @@ pub struct Pods {
     by_budget: Table<PodGroup<BudgetKey>>,
     loads: Table<NodeLoad>,
     /// Pods with anti-affinity terms that apply to other namespaces.
-    far_repellers: Table<PodRow>,
+    cross_namespace_anti_affinity: Table<PodRow>,
     /// Pods that are not Ready and are neither finished nor terminating.
     unready: Table<PodRow>,
     /// The pages received so far of a list that is still in progress.
-    arriving: Option<Box<Pods>>,
+    partial_list: Option<Box<Pods>>,
 }
 
 impl Pods {
@@ -67,7 +67,7 @@ impl Pods {
     }
 
     /// Returns the pods bound to `node`.
-    pub fn on(&self, node: &NodeName) -> &[IndexedPod] {
+    pub fn on_node(&self, node: &NodeName) -> &[IndexedPod] {
         self.group(Some(node))
     }
 
@@ -81,18 +81,18 @@ impl Pods {
     }
 
     /// Returns the pods that `budget` covers, including finished ones.
-    pub fn covered(&self, budget: &BudgetKey) -> &[IndexedPod] {
+    pub fn covered_by(&self, budget: &BudgetKey) -> &[IndexedPod] {
         self.by_budget.get(budget).map(|group| &group.pods[..]).unwrap_or_default()
     }
 
     /// Returns the total resources that the pods on `node` use.
     pub fn load(&self, node: &NodeName) -> Load {
-        self.loads.get(node).map(|known| known.load.clone()).unwrap_or_default()
+        self.loads.get(node).map(|entry| entry.load.clone()).unwrap_or_default()
     }
 
     /// Returns the pods with anti-affinity terms that apply to other namespaces.
-    pub fn far_repellers(&self) -> impl Iterator<Item = &PodRow> {
-        self.far_repellers.values()
+    pub fn with_cross_namespace_anti_affinity(&self) -> impl Iterator<Item = &PodRow> {
+        self.cross_namespace_anti_affinity.values()
     }
 
     /// Returns the pods that are not Ready and are neither finished nor terminating.
@@ -101,7 +101,7 @@ impl Pods {
     }
 
     /// Returns the pods in `namespace`, sorted by name.
-    pub fn within<'p>(&'p self, namespace: &Text) -> impl Iterator<Item = &'p IndexedPod> + use<'p> {
+    pub fn in_namespace<'p>(&'p self, namespace: &Text) -> impl Iterator<Item = &'p IndexedPod> + use<'p> {
         let namespace = namespace.clone();
         let first = PodKey { namespace: namespace.clone(), name: Text::new(), uid: Text::new() };
         self.rows.starting_at(&first).take_while(move |pod| pod.key.namespace == namespace)
@@ -109,109 +109,112 @@ impl Pods {
 
     /// Returns the sorted names of all namespaces that contain pods.
     pub fn namespaces(&self) -> Vec<Text> {
-        let mut found: Vec<Text> = Vec::new();
-        let behind = Text::from("\u{10ffff}");
+        let mut namespaces: Vec<Text> = Vec::new();
+        let max_name = Text::from("\u{10ffff}");
         let mut from = PodKey { namespace: Text::new(), name: Text::new(), uid: Text::new() };
         while let Some(pod) = self.rows.starting_at(&from).next() {
-            found.push(pod.key.namespace.clone());
+            namespaces.push(pod.key.namespace.clone());
             // Skip to the next namespace, since no pod name sorts after this one.
-            from = PodKey { namespace: pod.key.namespace.clone(), name: behind.clone(), uid: Text::new() };
+            from = PodKey { namespace: pod.key.namespace.clone(), name: max_name.clone(), uid: Text::new() };
         }
-        found
+        namespaces
     }
 
     /// Applies one change to the table and its indexes. A reset completes the list in progress.
-    pub(super) fn change(&mut self, delta: Delta<IndexedPod>, budgets: &Table<BudgetRow>) {
+    pub(super) fn apply_delta(&mut self, delta: Delta<IndexedPod>, budgets: &Table<BudgetRow>) {
         match delta {
             Delta::Reset(rows) => {
-                self.arrive(rows, budgets);
-                *self = self.arriving.take().map(|all| *all).unwrap_or_default();
+                self.add_list_page(rows, budgets);
+                *self = self.partial_list.take().map(|all| *all).unwrap_or_default();
             }
-            Delta::Upsert(row) => self.put(row, budgets),
-            Delta::Remove(row) => self.take(row.key(), budgets),
+            Delta::Upsert(row) => self.upsert(row, budgets),
+            Delta::Remove(row) => self.remove(row.key(), budgets),
         }
     }
 
     /// Buffers one page of a new list. Existing rows stay visible until the list is complete, and unchanged rows are
     /// shared.
-    pub(super) fn arrive(&mut self, rows: Vec<IndexedPod>, budgets: &Table<BudgetRow>) {
-        let mut arriving = self.arriving.take().unwrap_or_default();
+    pub(super) fn add_list_page(&mut self, rows: Vec<IndexedPod>, budgets: &Table<BudgetRow>) {
+        let mut partial = self.partial_list.take().unwrap_or_default();
         for row in rows {
-            let known = self.rows.shared(row.key()).filter(|known| ***known == *row).cloned();
-            arriving.put(known.unwrap_or(row), budgets);
+            let unchanged = self.rows.get_shared(row.key()).filter(|unchanged| ***unchanged == *row).cloned();
+            partial.upsert(unchanged.unwrap_or(row), budgets);
         }
-        self.arriving = Some(arriving);
+        self.partial_list = Some(partial);
     }
 
-    fn put(&mut self, mut row: IndexedPod, budgets: &Table<BudgetRow>) {
-        let old = self.rows.shared(row.key()).cloned();
+    fn upsert(&mut self, mut row: IndexedPod, budgets: &Table<BudgetRow>) {
+        let old = self.rows.get_shared(row.key()).cloned();
         if let Some(old) = &old {
-            if Shared::is_alone(&row) {
-                row.share(old);
+            if Shared::is_unique(&row) {
+                row.share_with(old);
             }
             if old.node != row.node {
-                leave(&mut self.by_node, &old.node, row.key());
+                remove_from_index(&mut self.by_node, &old.node, row.key());
             }
         }
-        join(&mut self.by_node, &row.node, &row);
-        self.weigh(old.as_deref(), Some(&row));
+        add_to_index(&mut self.by_node, &row.node, &row);
+        self.update_derived(old.as_deref(), Some(&row));
         let is_relabelled = old.is_some_and(|old| old.labels != row.labels);
         for budget in budgets_in(budgets, &row.key.namespace) {
             if budget.covers(&row) {
-                join(&mut self.by_budget, &budget.key, &row);
+                add_to_index(&mut self.by_budget, &budget.key, &row);
             } else if is_relabelled {
-                leave(&mut self.by_budget, &budget.key, row.key());
+                remove_from_index(&mut self.by_budget, &budget.key, row.key());
             }
         }
         self.rows.insert(row);
     }
 
     /// Updates node loads and the anti-affinity and unready tables when `old` is replaced by `new`.
-    fn weigh(&mut self, old: Option<&PodRow>, new: Option<&IndexedPod>) {
+    fn update_derived(&mut self, old: Option<&PodRow>, new: Option<&IndexedPod>) {
         if let Some((old, node)) = old.and_then(|old| Some((old, old.node.as_ref()?)))
-            && let Some(known) = self.loads.get_mut(node)
+            && let Some(entry) = self.loads.get_mut(node)
         {
-            known.load.subtract(old);
+            entry.load.subtract(old);
         }
         if let Some((new, node)) = new.and_then(|new| Some((new, new.node.as_ref()?))) {
-            if let Some(known) = self.loads.get_mut(node) {
-                known.load.add(new);
+            if let Some(entry) = self.loads.get_mut(node) {
+                entry.load.add(new);
             } else {
                 let mut load = Load::default();
                 load.add(new);
                 self.loads.insert(NodeLoad { node: node.clone(), load });
             }
         }
-        let is_off = |pod: &PodRow| !pod.ready && pod.deleting.is_none() && !pod.is_finished();
-        let kinds: [(&mut Table<PodRow>, bool); 2] = [
-            (&mut self.far_repellers, new.is_some_and(|new| repels_afar(new))),
-            (&mut self.unready, new.is_some_and(|new| is_off(new))),
+        let is_unready = |pod: &PodRow| !pod.ready && pod.deleting.is_none() && !pod.is_finished();
+        let tables: [(&mut Table<PodRow>, bool); 2] = [
+            (
+                &mut self.cross_namespace_anti_affinity,
+                new.is_some_and(|new| has_cross_namespace_anti_affinity(new)),
+            ),
+            (&mut self.unready, new.is_some_and(|new| is_unready(new))),
         ];
-        for (table, is_in) in kinds {
-            match new.filter(|_| is_in) {
+        for (table, is_member) in tables {
+            match new.filter(|_| is_member) {
                 Some(new) => drop(table.insert(new.clone())),
                 None => drop(old.and_then(|old| table.remove(&old.key))),
             }
         }
     }
 
-    fn take(&mut self, key: &PodKey, budgets: &Table<BudgetRow>) {
+    fn remove(&mut self, key: &PodKey, budgets: &Table<BudgetRow>) {
         let Some(row) = self.rows.remove(key) else { return };
-        leave(&mut self.by_node, &row.node, key);
-        self.weigh(Some(&row), None);
+        remove_from_index(&mut self.by_node, &row.node, key);
+        self.update_derived(Some(&row), None);
         for budget in budgets_in(budgets, &key.namespace) {
-            leave(&mut self.by_budget, &budget.key, key);
+            remove_from_index(&mut self.by_budget, &budget.key, key);
         }
     }
 
     /// Rebuilds the index of the pods that `budget` covers.
-    pub(super) fn cover(&mut self, budget: &BudgetRow) {
+    pub(super) fn index_budget(&mut self, budget: &BudgetRow) {
         // Adjacent pods usually have the same owner and labels, so reuse the previous result.
         let mut last: Option<(&IndexedPod, bool)> = None;
         let mut pods = Vec::new();
-        for pod in self.within(&budget.key.namespace) {
+        for pod in self.in_namespace(&budget.key.namespace) {
             let is_covered = match last {
-                Some((other, answer)) if Shared::is_same(&other.labels, &pod.labels) => answer,
+                Some((other, previous)) if Shared::ptr_eq(&other.labels, &pod.labels) => previous,
                 _ => budget.covers(pod),
             };
             last = Some((pod, is_covered));
@@ -220,25 +223,25 @@ impl Pods {
             }
         }
         self.by_budget.insert(PodGroup { key: budget.key.clone(), pods });
-        if let Some(arriving) = &mut self.arriving {
-            arriving.cover(budget);
+        if let Some(partial) = &mut self.partial_list {
+            partial.index_budget(budget);
         }
     }
 
     /// Removes a PDB from the index.
-    pub(super) fn uncover(&mut self, budget: &BudgetKey) {
+    pub(super) fn remove_budget(&mut self, budget: &BudgetKey) {
         self.by_budget.remove(budget);
-        if let Some(arriving) = &mut self.arriving {
-            arriving.uncover(budget);
+        if let Some(partial) = &mut self.partial_list {
+            partial.remove_budget(budget);
         }
     }
 }
 
 impl<P: Into<IndexedPod>> Extend<P> for Pods {
     fn extend<I: IntoIterator<Item = P>>(&mut self, rows: I) {
-        let none = Table::default();
+        let no_budgets = Table::default();
         for row in rows {
-            self.put(row.into(), &none);
+            self.upsert(row.into(), &no_budgets);
         }
     }
 }
@@ -261,33 +264,33 @@ pub(super) fn budgets_in<'b>(
     budgets.starting_at(&first).map(|row| &**row).take_while(move |row| row.key.namespace == namespace)
 }
 
-fn repels_afar(pod: &PodRow) -> bool {
+fn has_cross_namespace_anti_affinity(pod: &PodRow) -> bool {
     let mut terms = pod.rules.iter().flat_map(|rules| &rules.apart);
     terms.any(|term| term.everywhere || term.namespaces.iter().any(|name| *name != pod.key.namespace))
 }
 
-fn find(pods: &[IndexedPod], key: &PodKey) -> Result<usize, usize> {
+fn search(pods: &[IndexedPod], key: &PodKey) -> Result<usize, usize> {
     if pods.last().is_some_and(|last| last.key < *key) {
         return Err(pods.len());
     }
     pods.binary_search_by(|pod| pod.key.cmp(key))
 }
 
-fn join<K: Ord + Clone>(index: &mut Table<PodGroup<K>>, key: &K, pod: &IndexedPod) {
+fn add_to_index<K: Ord + Clone>(index: &mut Table<PodGroup<K>>, key: &K, pod: &IndexedPod) {
     let Some(group) = index.get_mut(key) else {
         index.insert(PodGroup { key: key.clone(), pods: vec![pod.clone()] });
         return;
     };
-    match find(&group.pods, &pod.key) {
-        Ok(at) => group.pods[at] = pod.clone(),
-        Err(at) => group.pods.insert(at, pod.clone()),
+    match search(&group.pods, &pod.key) {
+        Ok(position) => group.pods[position] = pod.clone(),
+        Err(position) => group.pods.insert(position, pod.clone()),
     }
 }
 
-fn leave<K: Ord + Clone>(index: &mut Table<PodGroup<K>>, key: &K, pod: &PodKey) {
-    let Some(at) = index.get(key).and_then(|group| find(&group.pods, pod).ok()) else { return };
+fn remove_from_index<K: Ord + Clone>(index: &mut Table<PodGroup<K>>, key: &K, pod: &PodKey) {
+    let Some(position) = index.get(key).and_then(|group| search(&group.pods, pod).ok()) else { return };
     if let Some(group) = index.get_mut(key) {
-        group.pods.remove(at);
+        group.pods.remove(position);
         if group.pods.is_empty() {
             index.remove(key);
         }

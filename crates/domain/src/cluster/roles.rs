@@ -2,7 +2,7 @@
 
 use super::ClusterState;
 use crate::etcd::EtcdView;
-use crate::feed::KeptTable;
+use crate::feed::TableKind;
 use crate::ids::NodeName;
 use crate::node::NodeRow;
 use crate::pod::PodRow;
@@ -16,7 +16,7 @@ const ROLE: &str = "control-plane";
 /// Adds the control-plane role to nodes in an unlabeled list that serve the API or run control-plane static pods.
 ///
 /// Static pods also identify a node that is down.
-pub fn name_control_planes<'p>(
+pub fn infer_control_plane_roles<'p>(
     rows: &mut [NodeRow],
     addresses: &[String],
     pods: impl IntoIterator<Item = &'p PodRow>,
@@ -32,7 +32,7 @@ pub fn name_control_planes<'p>(
 }
 
 fn serves_api(row: &NodeRow, addresses: &[String]) -> bool {
-    addresses.iter().any(|address| row.answers_to(host_of(address)))
+    addresses.iter().any(|address| row.matches_host(host_of(address)))
 }
 
 impl ClusterState {
@@ -42,52 +42,52 @@ impl ClusterState {
     /// Returns `None` if that cannot be determined.
     pub fn runs_control_plane(&self, node: &NodeName) -> Option<bool> {
         let row = self.nodes.get(node)?;
-        if row.is_control_plane() || self.seems_control_plane(row) {
+        if row.is_control_plane() || self.has_control_plane_evidence(row) {
             return Some(true);
         }
         // A negative result is reliable only if pods, API server addresses or the labels of other nodes are known.
-        let is_told = self.has(KeptTable::Pods)
+        let has_evidence = self.was_listed(TableKind::Pods)
             || !self.api_servers.is_empty()
             || self.nodes.values().any(NodeRow::is_control_plane);
-        is_told.then_some(false)
+        has_evidence.then_some(false)
     }
 
-    fn seems_control_plane(&self, row: &NodeRow) -> bool {
+    fn has_control_plane_evidence(&self, row: &NodeRow) -> bool {
         serves_api(row, &self.api_servers)
-            || self.pods.on(&row.name).iter().any(|pod| is_control_plane_pod(pod))
+            || self.pods.on_node(&row.name).iter().any(|pod| is_control_plane_pod(pod))
     }
 
     /// Inserts or updates a node. An unlabeled node that runs a control-plane component is given the role, so that its
     /// row alone identifies it.
-    pub fn put_node(&mut self, mut row: NodeRow) {
-        if !row.is_control_plane() && self.seems_control_plane(&row) {
+    pub fn upsert_node(&mut self, mut row: NodeRow) {
+        if !row.is_control_plane() && self.has_control_plane_evidence(&row) {
             row.roles.push(ROLE.to_owned());
         }
         self.nodes.insert(row);
     }
 
     /// Adds the control-plane role to unlabeled nodes that serve the API or run control-plane static pods.
-    pub(super) fn name_control_planes(&mut self) {
-        let unnamed = |row: &&NodeRow| !row.is_control_plane() && self.seems_control_plane(row);
-        let rows: Vec<NodeRow> = self.nodes.values().filter(unnamed).cloned().collect();
+    pub(super) fn infer_control_plane_roles(&mut self) {
+        let lacks_role = |row: &&NodeRow| !row.is_control_plane() && self.has_control_plane_evidence(row);
+        let rows: Vec<NodeRow> = self.nodes.values().filter(lacks_role).cloned().collect();
         for row in rows {
-            self.put_node(row);
+            self.upsert_node(row);
         }
     }
 
     /// Stores the API server addresses and infers node roles again if they changed.
-    pub fn served_at(&mut self, addresses: Vec<String>) {
+    pub fn set_api_servers(&mut self, addresses: Vec<String>) {
         if self.api_servers != addresses {
             self.api_servers = addresses;
-            self.name_control_planes();
+            self.infer_control_plane_roles();
         }
     }
 
     /// Returns `true` if the node hosts an etcd member, is expected to, or is labeled as an etcd node.
     pub fn hosts_etcd(&self, node: &NodeName) -> bool {
         self.etcd_hosts.contains(node)
-            || self.etcd.as_ref().is_some_and(|etcd: &EtcdView| etcd.is_host(node))
-            || self.nodes.get(node).is_some_and(NodeRow::is_labelled_etcd)
+            || self.etcd.as_ref().is_some_and(|etcd: &EtcdView| etcd.has_member_on(node))
+            || self.nodes.get(node).is_some_and(NodeRow::has_etcd_role)
     }
 
     /// Returns `true` if the node runs a control-plane component or hosts etcd, or if that cannot be ruled out.
@@ -102,8 +102,8 @@ impl ClusterState {
 
     /// Returns a control-plane node other than `except` that is not Ready. While one exists, no other may be taken
     /// down.
-    pub fn control_plane_away(&self, but: &NodeName) -> Option<&NodeRow> {
-        self.control_planes().find(|row| row.name != *but && !row.is_ready())
+    pub fn unready_control_plane(&self, except: &NodeName) -> Option<&NodeRow> {
+        self.control_planes().find(|row| row.name != *except && !row.is_ready())
     }
 }
 

@@ -4,14 +4,14 @@ use super::ClusterState;
 use crate::actor::Actor;
 use crate::budget::BudgetRow;
 use crate::etcd::EtcdView;
-use crate::feed::{Delta, KeptTable};
+use crate::failure::Failure;
+use crate::feed::{Delta, TableKind};
 use crate::ids::NodeName;
 use crate::job::JobRow;
 use crate::lock::LeaseRow;
 use crate::node::NodeRow;
 use crate::placement::{SlotRow, VolumeRow};
 use crate::pod::PodRow;
-use crate::report::Report;
 use crate::table::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
 #[derive(Default)]
-pub(super) struct Stored {
+pub(super) struct StoredState {
     nodes: Table<NodeRow>,
     has_nodes: bool,
     pods: Table<PodRow>,
@@ -33,51 +33,52 @@ pub(super) struct Stored {
     etcd: Option<EtcdView>,
     etcd_hosts: BTreeSet<NodeName>,
     lock: Option<LeaseRow>,
-    trouble: BTreeMap<KeptTable, Report>,
+    trouble: BTreeMap<TableKind, Failure>,
     api_servers: Vec<String>,
     actors: Vec<Actor>,
 }
 
-impl From<ClusterState> for Stored {
+impl From<ClusterState> for StoredState {
     fn from(state: ClusterState) -> Self {
         Self {
-            has_nodes: state.has(KeptTable::Nodes),
-            has_pods: state.has(KeptTable::Pods),
-            has_budgets: state.has(KeptTable::Budgets),
-            slots: state.has(KeptTable::Slots).then(|| state.slots.clone()),
-            jobs: state.has(KeptTable::Jobs).then(|| state.jobs.clone()),
-            volumes: state.has(KeptTable::Volumes).then_some(state.volumes),
+            has_nodes: state.was_listed(TableKind::Nodes),
+            has_pods: state.was_listed(TableKind::Pods),
+            has_budgets: state.was_listed(TableKind::Budgets),
+            slots: state.was_listed(TableKind::Slots).then(|| state.slots.clone()),
+            jobs: state.was_listed(TableKind::Jobs).then(|| state.jobs.clone()),
+            volumes: state.was_listed(TableKind::Volumes).then_some(state.volumes),
             pods: state.pods.rows().clone(),
             nodes: state.nodes,
             budgets: state.budgets,
             etcd: state.etcd,
             etcd_hosts: state.etcd_hosts,
             lock: state.lock,
-            trouble: state.trouble,
+            trouble: state.failures,
             api_servers: state.api_servers,
             actors: state.actors,
         }
     }
 }
 
-impl From<Stored> for ClusterState {
-    fn from(stored: Stored) -> Self {
+impl From<StoredState> for ClusterState {
+    fn from(stored: StoredState) -> Self {
         let mut state = Self { nodes: stored.nodes, etcd: stored.etcd, lock: stored.lock, ..Self::default() };
-        state.change_budgets(Delta::Reset(stored.budgets.values().cloned().collect()));
-        state.change_pods(vec![Delta::Reset(stored.pods.shared_values().cloned().collect())]);
+        state.apply_budget_delta(Delta::Reset(stored.budgets.values().cloned().collect()));
+        state.apply_pod_deltas(vec![Delta::Reset(stored.pods.shared_values().cloned().collect())]);
         let listed = [
-            (KeptTable::Nodes, stored.has_nodes),
-            (KeptTable::Pods, stored.has_pods),
-            (KeptTable::Budgets, stored.has_budgets),
-            (KeptTable::Volumes, stored.volumes.is_some()),
-            (KeptTable::Slots, stored.slots.is_some()),
-            (KeptTable::Jobs, stored.jobs.is_some()),
+            (TableKind::Nodes, stored.has_nodes),
+            (TableKind::Pods, stored.has_pods),
+            (TableKind::Budgets, stored.has_budgets),
+            (TableKind::Volumes, stored.volumes.is_some()),
+            (TableKind::Slots, stored.slots.is_some()),
+            (TableKind::Jobs, stored.jobs.is_some()),
         ];
-        state.listed = listed.into_iter().filter_map(|(kept, is_listed)| is_listed.then_some(kept)).collect();
+        state.listed =
+            listed.into_iter().filter_map(|(table, is_listed)| is_listed.then_some(table)).collect();
         state.volumes = stored.volumes.unwrap_or_default();
         state.slots = stored.slots.unwrap_or_default();
         state.jobs = stored.jobs.unwrap_or_default();
-        state.trouble = stored.trouble;
+        state.failures = stored.trouble;
         state.api_servers = stored.api_servers;
         state.etcd_hosts = stored.etcd_hosts;
         state.actors = stored.actors;

@@ -1,13 +1,13 @@
 //! Tests for the pod indexes and for control-plane detection across distributions.
 
 use super::*;
-use crate::budget::{Amount, Demand};
+use crate::budget::{Amount, BudgetConstraint};
 use crate::ids::{BudgetKey, PodKey};
 use crate::node::{Readiness, sample as node};
 use crate::pod::sample as pod;
 use proptest::prelude::*;
 
-fn named(name: &str, roles: &[&str]) -> NodeRow {
+fn node_with_roles(name: &str, roles: &[&str]) -> NodeRow {
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
     NodeRow { name: name.into(), address: Some(format!("127.0.0.{}", name.len())), roles, ..node() }
 }
@@ -16,65 +16,65 @@ fn budget(name: &str, app: &str) -> BudgetRow {
     let key = BudgetKey { namespace: "shop".into(), name: name.into() };
     BudgetRow {
         key,
-        ..crate::budget::sample_of("shop", app, Demand::MaxUnavailable(Amount::Pods(1)), [3, 2, 3])
+        ..crate::budget::sample_of("shop", app, BudgetConstraint::MaxUnavailable(Amount::Pods(1)), [3, 2, 3])
     }
 }
 
-fn web(name: &str, on: Option<&str>, app: &str) -> Shared<PodRow> {
-    PodRow { node: on.map(Into::into), ..crate::pod::sample_of("shop", app, name) }.into()
+fn app_pod(name: &str, node_id: Option<&str>, app: &str) -> Shared<PodRow> {
+    PodRow { node: node_id.map(Into::into), ..crate::pod::sample_of("shop", app, name) }.into()
 }
 
 /// One update to a small test cluster.
 #[derive(Debug, Clone)]
-enum ClusterStep {
-    Put(u8, Option<u8>, u8),
-    Take(u8),
-    List(Vec<(u8, Option<u8>, u8)>, usize),
-    Cover(u8, u8),
-    Uncover(u8),
+enum Operation {
+    UpsertPod(u8, Option<u8>, u8),
+    RemovePod(u8),
+    ListPods(Vec<(u8, Option<u8>, u8)>, usize),
+    UpsertBudget(u8, u8),
+    RemoveBudget(u8),
 }
 
-fn step() -> impl Strategy<Value = ClusterStep> {
-    let place = || (0..9_u8, prop::option::of(0..3_u8), 0..3_u8);
+fn operation_strategy() -> impl Strategy<Value = Operation> {
+    let pod_spec = || (0..9_u8, prop::option::of(0..3_u8), 0..3_u8);
     prop_oneof![
-        4 => place().prop_map(|(pod, on, app)| ClusterStep::Put(pod, on, app)),
-        2 => (0..9_u8).prop_map(ClusterStep::Take),
-        1 => (prop::collection::vec(place(), 0..9), 0..4_usize).prop_map(|(all, parts)| ClusterStep::List(all, parts)),
-        2 => (0..3_u8, 0..3_u8).prop_map(|(name, app)| ClusterStep::Cover(name, app)),
-        1 => (0..3_u8).prop_map(ClusterStep::Uncover),
+        4 => pod_spec().prop_map(|(pod, node_id, app)| Operation::UpsertPod(pod, node_id, app)),
+        2 => (0..9_u8).prop_map(Operation::RemovePod),
+        1 => (prop::collection::vec(pod_spec(), 0..9), 0..4_usize).prop_map(|(all, parts)| Operation::ListPods(all, parts)),
+        2 => (0..3_u8, 0..3_u8).prop_map(|(name, app)| Operation::UpsertBudget(name, app)),
+        1 => (0..3_u8).prop_map(Operation::RemoveBudget),
     ]
 }
 
-fn row((name, on, app): (u8, Option<u8>, u8)) -> Shared<PodRow> {
-    web(&format!("p{name}"), on.map(|on| format!("w{on}")).as_deref(), &format!("a{app}"))
+fn row((name, node_id, app): (u8, Option<u8>, u8)) -> Shared<PodRow> {
+    app_pod(&format!("p{name}"), node_id.map(|node_id| format!("w{node_id}")).as_deref(), &format!("a{app}"))
 }
 
 proptest! {
     #[test]
-    fn indexes_tell_what_a_look_at_every_pod_would(steps in prop::collection::vec(step(), 0..40)) {
+    fn indexes_tell_what_a_look_at_every_pod_would(steps in prop::collection::vec(operation_strategy(), 0..40)) {
         let mut state = ClusterState::default();
         for step in steps {
             match step {
-                ClusterStep::Put(name, on, app) => {
-                    state.see(Observation::Pods(vec![Delta::Upsert(row((name, on, app)))]));
+                Operation::UpsertPod(name, on, app) => {
+                    state.observe(Observation::Pods(vec![Delta::Upsert(row((name, on, app)))]));
                 }
-                ClusterStep::Take(name) => {
-                    state.see(Observation::Pods(vec![Delta::Remove(row((name, None, 0)))]));
+                Operation::RemovePod(name) => {
+                    state.observe(Observation::Pods(vec![Delta::Remove(row((name, None, 0)))]));
                 }
-                ClusterStep::List(all, parts) => {
+                Operation::ListPods(all, parts) => {
                     let mut rows: Vec<_> = all.into_iter().map(row).collect();
                     for _ in 0..parts.min(rows.len()) {
                         let last = rows.pop().expect("a row");
-                        state.see(Observation::PodsArriving(vec![last]));
+                        state.observe(Observation::PodsArriving(vec![last]));
                     }
-                    state.see(Observation::Pods(vec![Delta::Reset(rows)]));
+                    state.observe(Observation::Pods(vec![Delta::Reset(rows)]));
                 }
-                ClusterStep::Cover(name, app) => {
+                Operation::UpsertBudget(name, app) => {
                     let row = budget(&format!("b{name}"), &format!("a{app}"));
-                    state.see(Observation::Budgets(Delta::Upsert(row)));
+                    state.observe(Observation::Budgets(Delta::Upsert(row)));
                 }
-                ClusterStep::Uncover(name) => {
-                    state.see(Observation::Budgets(Delta::Remove(budget(&format!("b{name}"), ""))));
+                Operation::RemoveBudget(name) => {
+                    state.observe(Observation::Budgets(Delta::Remove(budget(&format!("b{name}"), ""))));
                 }
             }
             let all: Vec<&PodRow> = state.pods().rows().values().collect();
@@ -83,62 +83,74 @@ proptest! {
                 all.iter().filter(|row| is(row)).map(|row| row.key.clone()).collect::<Vec<PodKey>>()
             };
             for on in ["w0", "w1", "w2"].map(NodeName::from) {
-                prop_assert_eq!(keys(state.pods().on(&on)), those(&|row| row.node.as_ref() == Some(&on)));
+                prop_assert_eq!(keys(state.pods().on_node(&on)), those(&|row| row.node.as_ref() == Some(&on)));
             }
             prop_assert_eq!(keys(state.pods().unbound()), those(&|row| row.node.is_none()));
             for budget in state.budgets().values() {
-                prop_assert_eq!(keys(state.pods().covered(&budget.key)), those(&|row| budget.covers(row)));
+                prop_assert_eq!(keys(state.pods().covered_by(&budget.key)), those(&|row| budget.covers(row)));
             }
         }
     }
 }
 
 #[test]
-fn a_list_that_is_not_complete_changes_nothing_yet() {
-    let mut state = ClusterState::of([named("w", &[])], [web("a", Some("w"), "web")], []);
-    state.see(Observation::PodsArriving(vec![web("b", Some("w"), "web")]));
+fn incomplete_list_leaves_pods_unchanged() {
+    let mut state =
+        ClusterState::from_rows([node_with_roles("w", &[])], [app_pod("a", Some("w"), "web")], []);
+    state.observe(Observation::PodsArriving(vec![app_pod("b", Some("w"), "web")]));
     let names = |state: &ClusterState| -> Vec<String> {
-        state.pods().on(&"w".into()).iter().map(|pod| pod.key.name.to_string()).collect()
+        state.pods().on_node(&"w".into()).iter().map(|pod| pod.key.name.to_string()).collect()
     };
     assert_eq!(names(&state), ["a"]);
-    state.see(Observation::Pods(vec![Delta::Reset(vec![web("c", Some("w"), "web")])]));
+    state.observe(Observation::Pods(vec![Delta::Reset(vec![app_pod("c", Some("w"), "web")])]));
     assert_eq!(names(&state), ["b", "c"]);
 }
 
 #[test]
-fn control_planes_are_known_whatever_their_labels() {
-    let is = |state: &ClusterState, name: &str| state.runs_control_plane(&name.into());
-    let plain = [named("m", &[]), named("worker", &[])];
+fn detects_control_planes_regardless_of_labels() {
+    let runs_control_plane = |state: &ClusterState, name: &str| state.runs_control_plane(&name.into());
+    let plain = [node_with_roles("m", &[]), node_with_roles("worker", &[])];
     // By any spelling of the role label.
     for role in ["control-plane", "master", "controlplane"] {
-        let state = ClusterState::of_nodes([named("m", &[role]), named("worker", &[])]);
-        assert_eq!((is(&state, "m"), is(&state, "worker")), (Some(true), Some(false)), "{role}");
+        let state = ClusterState::from_nodes([node_with_roles("m", &[role]), node_with_roles("worker", &[])]);
+        assert_eq!(
+            (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
+            (Some(true), Some(false)),
+            "{role}"
+        );
     }
     // Without evidence, the result is unknown.
-    let mut state = ClusterState::of_nodes(plain.clone());
-    assert_eq!((is(&state, "m"), is(&state, "gone")), (None, None));
+    let mut state = ClusterState::from_nodes(plain.clone());
+    assert_eq!((runs_control_plane(&state, "m"), runs_control_plane(&state, "gone")), (None, None));
     assert!(state.hosts_control_plane_or_etcd(&"m".into()), "what is unknown counts as one");
     // By API server address, as when the control plane is one process with no pod or role label.
-    state.served_at(vec!["127.0.0.1:16443".into()]);
-    assert_eq!((is(&state, "m"), is(&state, "worker")), (Some(true), Some(false)));
+    state.set_api_servers(vec!["127.0.0.1:16443".into()]);
+    assert_eq!(
+        (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
+        (Some(true), Some(false))
+    );
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane(), "the row alone tells it too");
     // The inferred role survives a node update.
-    state.see(Observation::Nodes(Delta::Upsert(named("m", &[]))));
+    state.observe(Observation::Nodes(Delta::Upsert(node_with_roles("m", &[]))));
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane());
     // By static pods.
     let server = PodRow { mirror: true, node: Some("m".into()), ..pod("kube-system", "kube-apiserver-m") };
     let proxy =
         PodRow { mirror: true, node: Some("worker".into()), ..pod("kube-system", "kube-proxy-worker") };
-    let state = ClusterState::of(plain, [server, proxy], []);
-    assert_eq!((is(&state, "m"), is(&state, "worker")), (Some(true), Some(false)));
+    let state = ClusterState::from_rows(plain, [server, proxy], []);
+    assert_eq!(
+        (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
+        (Some(true), Some(false))
+    );
 }
 
 #[test]
-fn who_is_away_is_found_without_a_role() {
-    let mut away = named("mm", &[]);
-    away.readiness = Readiness::Unknown;
-    let mut state = ClusterState::of_nodes([named("m", &[]), away, named("worker", &[])]);
-    state.served_at(vec!["127.0.0.1:16443".into(), "127.0.0.2:16443".into()]);
-    assert_eq!(state.control_plane_away(&"m".into()).map(|row| row.name.as_str()), Some("mm"));
-    assert_eq!(state.control_plane_away(&"mm".into()).map(|row| row.name.as_str()), None);
+fn finds_unready_control_plane_without_role_label() {
+    let mut down = node_with_roles("mm", &[]);
+    down.readiness = Readiness::Unknown;
+    let mut state =
+        ClusterState::from_nodes([node_with_roles("m", &[]), down, node_with_roles("worker", &[])]);
+    state.set_api_servers(vec!["127.0.0.1:16443".into(), "127.0.0.2:16443".into()]);
+    assert_eq!(state.unready_control_plane(&"m".into()).map(|row| row.name.as_str()), Some("mm"));
+    assert_eq!(state.unready_control_plane(&"mm".into()).map(|row| row.name.as_str()), None);
 }

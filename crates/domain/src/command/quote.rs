@@ -14,7 +14,7 @@ pub fn quote(value: impl Display) -> String {
         return text;
     }
     if !text.contains(is_unprintable) {
-        return crate::shell::word(text);
+        return crate::shell::quote(text);
     }
     // Command substitution strips trailing newlines, and dash has no `$'\n'`. The default IFS ends with a newline.
     let body = text.trim_end_matches('\n');

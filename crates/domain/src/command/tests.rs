@@ -1,7 +1,7 @@
 //! Pastes built commands into a real shell and compares the arguments that the programs receive.
 
 use super::*;
-use crate::budget::{Amount, Demand};
+use crate::budget::{Amount, BudgetConstraint};
 use crate::change::{BudgetSpec, TemporaryChange};
 use crate::cmd;
 use crate::ids::BudgetKey;
@@ -67,15 +67,15 @@ fn hostile_context_names_reach_the_program_unchanged() {
 #[test]
 fn json_patch_and_budget_name_survive_a_paste() {
     let name = "--all'; echo injected #";
-    let spec = BudgetSpec { demand: Demand::MinAvailable(Amount::Pods(1)), unhealthy: None };
+    let spec = BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(1)), unhealthy: None };
     let change = TemporaryChange::BudgetChanged {
         budget: BudgetKey { namespace: "shop".into(), name: name.into() },
         uid: String::new(),
         before: spec,
-        ours: BudgetSpec { demand: Demand::MinAvailable(Amount::Pods(0)), ..spec },
+        ours: BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(0)), ..spec },
         why: String::new(),
     };
-    let pasted = paste(&change.command());
+    let pasted = paste(&change.revert_command());
     assert_eq!(pasted[..7], ["-n", "shop", "patch", "pdb", "--type", "merge", "-p"]);
     assert!(serde_json::from_str::<serde_json::Value>(&pasted[7]).is_ok(), "{pasted:?}");
     assert_eq!(pasted[8..], ["--", name]);

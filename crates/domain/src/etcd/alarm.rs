@@ -6,7 +6,7 @@ use std::fmt;
 
 /// The type of an alarm, ordered from most to least severe.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Trouble {
+pub enum AlarmKind {
     Corrupt,
     NoSpace,
     /// An unrecognized alarm type, by name.
@@ -16,7 +16,7 @@ pub enum Trouble {
 /// An active alarm. It stays active until it is disarmed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    pub trouble: Trouble,
+    pub kind: AlarmKind,
     /// The ID of the affected member, or `None` if the alarm applies to all members.
     pub member: Option<u64>,
 }
@@ -24,51 +24,51 @@ pub struct Alarm {
 impl Alarm {
     /// Parses a line of `Status.errors`, such as `memberID:123 alarm:NOSPACE`. Protobuf omits the member ID if it is 0.
     pub fn parse(line: &str) -> Option<Self> {
-        let mut words = line.split_whitespace();
-        let first = words.next()?;
-        let (member, kind) = match first.strip_prefix("memberID:") {
-            Some(id) => (id.parse().ok().filter(|id| *id != 0), words.next()?),
+        let mut fields = line.split_whitespace();
+        let first = fields.next()?;
+        let (member, alarm_field) = match first.strip_prefix("memberID:") {
+            Some(id) => (id.parse().ok().filter(|id| *id != 0), fields.next()?),
             None => (None, first),
         };
-        let trouble = match kind.strip_prefix("alarm:")? {
-            "CORRUPT" => Trouble::Corrupt,
-            "NOSPACE" => Trouble::NoSpace,
-            other => Trouble::Other(other.to_owned()),
+        let alarm_kind = match alarm_field.strip_prefix("alarm:")? {
+            "CORRUPT" => AlarmKind::Corrupt,
+            "NOSPACE" => AlarmKind::NoSpace,
+            other => AlarmKind::Other(other.to_owned()),
         };
-        Some(Self { trouble, member })
+        Some(Self { kind: alarm_kind, member })
     }
 
     /// Returns `true` if the alarm is for `member` or for all members.
-    pub fn names(&self, member: u64) -> bool {
+    pub fn applies_to(&self, member: u64) -> bool {
         self.member.is_none_or(|id| id == member)
     }
 
     /// Explains the alarm on the named member and how to resolve it.
-    pub fn words(&self, on: &str) -> String {
-        let kind = &self.trouble;
+    pub fn describe(&self, member_name: &str) -> String {
+        let kind = &self.kind;
         match kind {
-            Trouble::Corrupt => format!(
-                "alarm {kind} on {on}: members hold different data; stop here, change nothing, and find out which of them are right"
+            AlarmKind::Corrupt => format!(
+                "alarm {kind} on {member_name}: members hold different data; stop here, change nothing, and find out which of them are right"
             ),
-            Trouble::NoSpace => format!(
-                "alarm {kind} on {on}: a database has reached its quota, so etcd refuses every write; {NO_SPACE}"
+            AlarmKind::NoSpace => format!(
+                "alarm {kind} on {member_name}: a database has reached its quota, so etcd refuses every write; {NO_SPACE_REMEDY}"
             ),
-            Trouble::Other(_) => format!("alarm {kind} on {on}"),
+            AlarmKind::Other(_) => format!("alarm {kind} on {member_name}"),
         }
     }
 }
 
-const NO_SPACE: crate::command::LazyText =
+const NO_SPACE_REMEDY: crate::command::LazyText =
     crate::command::LazyText(|| format!("make room and end the alarm: {}", crate::cmd!("pitstop defrag")));
 
-impl Trouble {
+impl AlarmKind {
     /// Returns the fix for this type of alarm, if there is a standard one.
-    pub fn cure(&self) -> Option<String> {
-        (*self == Self::NoSpace).then(|| NO_SPACE.into())
+    pub fn remedy(&self) -> Option<String> {
+        (*self == Self::NoSpace).then(|| NO_SPACE_REMEDY.into())
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for AlarmKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Corrupt => "CORRUPT",
@@ -83,15 +83,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_a_status_are_read() {
-        let of = |line| Alarm::parse(line).map(|alarm| (alarm.trouble, alarm.member));
-        assert_eq!(of("memberID:17 alarm:NOSPACE "), Some((Trouble::NoSpace, Some(17))));
-        assert_eq!(of("alarm:CORRUPT"), Some((Trouble::Corrupt, None)));
-        assert_eq!(of("memberID:0 alarm:CORRUPT"), Some((Trouble::Corrupt, None)));
-        assert_eq!(of("memberID:1 alarm:NEW"), Some((Trouble::Other("NEW".into()), Some(1))));
-        assert_eq!(of("etcdserver: no leader"), None);
-        assert_eq!(of(""), None);
-        let all = Alarm { trouble: Trouble::Corrupt, member: None };
-        assert!(all.names(5) && !Alarm { member: Some(4), ..all }.names(5));
+    fn parses_alarms_from_status_errors() {
+        let parse = |line| Alarm::parse(line).map(|alarm| (alarm.kind, alarm.member));
+        assert_eq!(parse("memberID:17 alarm:NOSPACE "), Some((AlarmKind::NoSpace, Some(17))));
+        assert_eq!(parse("alarm:CORRUPT"), Some((AlarmKind::Corrupt, None)));
+        assert_eq!(parse("memberID:0 alarm:CORRUPT"), Some((AlarmKind::Corrupt, None)));
+        assert_eq!(parse("memberID:1 alarm:NEW"), Some((AlarmKind::Other("NEW".into()), Some(1))));
+        assert_eq!(parse("etcdserver: no leader"), None);
+        assert_eq!(parse(""), None);
+        let all = Alarm { kind: AlarmKind::Corrupt, member: None };
+        assert!(all.applies_to(5) && !Alarm { member: Some(4), ..all }.applies_to(5));
     }
 }

@@ -24,7 +24,7 @@ impl KeyspaceHash {
     ///
     /// Returns `None` if there are fewer than two hashes or the compaction revisions differ. The caller should retry in
     /// that case.
-    pub fn agrees(&self) -> Option<bool> {
+    pub fn is_consistent(&self) -> Option<bool> {
         let comparable = |a: &HashReading, b: &HashReading| a.compacted == b.compacted;
         let pairs = || {
             self.readings

@@ -22,36 +22,36 @@ impl Quorum {
     }
 
     /// Describes how many voters are serving and how many are needed.
-    pub(super) fn serving_words(self) -> String {
+    pub(super) fn describe_serving(self) -> String {
         format!("{} of {} voters serve, {} are needed", self.healthy, self.voters, self.needed())
     }
 
     /// Returns the number of healthy voters other than `member`.
-    pub fn left_without(self, member: &MemberRow) -> usize {
+    pub fn healthy_without(self, member: &MemberRow) -> usize {
         self.healthy.saturating_sub(usize::from(!member.learner && member.health.is_healthy()))
     }
 
     /// Returns `true` if quorum holds while `member` is down. The member remains a voter, so the cluster size does not
     /// change.
-    pub fn may_lose(self, member: &MemberRow) -> bool {
-        self.left_without(member) >= self.needed()
+    pub fn can_lose(self, member: &MemberRow) -> bool {
+        self.healthy_without(member) >= self.needed()
     }
 
     /// Returns the quorum after `member` is removed. Unlike a reboot, this shrinks the cluster.
     fn after_removal(self, member: &MemberRow) -> Self {
         let voters = self.voters.saturating_sub(usize::from(!member.learner));
-        Self { voters, healthy: self.left_without(member) }
+        Self { voters, healthy: self.healthy_without(member) }
     }
 
     /// Returns `true` if the current voters have quorum to commit the removal of `member`, and the remaining voters
     /// keep quorum.
-    pub fn may_remove(self, member: &MemberRow) -> bool {
+    pub fn can_remove(self, member: &MemberRow) -> bool {
         let after = self.after_removal(member);
         self.margin().is_some() && after.margin().is_some()
     }
 
     /// Describes the quorum before and after the removal of `member`.
-    pub fn words_without(self, member: &MemberRow) -> String {
+    pub fn describe_removal(self, member: &MemberRow) -> String {
         let after = self.after_removal(member);
         format!(
             "{} of {} voters are healthy now, quorum is {}; after the removal {} of {}, quorum is {}",
@@ -65,7 +65,7 @@ impl Quorum {
     }
 
     /// Formats the quorum, such as `etcd 3/3, can lose 1` or `etcd 1/3, QUORUM LOST`.
-    pub fn words(self) -> String {
+    pub fn describe(self) -> String {
         format!("etcd {}", self.summary())
     }
 

@@ -1,8 +1,8 @@
 //! Database size rules: when etcd is full, and when defragmenting a member is worthwhile.
 
-use super::{Alarm, EtcdView, MemberRow, MemberStatus, Trouble};
+use super::{Alarm, AlarmKind, EtcdView, MemberRow, MemberStatus};
 use crate::gate::{Gate, Offender, Verdict};
-use crate::text::bytes;
+use crate::text::format_bytes;
 use std::time::Duration;
 
 /// The [`Offender::kind`] of a NOSPACE alarm in the etcd cluster that stores nodes and leases.
@@ -30,15 +30,15 @@ impl MemberStatus {
 
     /// Formats the sizes: `20.0 MiB, 13.0 MiB in use, quota 2.0 GiB`.
     pub fn sizes(&self) -> String {
-        let quota = self.quota.map_or_else(|| "unknown".to_owned(), bytes);
-        format!("{}, {} in use, quota {quota}", bytes(self.db_size), bytes(self.db_in_use))
+        let quota = self.quota.map_or_else(|| "unknown".to_owned(), format_bytes);
+        format!("{}, {} in use, quota {quota}", format_bytes(self.db_size), format_bytes(self.db_in_use))
     }
 }
 
 impl MemberRow {
     /// Returns the member's status if it responded to the latest request.
     pub fn current_status(&self) -> Option<&MemberStatus> {
-        self.status.as_ref().filter(|_| self.speaks())
+        self.status.as_ref().filter(|_| self.is_responsive())
     }
 
     /// Whether the database file is known to have reached the member's quota.
@@ -49,16 +49,16 @@ impl MemberRow {
     /// Whether the member follows a leader and reports NOSPACE alarms, but no other error.
     pub fn has_only_nospace(&self) -> bool {
         let is_nospace =
-            |error: &String| Alarm::parse(error).is_some_and(|alarm| alarm.trouble == Trouble::NoSpace);
+            |error: &String| Alarm::parse(error).is_some_and(|alarm| alarm.kind == AlarmKind::NoSpace);
         let errors = self.status.as_ref().map_or(&[][..], |status| &status.errors);
-        self.serves() && !errors.is_empty() && errors.iter().all(is_nospace)
+        self.is_serving() && !errors.is_empty() && errors.iter().all(is_nospace)
     }
 }
 
 impl EtcdView {
     /// Whether this cluster has a NOSPACE alarm.
     pub fn has_nospace(&self) -> bool {
-        self.alarms().iter().any(|alarm| alarm.trouble == Trouble::NoSpace)
+        self.alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace)
     }
 
     /// Whether this cluster rejects writes, or will reject the next one because a member is over its quota.
@@ -80,9 +80,9 @@ impl EtcdView {
 
     /// Describes this cluster's NOSPACE alarms as one offender of the given kind.
     pub fn nospace_offender(&self, kind: &str) -> Option<Offender> {
-        let alarms = self.alarms().into_iter().filter(|alarm| alarm.trouble == Trouble::NoSpace);
+        let alarms = self.alarms().into_iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace);
         let mut members: Vec<String> =
-            alarms.filter_map(|alarm| Some(self.name_of(Some(alarm.member?)))).collect();
+            alarms.filter_map(|alarm| Some(self.member_name(Some(alarm.member?)))).collect();
         members.sort();
         let on = if members.is_empty() { String::new() } else { format!(" on {}", members.join(", ")) };
         let what = format!("is full and rejects writes (alarm NOSPACE{on})");

@@ -7,7 +7,7 @@ use super::MemberRow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first etcd version that repairs inconsistent stored membership.
-pub const REPAIRS: (u32, u32, u32) = (3, 5, 26);
+pub const MEMBERSHIP_FIX_VERSION: (u32, u32, u32) = (3, 5, 26);
 
 /// The membership recorded in a member's backend database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,17 +21,17 @@ impl StoredMembers {
     /// Describes each way in which the stored membership, which 3.6 would use, contradicts the live member list.
     pub fn differences(&self, listed: &[MemberRow]) -> Vec<String> {
         let is_listed = |id: &u64| listed.iter().any(|row| row.id == *id);
-        let gone = self.members.iter().filter(|(id, _)| !is_listed(id) && !self.removed.contains(id));
-        let gone = gone.map(|(id, (name, _))| format!("{name} ({id:x}), which is no member any more"));
-        let known = listed.iter().filter_map(|row| {
-            let what = match self.members.get(&row.id) {
+        let stale = self.members.iter().filter(|(id, _)| !is_listed(id) && !self.removed.contains(id));
+        let stale = stale.map(|(id, (name, _))| format!("{name} ({id:x}), which is no member any more"));
+        let mismatched = listed.iter().filter_map(|row| {
+            let stored_as = match self.members.get(&row.id) {
                 _ if self.removed.contains(&row.id) => "as removed",
                 None => "not at all",
                 Some((_, true)) if !row.learner => "as a learner",
                 Some(_) => return None,
             };
-            Some(format!("{} {what}", row.label()))
+            Some(format!("{} {stored_as}", row.label()))
         });
-        gone.chain(known).collect()
+        stale.chain(mismatched).collect()
     }
 }

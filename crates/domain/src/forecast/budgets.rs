@@ -1,10 +1,10 @@
 //! Models PDBs during a simulated drain: how the API server responds to evictions, and how allowed disruptions are used
 //! and regained.
 
-use super::play::Assumption;
+use super::simulation::Assumption;
 use crate::budget::BudgetRow;
 use crate::cluster::ClusterState;
-use crate::eviction::{self, BudgetRoom, Refusal, asks_budgets};
+use crate::eviction::{self, BudgetCounts, Refusal, is_subject_to_budgets};
 use crate::ids::BudgetKey;
 use crate::operators::Operator;
 use crate::pod::PodRow;
@@ -12,23 +12,23 @@ use std::collections::BTreeMap;
 
 /// The reason why an eviction is currently refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Hold {
-    Several(Vec<BudgetKey>),
+pub(super) enum BlockReason {
+    MultipleBudgets(Vec<BudgetKey>),
     /// The PDB never allows an eviction, for this reason.
     Never(BudgetKey, String),
     Stale(BudgetKey),
     /// The PDB allows no more disruptions. Holds its desired and current healthy counts.
-    Full(BudgetKey, i32, i32),
+    Exhausted(BudgetKey, i32, i32),
     /// An operator decides on the eviction in addition to the PDB, based on state that is not observed.
     Operator(Option<BudgetKey>, String),
 }
 
-impl Hold {
+impl BlockReason {
     /// Returns the PDB responsible, or the first one if there are several.
     pub(super) fn budget(&self) -> Option<&BudgetKey> {
         match self {
-            Self::Several(keys) => keys.first(),
-            Self::Never(key, _) | Self::Stale(key) | Self::Full(key, ..) => Some(key),
+            Self::MultipleBudgets(keys) => keys.first(),
+            Self::Never(key, _) | Self::Stale(key) | Self::Exhausted(key, ..) => Some(key),
             Self::Operator(key, _) => key.as_ref(),
         }
     }
@@ -38,41 +38,42 @@ impl Hold {
 #[derive(Debug)]
 struct BudgetState<'a> {
     row: &'a BudgetRow,
-    room: BudgetRoom,
+    counts: BudgetCounts,
 }
 
 /// The simulated status of the PDBs that cover the pods to be evicted.
 #[derive(Debug)]
 pub(super) struct BudgetModel<'a> {
-    accounts: BTreeMap<&'a BudgetKey, BudgetState<'a>>,
+    states: BTreeMap<&'a BudgetKey, BudgetState<'a>>,
     cluster: &'a ClusterState,
-    assumes: Assumption,
+    assumptions: Assumption,
     /// Whether any result depended on the recovery assumption.
-    pub is_unsure: bool,
+    pub is_uncertain: bool,
 }
 
 impl<'a> BudgetModel<'a> {
     /// Builds the model from the current status of the PDBs that cover `pods`.
-    pub(super) fn over(
+    pub(super) fn new(
         cluster: &'a ClusterState,
         pods: impl IntoIterator<Item = &'a PodRow>,
-        assumes: Assumption,
+        assumptions: Assumption,
     ) -> Self {
-        let rows = pods.into_iter().flat_map(|pod| cluster.budgets_of(pod));
-        let accounts = rows.map(|row| (&row.key, BudgetState { row, room: BudgetRoom::of(row) }));
-        Self { accounts: accounts.collect(), cluster, assumes, is_unsure: false }
+        let rows = pods.into_iter().flat_map(|pod| cluster.budgets_covering(pod));
+        let states = rows.map(|row| (&row.key, BudgetState { row, counts: BudgetCounts::from_status(row) }));
+        Self { states: states.collect(), cluster, assumptions, is_uncertain: false }
     }
 
     /// Iterates over the modeled PDBs as they were observed.
     pub(super) fn rows(&self) -> impl Iterator<Item = &'a BudgetRow> {
-        self.accounts.values().map(|account| account.row)
+        self.states.values().map(|state| state.row)
     }
 
     fn covering(&mut self, pod: &PodRow) -> impl Iterator<Item = &mut BudgetState<'a>> {
         let first = BudgetKey { namespace: pod.key.namespace.clone(), name: String::new().into() };
-        let here = self.accounts.range_mut::<BudgetKey, _>(&first..).map(|(_, account)| account);
-        here.take_while(|account| account.row.key.namespace == pod.key.namespace)
-            .filter(|account| account.row.covers(pod))
+        let candidates = self.states.range_mut::<BudgetKey, _>(&first..).map(|(_, state)| state);
+        candidates
+            .take_while(|state| state.row.key.namespace == pod.key.namespace)
+            .filter(|state| state.row.covers(pod))
     }
 
     /// Returns `true` if any modeled PDB covers `pod`.
@@ -81,48 +82,52 @@ impl<'a> BudgetModel<'a> {
     }
 
     /// Simulates an eviction request, and updates the PDB's counts if it is allowed.
-    pub(super) fn ask(&mut self, pod: &PodRow, is_ready: bool) -> Result<(), Hold> {
+    pub(super) fn try_evict(&mut self, pod: &PodRow, is_ready: bool) -> Result<(), BlockReason> {
         // A pod that became Ready during the simulation is no longer Pending.
         let has_started = is_ready && !pod.ready && !pod.is_finished() && pod.deleting.is_none();
-        if !asks_budgets(pod) && !has_started {
+        if !is_subject_to_budgets(pod) && !has_started {
             return Ok(());
         }
         let all = self.cluster.pods().rows().values();
-        if let Some(operator) = Operator::of(&pod.labels).filter(|operator| operator.is_asked(all)) {
-            self.is_unsure = true;
-            let budget = self.covering(pod).next().map(|account| account.row.key.clone());
-            return if self.assumes.recovers {
+        if let Some(operator) =
+            Operator::from_labels(&pod.labels).filter(|operator| operator.intercepts_evictions(all))
+        {
+            self.is_uncertain = true;
+            let budget = self.covering(pod).next().map(|state| state.row.key.clone());
+            return if self.assumptions.recovers {
                 Ok(())
             } else {
-                Err(Hold::Operator(budget, operator.words()))
+                Err(BlockReason::Operator(budget, operator.describe()))
             };
         }
-        let assumes = self.assumes;
+        let assumptions = self.assumptions;
         let mut covering: Vec<&mut BudgetState<'_>> = self.covering(pod).collect();
-        let (answer, is_unsure) = match covering.as_mut_slice() {
+        let (result, is_uncertain) = match covering.as_mut_slice() {
             [] => (Ok(()), false),
-            [account] => account.ask(is_ready, assumes),
+            [state] => state.try_evict(is_ready, assumptions),
             several => {
-                let keys = several.iter().map(|account| account.row.key.clone()).collect();
-                (Err(Hold::Several(keys)), false)
+                let keys = several.iter().map(|state| state.row.key.clone()).collect();
+                (Err(BlockReason::MultipleBudgets(keys)), false)
             }
         };
-        self.is_unsure |= is_unsure;
-        answer
+        self.is_uncertain |= is_uncertain;
+        result
     }
 
     /// Records that a healthy pod was removed without an eviction.
-    pub(super) fn lost(&mut self, pod: &PodRow) {
+    pub(super) fn record_lost(&mut self, pod: &PodRow) {
         self.covering(pod).for_each(BudgetState::lose);
     }
 
     /// Simulates the controller recomputing inconsistent statuses. Returns whether any changed.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
-        for account in self.accounts.values_mut().filter(|account| account.has() > account.room.allowed) {
-            self.is_unsure = true;
-            if self.assumes.recovers {
-                account.room.allowed = account.has();
+        for state in
+            self.states.values_mut().filter(|state| state.computed_allowance() > state.counts.allowed)
+        {
+            self.is_uncertain = true;
+            if self.assumptions.recovers {
+                state.counts.allowed = state.computed_allowance();
                 has_changed = true;
             }
         }
@@ -130,57 +135,58 @@ impl<'a> BudgetModel<'a> {
     }
 
     /// Adds `count` healthy pods to a PDB.
-    pub(super) fn awaited(&mut self, key: &BudgetKey, count: i32) {
-        if let Some(account) = self.accounts.get_mut(key) {
-            (0..count).for_each(|_| account.regain());
+    pub(super) fn add_healthy(&mut self, key: &BudgetKey, count: i32) {
+        if let Some(state) = self.states.get_mut(key) {
+            (0..count).for_each(|_| state.regain());
         }
     }
 
     /// Counts `pod` as healthy again in the PDBs that cover it.
-    pub(super) fn regained(&mut self, pod: &PodRow) {
+    pub(super) fn record_ready(&mut self, pod: &PodRow) {
         self.covering(pod).for_each(BudgetState::regain);
     }
 }
 
 impl BudgetState<'_> {
     /// Simulates an eviction against this PDB. Also returns whether its status was stale.
-    fn ask(&mut self, is_ready: bool, assumes: Assumption) -> (Result<(), Hold>, bool) {
-        let (row, room) = (self.row, self.room);
-        if let Some(why) =
-            row.never_allows().filter(|_| is_ready || !eviction::may_go_unready(row, room.healthy))
+    fn try_evict(&mut self, is_ready: bool, assumptions: Assumption) -> (Result<(), BlockReason>, bool) {
+        let (row, counts) = (self.row, self.counts);
+        if let Some(reason) = row
+            .permanent_block_reason()
+            .filter(|_| is_ready || !eviction::allows_unready_eviction(row, counts.healthy))
         {
-            return (Err(Hold::Never(row.key.clone(), why)), false);
+            return (Err(BlockReason::Never(row.key.clone(), reason)), false);
         }
-        let answer = eviction::ask_one(row, room, is_ready);
-        let is_stale = answer == Err(Refusal::Stale);
+        let result = eviction::check_budget(row, counts, is_ready);
+        let is_stale = result == Err(Refusal::Stale);
         // Assume that the controller catches up and confirms the counts.
-        let caught_up = if room.allowed > 0 { Ok(true) } else { Err(Refusal::Full) };
-        let answer = if is_stale && assumes.recovers { caught_up } else { answer };
-        let answer = match answer {
+        let caught_up = if counts.allowed > 0 { Ok(true) } else { Err(Refusal::Exhausted) };
+        let result = if is_stale && assumptions.recovers { caught_up } else { result };
+        let result = match result {
             Ok(is_spent) => {
-                self.room.allowed -= i32::from(is_spent);
-                self.room.healthy -= i32::from(is_spent && is_ready);
+                self.counts.allowed -= i32::from(is_spent);
+                self.counts.healthy -= i32::from(is_spent && is_ready);
                 Ok(())
             }
-            Err(Refusal::Stale) => Err(Hold::Stale(row.key.clone())),
-            Err(_) => Err(Hold::Full(row.key.clone(), row.desired, room.healthy)),
+            Err(Refusal::Stale) => Err(BlockReason::Stale(row.key.clone())),
+            Err(_) => Err(BlockReason::Exhausted(row.key.clone(), row.desired, counts.healthy)),
         };
-        (answer, is_stale)
+        (result, is_stale)
     }
 
     fn lose(&mut self) {
-        self.room.healthy -= 1;
-        self.room.allowed = self.has().min(self.room.allowed);
+        self.counts.healthy -= 1;
+        self.counts.allowed = self.computed_allowance().min(self.counts.allowed);
     }
 
     fn regain(&mut self) {
-        self.room.healthy += 1;
-        self.room.allowed = self.has();
+        self.counts.healthy += 1;
+        self.counts.allowed = self.computed_allowance();
     }
 
     /// Returns the allowed disruptions that the controller would compute from the current counts.
-    fn has(&self) -> i32 {
+    fn computed_allowance(&self) -> i32 {
         let is_counted = self.row.expected > 0 && self.row.sync_failed.is_none();
-        if is_counted { (self.room.healthy - self.row.desired).max(0) } else { 0 }
+        if is_counted { (self.counts.healthy - self.row.desired).max(0) } else { 0 }
     }
 }

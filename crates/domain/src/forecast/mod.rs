@@ -7,21 +7,21 @@
 mod budgets;
 mod findings;
 mod health;
-mod places;
-mod play;
+mod scheduling;
+mod simulation;
 mod verdict;
 mod warnings;
 
 use super::cluster::ClusterState;
 use super::config::DrainOptions;
 use super::drain::PodClass;
-use super::feed::KeptTable;
+use super::feed::TableKind;
 use super::ids::{BudgetKey, NodeName, PodKey};
 use super::pod::PodRow;
 use super::time::Stamp;
-use super::wave::Admission;
-pub use findings::{findings, stops};
-pub use health::{Health, health};
+use super::wave::WebhookBackends;
+pub use findings::{blocking_findings, findings};
+pub use health::{Health, predict_health};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 pub use verdict::{DrainBlock, DrainVerdict};
@@ -31,23 +31,23 @@ pub use verdict::{DrainBlock, DrainVerdict};
 pub struct ForecastInput<'a> {
     pub cluster: &'a ClusterState,
     /// The namespace and name of DaemonSets that own pods but no longer exist.
-    pub lost_daemonsets: BTreeSet<(String, String)>,
-    pub admission: Admission,
+    pub missing_daemonsets: BTreeSet<(String, String)>,
+    pub admission: WebhookBackends,
     pub now: Stamp,
 }
 
 impl ForecastInput<'_> {
     /// Describes missing information about where `pod` can run or whether it will be recreated, if any.
-    fn blank(&self, pod: &PodRow, asks_slots: bool) -> Option<&'static str> {
-        let has = |kept| self.cluster.has(kept);
-        let is_of_job = pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job");
-        if pod.claims.iter().any(|claim| !pod.is_ephemeral(claim)) && !has(KeptTable::Volumes) {
+    fn missing_information(&self, pod: &PodRow, needs_slots: bool) -> Option<&'static str> {
+        let has = |table| self.cluster.was_listed(table);
+        let is_job_pod = pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job");
+        if pod.claims.iter().any(|claim| !pod.is_ephemeral(claim)) && !has(TableKind::Volumes) {
             Some("whether its volume ties it to this node is unknown")
-        } else if asks_slots && !has(KeptTable::Slots) {
+        } else if needs_slots && !has(TableKind::Slots) {
             Some("how many volumes the other nodes take is unknown")
         } else if pod.rules.as_ref().is_some_and(|rules| !rules.devices.is_empty()) {
             Some("whether another node has a free device that it claims is unknown")
-        } else if is_of_job && !has(KeptTable::Jobs) {
+        } else if is_job_pod && !has(TableKind::Jobs) {
             Some("whether its Job tries again is unknown")
         } else {
             None
@@ -145,8 +145,8 @@ impl Replacement {
 }
 
 /// Predicts the result of cordoning all `nodes` and then draining them one at a time.
-pub fn forecast(scene: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
-    forecast_in_waves(scene, &[nodes.to_vec()], options)
+pub fn forecast(input: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
+    forecast_in_waves(input, &[nodes.to_vec()], options)
 }
 
 /// Predicts the result of draining nodes in waves.
@@ -154,33 +154,42 @@ pub fn forecast(scene: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOp
 /// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting pod
 /// placement and PDB status.
 pub fn forecast_in_waves(
-    scene: &ForecastInput<'_>,
+    input: &ForecastInput<'_>,
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
 ) -> Vec<NodeForecast> {
     let nodes = waves.concat();
-    let mut plays: Vec<Vec<play::SimulatedDrain>> = Vec::new();
+    let mut simulations: Vec<Vec<simulation::SimulatedDrain>> = Vec::new();
     // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if something was
     // uncertain.
     for spreads in [true, false] {
-        let (played, is_unsure) =
-            play::play(scene, waves, options, play::Assumption { recovers: false, spreads });
-        plays.push(played);
-        if is_unsure {
-            plays.push(play::play(scene, waves, options, play::Assumption { recovers: true, spreads }).0);
+        let (drains, is_uncertain) =
+            simulation::simulate(input, waves, options, simulation::Assumption { recovers: false, spreads });
+        simulations.push(drains);
+        if is_uncertain {
+            simulations.push(
+                simulation::simulate(
+                    input,
+                    waves,
+                    options,
+                    simulation::Assumption { recovers: true, spreads },
+                )
+                .0,
+            );
         }
     }
-    let siblings = warnings::siblings(scene.cluster, &nodes);
-    let ends = verdict::later_ends(&plays);
+    let siblings = warnings::count_pods_by_owner(input.cluster, &nodes);
+    let final_replacements = verdict::stranded_replacements(&simulations);
     nodes
         .iter()
         .enumerate()
-        .map(|(at, node)| {
-            let ways: Vec<&play::SimulatedDrain> = plays.iter().filter_map(|play| play.get(at)).collect();
-            let pods: Vec<Forecast> = verdict::merge(scene, &ways, &ends)
+        .map(|(index, node)| {
+            let scenarios: Vec<&simulation::SimulatedDrain> =
+                simulations.iter().filter_map(|simulation| simulation.get(index)).collect();
+            let pods: Vec<Forecast> = verdict::merge(input, &scenarios, &final_replacements)
                 .into_iter()
                 .map(|merged| {
-                    let warnings = warnings::of(scene, options, &merged, &siblings);
+                    let warnings = warnings::for_pod(input, options, &merged, &siblings);
                     Forecast {
                         pod: merged.row.key.clone(),
                         class: merged.class,
@@ -190,16 +199,16 @@ pub fn forecast_in_waves(
                     }
                 })
                 .collect();
-            let verdict = verdict::of_node(scene.cluster, node, &pods, &ways);
+            let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
             NodeForecast { node: node.clone(), verdict, pods }
         })
         .collect()
 }
 
 /// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also checks.
-pub(super) fn has_daemonset(scene: &ForecastInput<'_>, pod: &PodRow) -> bool {
+pub(super) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
     let key = pod.owner.as_ref().map(|owner| (String::from(&pod.key.namespace), String::from(&owner.name)));
-    !pod.is_daemon() || key.is_none_or(|key| !scene.lost_daemonsets.contains(&key))
+    !pod.is_daemon() || key.is_none_or(|key| !input.missing_daemonsets.contains(&key))
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 //! replacements.
 
 use super::*;
-use crate::budget::{Amount, BudgetRow, Demand, UnhealthyPolicy};
+use crate::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
 use crate::feed::{Delta, Observation};
 use crate::job::JobRow;
 use crate::node::{NodeRow, Readiness};
-use crate::placement::{Amounts, Rules, SlotRow, VolumeRow};
+use crate::placement::{ResourceAmounts, SchedulingRules, SlotRow, VolumeRow};
 use crate::pod::{Owner, PodPhase};
 use crate::selector::Selector;
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ mod owners;
 const NOW: Stamp = Stamp(10_000_000);
 
 fn budget(name: &str, allowed: i32, healthy: i32, desired: i32, expected: i32) -> BudgetRow {
-    let demand = Demand::MinAvailable(Amount::Pods(desired));
+    let demand = BudgetConstraint::MinAvailable(Amount::Pods(desired));
     BudgetRow { allowed, ..crate::budget::sample_of("shop", name, demand, [healthy, desired, expected]) }
 }
 
@@ -28,8 +28,8 @@ fn pod(name: &str, app: &str) -> PodRow {
     crate::pod::sample_of("shop", app, name)
 }
 
-fn homeless(told: &NodeForecast) -> usize {
-    told.pods.iter().filter(|pod| matches!(pod.replacement, Replacement::Nowhere { .. })).count()
+fn count_unschedulable(result: &NodeForecast) -> usize {
+    result.pods.iter().filter(|pod| matches!(pod.replacement, Replacement::Nowhere { .. })).count()
 }
 
 fn node(name: &str) -> NodeRow {
@@ -39,98 +39,113 @@ fn node(name: &str) -> NodeRow {
 
 /// Builds a cluster with all tables listed and no volume pinned to a node.
 fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> ClusterState {
-    let mut cluster = ClusterState::of(nodes.to_vec(), pods.to_vec(), budgets.to_vec());
-    cluster.see(Observation::Volumes(Delta::Reset(Vec::new())));
-    cluster.see(Observation::Slots(Delta::Reset(Vec::new())));
-    cluster.see(Observation::Jobs(Delta::Reset(Vec::new())));
+    let mut cluster = ClusterState::from_rows(nodes.to_vec(), pods.to_vec(), budgets.to_vec());
+    cluster.observe(Observation::Volumes(Delta::Reset(Vec::new())));
+    cluster.observe(Observation::Slots(Delta::Reset(Vec::new())));
+    cluster.observe(Observation::Jobs(Delta::Reset(Vec::new())));
     cluster
 }
 
-fn scene(cluster: &ClusterState) -> ForecastInput<'_> {
-    ForecastInput { cluster, lost_daemonsets: BTreeSet::new(), admission: Admission::default(), now: NOW }
+fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
+    ForecastInput {
+        cluster,
+        missing_daemonsets: BTreeSet::new(),
+        admission: WebhookBackends::default(),
+        now: NOW,
+    }
 }
 
 /// Forecasts the drain of `worker-1` in a cluster with an empty `worker-2`.
 fn forecast_for(pods: &[PodRow], budgets: &[BudgetRow], options: &DrainOptions) -> Vec<Forecast> {
     let nodes = [node("worker-1"), node("worker-2")];
-    one(forecast(&scene(&cluster(&nodes, pods, budgets)), &["worker-1".into()], options)).pods
+    single(forecast(&forecast_input(&cluster(&nodes, pods, budgets)), &["worker-1".into()], options)).pods
 }
 
-fn one(mut list: Vec<NodeForecast>) -> NodeForecast {
+fn single(mut list: Vec<NodeForecast>) -> NodeForecast {
     assert_eq!(list.len(), 1);
     list.remove(0)
 }
 
 #[test]
-fn budget_rules_of_the_server() {
-    let shut = budget("web", 0, 2, 2, 3);
+fn follows_api_server_budget_rules() {
+    let exhausted = budget("web", 0, 2, 2, 3);
     let unready = PodRow { ready: false, ..pod("a", "web") };
     let expect = |pod: &PodRow, budget: &BudgetRow| {
         forecast_for(std::slice::from_ref(pod), std::slice::from_ref(budget), &DrainOptions::default())[0]
             .expectation
             .clone()
     };
-    let is_held = |answer| {
+    let is_refused = |expectation| {
         matches!(
-            answer,
+            expectation,
             Expectation::Waits { .. } | Expectation::Blocked { .. } | Expectation::Unclear { .. }
         )
     };
-    assert!(is_held(expect(&pod("a", "web"), &shut)));
-    assert_eq!(expect(&PodRow { phase: PodPhase::Pending, ..pod("a", "web") }, &shut), Expectation::Moves);
-    assert_eq!(expect(&PodRow { phase: PodPhase::Failed, ..pod("a", "web") }, &shut), Expectation::Moves);
-    assert_eq!(expect(&unready, &shut), Expectation::Moves, "the budget is met");
-    let unmet = BudgetRow { healthy: 1, ..shut.clone() };
-    assert!(is_held(expect(&unready, &unmet)));
+    assert!(is_refused(expect(&pod("a", "web"), &exhausted)));
+    assert_eq!(
+        expect(&PodRow { phase: PodPhase::Pending, ..pod("a", "web") }, &exhausted),
+        Expectation::Moves
+    );
+    assert_eq!(
+        expect(&PodRow { phase: PodPhase::Failed, ..pod("a", "web") }, &exhausted),
+        Expectation::Moves
+    );
+    assert_eq!(expect(&unready, &exhausted), Expectation::Moves, "the budget is met");
+    let unmet = BudgetRow { healthy: 1, ..exhausted.clone() };
+    assert!(is_refused(expect(&unready, &unmet)));
     let always = BudgetRow { unhealthy: UnhealthyPolicy::AlwaysAllow, ..unmet };
     assert_eq!(expect(&unready, &always), Expectation::Moves);
-    assert!(is_held(expect(&pod("a", "web"), &always)));
+    assert!(is_refused(expect(&pod("a", "web"), &always)));
     let idle = budget("web", 0, 0, 0, 1);
-    assert!(is_held(expect(&unready, &idle)), "desiredHealthy 0 does not count as met");
+    assert!(is_refused(expect(&unready, &idle)), "desiredHealthy 0 does not count as met");
     let stale = BudgetRow { generation: 2, ..budget("web", 1, 3, 2, 3) };
-    assert!(is_held(expect(&pod("a", "web"), &stale)));
-    let single = budget("web", 0, 1, 1, 1);
+    assert!(is_refused(expect(&pod("a", "web"), &stale)));
+    let single_replica = budget("web", 0, 1, 1, 1);
     assert!(matches!(
-        expect(&pod("a", "web"), &single),
+        expect(&pod("a", "web"), &single_replica),
         Expectation::Blocked { budget: Some(_), helps: None, .. }
     ));
     let bypass = DrainOptions { disable_eviction: true, ..DrainOptions::default() };
-    assert_eq!(forecast_for(&[pod("a", "web")], &[single], &bypass)[0].expectation, Expectation::Moves);
+    assert_eq!(
+        forecast_for(&[pod("a", "web")], &[single_replica], &bypass)[0].expectation,
+        Expectation::Moves
+    );
 }
 
 #[test]
-fn two_budgets_block_even_with_room() {
+fn overlapping_budgets_block_eviction() {
     let mut wide = budget("wide", 5, 9, 4, 9);
     wide.selector = Selector::default().into();
-    let told = forecast_for(&[pod("a", "web")], &[budget("web", 5, 9, 4, 9), wide], &DrainOptions::default());
-    let Expectation::Blocked { why, helps: None, .. } = &told[0].expectation else { panic!("{told:?}") };
+    let result =
+        forecast_for(&[pod("a", "web")], &[budget("web", 5, 9, 4, 9), wide], &DrainOptions::default());
+    let Expectation::Blocked { why, helps: None, .. } = &result[0].expectation else { panic!("{result:?}") };
     assert!(why.contains("web, wide"), "{why}");
 }
 
 #[test]
-fn warnings_name_what_is_lost() {
+fn warns_about_lost_data_and_bare_pods() {
     let mut pinned = PodRow { empty_dirs: vec!["cache".into()], ..pod("a", "web") };
     pinned.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
     let options = DrainOptions { delete_emptydir_data: true, force: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..pod("b", "web") };
-    let told = forecast_for(&[pinned, bare], &[], &options);
-    assert_eq!(told[0].warnings.len(), 3, "{:?}", told[0].warnings);
-    assert_eq!(told[1].warnings, ["it will not come back"]);
+    let result = forecast_for(&[pinned, bare], &[], &options);
+    assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
+    assert_eq!(result[1].warnings, ["it will not come back"]);
     let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
-    assert!(twins.iter().all(|one| one.warnings.is_empty()));
+    assert!(twins.iter().all(|entry| entry.warnings.is_empty()));
 }
 
 #[test]
-fn a_deletion_names_the_budgets_that_it_bypasses() {
+fn disable_eviction_warns_about_bypassed_budgets() {
     let row = budget("web", 0, 1, 1, 1);
     let options = DrainOptions { disable_eviction: true, ..DrainOptions::default() };
-    let told = forecast_for(&[pod("a", "web"), pod("b", "db")], &[row], &options);
-    assert!(told[0].warnings.iter().any(|words| words.starts_with("bypasses budget")), "{told:?}");
-    assert!(!told[1].warnings.iter().any(|words| words.contains("budget")), "{told:?}");
+    let result = forecast_for(&[pod("a", "web"), pod("b", "db")], &[row], &options);
+    assert!(result[0].warnings.iter().any(|warning| warning.starts_with("bypasses budget")), "{result:?}");
+    assert!(!result[1].warnings.iter().any(|warning| warning.contains("budget")), "{result:?}");
 }
 
 /// An independent model of the API server's PDB accounting, used as the oracle for the property test.
-fn server(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
+fn reference_evictions(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
     let mut allowed: Vec<i32> = budgets.iter().map(|budget| budget.allowed).collect();
     let mut order: Vec<&PodRow> = pods.iter().collect();
     order.sort_by_key(|pod| pod.key.name.clone());
@@ -142,10 +157,10 @@ fn server(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
             {
                 return true;
             }
-            let mine: Vec<usize> = (0..budgets.len())
+            let covering: Vec<usize> = (0..budgets.len())
                 .filter(|i| pod.labels["app"] == budgets[*i].selector.labels["app"])
                 .collect();
-            match mine[..] {
+            match covering[..] {
                 [] => true,
                 [i] => {
                     let b = &budgets[i];
@@ -188,7 +203,7 @@ proptest! {
         }).collect();
         let told = forecast_for(&pods, &budgets, &DrainOptions::default());
         let moves: Vec<bool> = told.iter().map(|one| one.expectation == Expectation::Moves).collect();
-        prop_assert_eq!(moves, server(&pods, &budgets));
+        prop_assert_eq!(moves, reference_evictions(&pods, &budgets));
     }
 
     #[test]
@@ -203,46 +218,54 @@ proptest! {
 }
 
 /// Builds Ready pods with one owner and the label `app` on the given node.
-fn fleet(app: &str, on: &str, names: &[&str]) -> Vec<PodRow> {
-    let one = |name: &&str| PodRow {
-        node: Some(on.into()),
+fn replicas_on(app: &str, node_name: &str, names: &[&str]) -> Vec<PodRow> {
+    let replica = |name: &&str| PodRow {
+        node: Some(node_name.into()),
         owner: pod("x", app)
             .owner
             .map(|owner| Owner { uid: app.into(), name: app.into(), ..Owner::clone(&owner) }.into()),
         ..pod(name, app)
     };
-    names.iter().map(one).collect()
+    names.iter().map(replica).collect()
 }
 
-fn drained(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> NodeForecast {
-    one(forecast(&scene(&cluster(nodes, pods, budgets)), &["worker-1".into()], &DrainOptions::default()))
+fn forecast_worker_1(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> NodeForecast {
+    single(forecast(
+        &forecast_input(&cluster(nodes, pods, budgets)),
+        &["worker-1".into()],
+        &DrainOptions::default(),
+    ))
 }
 
-fn tight(name: &str, cpu: u64) -> NodeRow {
-    NodeRow { allocatable: Some(Amounts { cpu_milli: cpu, ..Amounts::default() }), ..node(name) }
+fn node_with_cpu(name: &str, cpu: u64) -> NodeRow {
+    NodeRow {
+        allocatable: Some(ResourceAmounts { cpu_milli: cpu, ..ResourceAmounts::default() }),
+        ..node(name)
+    }
 }
 
-fn asking(pods: Vec<PodRow>, cpu: u64) -> Vec<PodRow> {
-    let requests = Amounts { cpu_milli: cpu, ..Amounts::default() };
+fn with_cpu_requests(pods: Vec<PodRow>, cpu: u64) -> Vec<PodRow> {
+    let requests = ResourceAmounts { cpu_milli: cpu, ..ResourceAmounts::default() };
     pods.into_iter().map(|pod| PodRow { requests: requests.clone(), ..pod }).collect()
 }
 
 #[test]
-fn room_that_comes_back_is_waited_for() {
-    let pods = fleet("web", "worker-1", &["a", "b", "c"]);
-    let told = drained(&[node("worker-1"), node("worker-2")], &pods, &[budget("web", 1, 3, 2, 3)]);
-    assert_eq!(told.verdict, DrainVerdict::Waits { on: vec![budget("web", 0, 0, 0, 0).key] });
-    assert_eq!(told.pods[0].expectation, Expectation::Moves);
-    assert!(matches!(&told.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("needs 2")));
-    assert!(told.pods.iter().all(|pod| pod.replacement == Replacement::Elsewhere));
+fn waits_for_budget_to_recover() {
+    let pods = replicas_on("web", "worker-1", &["a", "b", "c"]);
+    let result =
+        forecast_worker_1(&[node("worker-1"), node("worker-2")], &pods, &[budget("web", 1, 3, 2, 3)]);
+    assert_eq!(result.verdict, DrainVerdict::Waits { on: vec![budget("web", 0, 0, 0, 0).key] });
+    assert_eq!(result.pods[0].expectation, Expectation::Moves);
+    assert!(matches!(&result.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("needs 2")));
+    assert!(result.pods.iter().all(|pod| pod.replacement == Replacement::Elsewhere));
 }
 
 #[test]
-fn a_replacement_without_a_place_gives_no_room_back() {
-    let pods = asking(fleet("web", "worker-1", &["a", "b", "c"]), 600);
-    let nodes = [tight("worker-1", 2000), tight("worker-2", 500)];
-    let told = drained(&nodes, &pods, &[budget("web", 1, 3, 2, 3)]);
-    let DrainVerdict::Blocked { by } = &told.verdict else { panic!("{told:?}") };
+fn unschedulable_replacement_blocks_further_evictions() {
+    let pods = with_cpu_requests(replicas_on("web", "worker-1", &["a", "b", "c"]), 600);
+    let nodes = [node_with_cpu("worker-1", 2000), node_with_cpu("worker-2", 500)];
+    let result = forecast_worker_1(&nodes, &pods, &[budget("web", 1, 3, 2, 3)]);
+    let DrainVerdict::Blocked { by } = &result.verdict else { panic!("{result:?}") };
     assert_eq!(by.len(), 2, "{by:?}");
     assert!(
         DrainBlock::lines(by)[0].contains("1 short of CPU")
@@ -251,8 +274,8 @@ fn a_replacement_without_a_place_gives_no_room_back() {
         DrainBlock::lines(by)[0]
     );
     assert!(by[0].helps.is_some(), "a node with room would help");
-    assert_eq!(homeless(&told), 1);
-    let free = drained(&nodes, &pods, &[]);
+    assert_eq!(count_unschedulable(&result), 1);
+    let free = forecast_worker_1(&nodes, &pods, &[]);
     assert_eq!(
         (free.verdict, free.pods.len()),
         (DrainVerdict::Finishes, 3),
@@ -261,29 +284,33 @@ fn a_replacement_without_a_place_gives_no_room_back() {
 }
 
 #[test]
-fn where_the_order_of_placement_decides_it_cannot_be_told() {
+fn placement_order_can_make_forecast_unclear() {
     // Whether both pods fit depends on which node the small one is scheduled on.
-    let mut pods = asking(fleet("a", "worker-1", &["a"]), 300);
-    pods.extend(asking(fleet("b", "worker-1", &["b"]), 800));
-    pods.extend(asking(fleet("b", "worker-4", &["b2"]), 100));
-    let nodes =
-        [tight("worker-1", 4000), tight("worker-2", 900), tight("worker-3", 400), tight("worker-4", 100)];
-    let told = drained(&nodes, &pods, &[]);
+    let mut pods = with_cpu_requests(replicas_on("a", "worker-1", &["a"]), 300);
+    pods.extend(with_cpu_requests(replicas_on("b", "worker-1", &["b"]), 800));
+    pods.extend(with_cpu_requests(replicas_on("b", "worker-4", &["b2"]), 100));
+    let nodes = [
+        node_with_cpu("worker-1", 4000),
+        node_with_cpu("worker-2", 900),
+        node_with_cpu("worker-3", 400),
+        node_with_cpu("worker-4", 100),
+    ];
+    let result = forecast_worker_1(&nodes, &pods, &[]);
     assert!(
-        matches!(told.pods[1].replacement, Replacement::Unclear { .. } | Replacement::Elsewhere),
-        "{told:?}"
+        matches!(result.pods[1].replacement, Replacement::Unclear { .. } | Replacement::Elsewhere),
+        "{result:?}"
     );
 }
 
 #[test]
-fn pods_that_never_get_ready_give_no_room_back() {
-    let mut pods = fleet("web", "worker-1", &["a"]);
+fn stuck_pod_keeps_budget_exhausted() {
+    let mut pods = replicas_on("web", "worker-1", &["a"]);
     let crash =
         PodRow { ready: false, restarts: 9, waiting: Some("CrashLoopBackOff".into()), ..pod("z", "web") };
     pods.push(PodRow { node: Some("worker-2".into()), ..crash.clone() });
     let nodes = [node("worker-1"), node("worker-2")];
-    let told = drained(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
-    let DrainVerdict::Blocked { by } = &told.verdict else { panic!("{told:?}") };
+    let result = forecast_worker_1(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
+    let DrainVerdict::Blocked { by } = &result.verdict else { panic!("{result:?}") };
     let line = &DrainBlock::lines(by)[0];
     assert!(line.contains("needs 1 healthy, has 1") && line.contains("CrashLoopBackOff"), "{line}");
     assert!(line.contains("waiting helps only if it becomes Ready"), "{line}");
@@ -291,50 +318,56 @@ fn pods_that_never_get_ready_give_no_room_back() {
     pods[1] = PodRow { ready: false, ..pods[1].clone() };
     pods[1].waiting = Some("ContainerCreating".into());
     pods[1].restarts = 0;
-    let told = drained(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
-    assert!(matches!(told.verdict, DrainVerdict::Waits { .. }), "{told:?}");
+    let result = forecast_worker_1(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
+    assert!(matches!(result.verdict, DrainVerdict::Waits { .. }), "{result:?}");
     pods[1].restarts = 1;
-    let told = drained(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
-    assert!(matches!(told.verdict, DrainVerdict::Unclear { .. }), "{told:?}");
+    let result = forecast_worker_1(&nodes, &pods, &[budget("web", 0, 1, 1, 2)]);
+    assert!(matches!(result.verdict, DrainVerdict::Unclear { .. }), "{result:?}");
 }
 
 #[test]
-fn pods_that_come_back_are_left_alone_and_pods_that_stay_keep_a_drain_from_finishing() {
+fn returning_pods_warn_and_lingering_pods_block() {
     let nodes = [node("worker-1"), node("worker-2")];
-    let mut kruise = fleet("agent", "worker-1", &["a"]);
+    let mut kruise = replicas_on("agent", "worker-1", &["a"]);
     if let Some(owner) = kruise[0].owner.as_mut() {
         owner.kind = "DaemonSet".into();
         owner.api_version = "apps.kruise.io/v1alpha1".into();
     }
-    let says = |told: NodeForecast| {
-        assert_eq!(told.verdict, DrainVerdict::Finishes, "{told:?}");
-        assert!(told.pods[0].warnings.iter().any(|words| words.starts_with("may come back")), "{told:?}");
+    let assert_may_return = |result: NodeForecast| {
+        assert_eq!(result.verdict, DrainVerdict::Finishes, "{result:?}");
+        assert!(
+            result.pods[0].warnings.iter().any(|warning| warning.starts_with("may come back")),
+            "{result:?}"
+        );
     };
-    says(drained(&nodes, &kruise, &[]));
-    let mut tolerant = fleet("proxy", "worker-1", &["a"]);
+    assert_may_return(forecast_worker_1(&nodes, &kruise, &[]));
+    let mut tolerant = replicas_on("proxy", "worker-1", &["a"]);
     tolerant[0].tolerates_cordon = true;
-    says(drained(&nodes[..1], &tolerant, &[]));
-    let mut held = fleet("web", "worker-1", &["a"]);
-    held[0].finalizers = vec!["example.net/hold".into()];
-    assert!(matches!(drained(&nodes, &held, &[]).verdict, DrainVerdict::Unclear { .. }));
-    held[0].deleting = Some(Stamp(NOW.0 - 120_000));
-    assert!(drained(&nodes, &held, &[]).verdict.is_blocked());
-    held[0].finalizers = vec!["batch.kubernetes.io/job-tracking".into()];
-    held[0].deleting = None;
-    let told = drained(&nodes, &held, &[]);
-    assert_eq!(told.verdict, DrainVerdict::Finishes);
-    assert!(!told.pods[0].warnings.iter().any(|words| words.contains("finalizer")), "{told:?}");
-    held[0].grace_secs = 6 * 3600;
-    let told = drained(&nodes, &held, &[]);
-    assert!(told.pods[0].warnings[0].starts_with("may take up to 6h to stop"), "{told:?}");
+    assert_may_return(forecast_worker_1(&nodes[..1], &tolerant, &[]));
+    let mut finalized = replicas_on("web", "worker-1", &["a"]);
+    finalized[0].finalizers = vec!["example.net/hold".into()];
+    assert!(matches!(forecast_worker_1(&nodes, &finalized, &[]).verdict, DrainVerdict::Unclear { .. }));
+    finalized[0].deleting = Some(Stamp(NOW.0 - 120_000));
+    assert!(forecast_worker_1(&nodes, &finalized, &[]).verdict.is_blocked());
+    finalized[0].finalizers = vec!["batch.kubernetes.io/job-tracking".into()];
+    finalized[0].deleting = None;
+    let result = forecast_worker_1(&nodes, &finalized, &[]);
+    assert_eq!(result.verdict, DrainVerdict::Finishes);
+    assert!(!result.pods[0].warnings.iter().any(|warning| warning.contains("finalizer")), "{result:?}");
+    finalized[0].grace_secs = 6 * 3600;
+    let result = forecast_worker_1(&nodes, &finalized, &[]);
+    assert!(result.pods[0].warnings[0].starts_with("may take up to 6h to stop"), "{result:?}");
     let dead = [NodeRow { readiness: Readiness::Unknown, ..node("worker-1") }, node("worker-2")];
-    let told = drained(&dead, &fleet("web", "worker-1", &["a"]), &[]);
-    assert!(told.verdict.is_blocked() && told.verdict.words().contains("its node is down"), "{told:?}");
+    let result = forecast_worker_1(&dead, &replicas_on("web", "worker-1", &["a"]), &[]);
+    assert!(
+        result.verdict.is_blocked() && result.verdict.describe().contains("its node is down"),
+        "{result:?}"
+    );
 }
 
 #[test]
-fn a_volume_may_tie_a_pod_to_its_node() {
-    let mut pods = fleet("db", "worker-1", &["db-0"]);
+fn volume_affinity_pins_pod_to_node() {
+    let mut pods = replicas_on("db", "worker-1", &["db-0"]);
     pods[0].claims = vec!["data-db-0".into()];
     let nodes = [node("worker-1"), node("worker-2")];
     let volume = VolumeRow {
@@ -351,98 +384,111 @@ fn a_volume_may_tie_a_pod_to_its_node() {
         driver: None,
     };
     let forecast_with = |volume: Option<VolumeRow>| {
-        let mut cluster = ClusterState::of(nodes.to_vec(), pods.clone(), []);
+        let mut cluster = ClusterState::from_rows(nodes.to_vec(), pods.clone(), []);
         if let Some(volume) = volume {
-            cluster.see(Observation::Volumes(Delta::Reset(vec![volume])));
+            cluster.observe(Observation::Volumes(Delta::Reset(vec![volume])));
         }
-        one(forecast(&scene(&cluster), &["worker-1".into()], &DrainOptions::default()))
+        single(forecast(&forecast_input(&cluster), &["worker-1".into()], &DrainOptions::default()))
     };
-    let told = forecast_with(Some(volume));
+    let result = forecast_with(Some(volume));
     assert!(
-        matches!(&told.pods[0].replacement, Replacement::Nowhere { tied_to: Some(node), .. } if node.as_str() == "worker-1"),
-        "{told:?}"
+        matches!(&result.pods[0].replacement, Replacement::Nowhere { tied_to: Some(node), .. } if node.as_str() == "worker-1"),
+        "{result:?}"
     );
-    assert!(told.pods[0].warnings.iter().any(|words| words.starts_with("pinned to worker-1")), "{told:?}");
+    assert!(
+        result.pods[0].warnings.iter().any(|warning| warning.starts_with("pinned to worker-1")),
+        "{result:?}"
+    );
     assert!(matches!(forecast_with(None).pods[0].replacement, Replacement::Unclear { .. }));
 }
 
 #[test]
-fn a_node_takes_only_so_many_volumes() {
-    let disk = |at: &str| VolumeRow {
-        name: format!("pv-{at}"),
-        claim: Some(("shop".into(), format!("data-{at}"))),
+fn respects_node_volume_limits() {
+    let disk = |suffix: &str| VolumeRow {
+        name: format!("pv-{suffix}"),
+        claim: Some(("shop".into(), format!("data-{suffix}"))),
         driver: Some("disk.test".into()),
         ..VolumeRow::default()
     };
-    let on = |place: &str, name: &str, claim: &str| PodRow {
+    let pod_on = |node_name: &str, name: &str, claim: &str| PodRow {
         claims: vec![format!("data-{claim}")],
-        ..fleet("db", place, &[name]).remove(0)
+        ..replicas_on("db", node_name, &[name]).remove(0)
     };
     let nodes = [node("worker-1"), node("worker-2")];
     let slots =
         |most| SlotRow { node: "worker-2".into(), most: BTreeMap::from([("disk.test".into(), most)]) };
-    let told = |pods: &[PodRow], slots: Option<SlotRow>| {
-        let mut cluster = ClusterState::of(nodes.to_vec(), pods.to_vec(), []);
-        cluster.see(Observation::Volumes(Delta::Reset(["a", "b", "c"].map(disk).to_vec())));
+    let predict = |pods: &[PodRow], slots: Option<SlotRow>| {
+        let mut cluster = ClusterState::from_rows(nodes.to_vec(), pods.to_vec(), []);
+        cluster.observe(Observation::Volumes(Delta::Reset(["a", "b", "c"].map(disk).to_vec())));
         if let Some(slots) = slots {
-            cluster.see(Observation::Slots(Delta::Reset(vec![slots])));
+            cluster.observe(Observation::Slots(Delta::Reset(vec![slots])));
         }
-        let told = one(forecast(&scene(&cluster), &["worker-1".into()], &DrainOptions::default()));
-        told.pods.into_iter().map(|pod| pod.replacement).collect::<Vec<_>>()
+        let predict =
+            single(forecast(&forecast_input(&cluster), &["worker-1".into()], &DrainOptions::default()));
+        predict.pods.into_iter().map(|pod| pod.replacement).collect::<Vec<_>>()
     };
-    let three = [on("worker-1", "a", "a"), on("worker-1", "b", "b"), on("worker-2", "c", "c")];
-    assert_eq!(told(&three, Some(slots(3))), [Replacement::Elsewhere, Replacement::Elsewhere]);
-    let short = told(&three, Some(slots(2)));
-    let homeless = short.iter().find_map(|end| match end {
+    let three = [pod_on("worker-1", "a", "a"), pod_on("worker-1", "b", "b"), pod_on("worker-2", "c", "c")];
+    assert_eq!(predict(&three, Some(slots(3))), [Replacement::Elsewhere, Replacement::Elsewhere]);
+    let short = predict(&three, Some(slots(2)));
+    let reason = short.iter().find_map(|replacement| match replacement {
         Replacement::Nowhere { why, .. } => Some(why.as_str()),
         _ => None,
     });
-    assert_eq!(homeless, Some("none of 2 nodes takes it: 1 cordoned, 1 without a free volume slot"));
+    assert_eq!(reason, Some("none of 2 nodes takes it: 1 cordoned, 1 without a free volume slot"));
     assert!(short.contains(&Replacement::Elsewhere), "one of the two finds the last slot");
-    let shared = [on("worker-1", "a", "c"), on("worker-2", "c", "c")];
-    assert_eq!(told(&shared, Some(slots(1))), [Replacement::Elsewhere], "the volume is there already");
-    assert!(matches!(told(&three, None)[0], Replacement::Unclear { .. }));
-    let mut claims_device = fleet("ai", "worker-1", &["a"]).remove(0);
-    let rules = Rules { devices: vec!["gpu".into()], ..Rules::default() };
+    let shared = [pod_on("worker-1", "a", "c"), pod_on("worker-2", "c", "c")];
+    assert_eq!(predict(&shared, Some(slots(1))), [Replacement::Elsewhere], "the volume is there already");
+    assert!(matches!(predict(&three, None)[0], Replacement::Unclear { .. }));
+    let mut claims_device = replicas_on("ai", "worker-1", &["a"]).remove(0);
+    let rules = SchedulingRules { devices: vec!["gpu".into()], ..SchedulingRules::default() };
     claims_device.rules = Some(rules.into());
-    assert!(matches!(told(&[claims_device], Some(slots(1)))[0], Replacement::Unclear { .. }));
+    assert!(matches!(predict(&[claims_device], Some(slots(1)))[0], Replacement::Unclear { .. }));
 }
 
 #[test]
-fn several_nodes_share_budgets_and_room() {
-    let on = |place: &str, name: &str| asking(fleet("web", place, &[name]), 100).remove(0);
-    let nodes = [tight("worker-1", 1000), tight("worker-2", 1000), tight("worker-3", 100)];
+fn drained_nodes_share_budgets_and_capacity() {
+    let pod_on = |node_name: &str, name: &str| {
+        with_cpu_requests(replicas_on("web", node_name, &[name]), 100).remove(0)
+    };
+    let nodes =
+        [node_with_cpu("worker-1", 1000), node_with_cpu("worker-2", 1000), node_with_cpu("worker-3", 100)];
     let both = ["worker-1".into(), "worker-2".into()];
-    let told = |pods: &[PodRow], budget: BudgetRow| {
-        forecast(&scene(&cluster(&nodes, pods, &[budget])), &both, &DrainOptions::default())
+    let predict = |pods: &[PodRow], budget: BudgetRow| {
+        forecast(&forecast_input(&cluster(&nodes, pods, &[budget])), &both, &DrainOptions::default())
     };
     // Only one of the two pods fits on `worker-3`.
-    let two = told(&[on("worker-1", "a"), on("worker-2", "b")], budget("web", 1, 2, 1, 2));
+    let two = predict(&[pod_on("worker-1", "a"), pod_on("worker-2", "b")], budget("web", 1, 2, 1, 2));
     assert!(two.iter().all(|node| node.verdict == DrainVerdict::Finishes), "{two:?}");
-    assert_eq!((homeless(&two[0]), homeless(&two[1])), (0, 1), "{two:?}");
+    assert_eq!((count_unschedulable(&two[0]), count_unschedulable(&two[1])), (0, 1), "{two:?}");
     // `worker-3` is full, so the first pod moves to `worker-2`, where one of the two then becomes unschedulable.
-    let three = [on("worker-1", "a"), on("worker-2", "b"), on("worker-3", "c")];
-    let three = told(&three, budget("web", 1, 3, 2, 3));
+    let three = [pod_on("worker-1", "a"), pod_on("worker-2", "b"), pod_on("worker-3", "c")];
+    let three = predict(&three, budget("web", 1, 3, 2, 3));
     assert_eq!(three[0].verdict, DrainVerdict::Finishes, "{three:?}");
     assert!(three[1].verdict.is_blocked(), "{three:?}");
 }
 
 #[test]
-fn a_later_wave_finds_what_the_earlier_ones_have_left() {
-    let on = |place: &str, name: &str| asking(fleet("web", place, &[name]), 100).remove(0);
+fn later_wave_starts_from_earlier_results() {
+    let pod_on = |node_name: &str, name: &str| {
+        with_cpu_requests(replicas_on("web", node_name, &[name]), 100).remove(0)
+    };
     let waves: [Vec<NodeName>; 2] = [vec!["worker-1".into()], vec!["worker-2".into()]];
-    let told = |pods: &[PodRow], options: &DrainOptions| {
+    let predict = |pods: &[PodRow], options: &DrainOptions| {
         // Each node has capacity only for its own pod.
-        let nodes = [tight("worker-1", 100), tight("worker-2", 100)];
-        forecast_in_waves(&scene(&cluster(&nodes, pods, &[budget("web", 1, 2, 1, 2)])), &waves, options)
+        let nodes = [node_with_cpu("worker-1", 100), node_with_cpu("worker-2", 100)];
+        forecast_in_waves(
+            &forecast_input(&cluster(&nodes, pods, &[budget("web", 1, 2, 1, 2)])),
+            &waves,
+            options,
+        )
     };
     // The first node returns and runs its pod again before the second is drained.
-    let both = [on("worker-1", "a"), on("worker-2", "b")];
-    let back = told(&both, &DrainOptions::default());
+    let both = [pod_on("worker-1", "a"), pod_on("worker-2", "b")];
+    let back = predict(&both, &DrainOptions::default());
     assert!(back.iter().all(|node| node.verdict == DrainVerdict::Finishes), "{back:?}");
     // Evicting a bare pod uses up the allowed disruption permanently.
-    let bare = [PodRow { owner: None, ..on("worker-1", "a") }, on("worker-2", "b")];
-    let gone = told(&bare, &DrainOptions { force: true, ..DrainOptions::default() });
+    let bare = [PodRow { owner: None, ..pod_on("worker-1", "a") }, pod_on("worker-2", "b")];
+    let gone = predict(&bare, &DrainOptions { force: true, ..DrainOptions::default() });
     assert_eq!(gone[0].verdict, DrainVerdict::Finishes, "{gone:?}");
     assert!(gone[1].verdict.is_blocked(), "{gone:?}");
 }

@@ -1,22 +1,25 @@
 //! Builds warnings about the side effects of evicting a pod.
 
-use super::verdict::Merged;
+use super::verdict::MergedPod;
 use super::{ForecastInput, has_daemonset};
 use crate::cluster::ClusterState;
 use crate::config::DrainOptions;
 use crate::drain::PodClass;
 use crate::ids::{NodeName, Text};
 use crate::pod::PodRow;
-use crate::time::brief;
+use crate::time::format_duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Counts active pods by owner UID in the namespaces that have pods on `nodes`.
-pub(super) fn siblings<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> BTreeMap<&'a str, usize> {
-    let leaving = nodes.iter().flat_map(|node| cluster.pods().on(node));
+pub(super) fn count_pods_by_owner<'a>(
+    cluster: &'a ClusterState,
+    nodes: &[NodeName],
+) -> BTreeMap<&'a str, usize> {
+    let leaving = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
     let namespaces: BTreeSet<&Text> = leaving.map(|pod| &pod.key.namespace).collect();
     let mut siblings = BTreeMap::new();
-    for pod in namespaces.into_iter().flat_map(|namespace| cluster.pods().within(namespace)) {
+    for pod in namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace)) {
         if let Some(owner) = pod.owner.as_ref().filter(|_| !pod.is_finished() && pod.deleting.is_none()) {
             *siblings.entry(owner.uid.as_str()).or_default() += 1;
         }
@@ -25,64 +28,68 @@ pub(super) fn siblings<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> BTr
 }
 
 /// Returns the warnings for one pod, such as lost local data, finalizers or bypassed PDBs.
-pub(super) fn of(
-    scene: &ForecastInput<'_>,
+pub(super) fn for_pod(
+    input: &ForecastInput<'_>,
     options: &DrainOptions,
-    pod: &Merged<'_>,
+    pod: &MergedPod<'_>,
     siblings: &BTreeMap<&str, usize>,
 ) -> Vec<String> {
-    let (row, mut words) = (pod.row, Vec::new());
-    if let (PodClass::Terminating, Some(end)) = (&pod.class, row.deleting)
-        && scene.now > end
+    let (row, mut warnings) = (pod.row, Vec::new());
+    if let (PodClass::Terminating, Some(deadline)) = (&pod.class, row.deleting)
+        && input.now > deadline
     {
-        let late = brief(scene.now.since(end));
-        words.push(format!("its grace period ended {late} ago; it may be stuck"));
+        let delay = format_duration(input.now.since(deadline));
+        warnings.push(format!("its grace period ended {delay} ago; it may be stuck"));
     }
-    let holders = row.holders();
-    if matches!(pod.class, PodClass::Evict | PodClass::Terminating) && !holders.is_empty() {
-        words.push(format!("goes only when its finalizers are removed: {}", holders.join(", ")));
+    let finalizers = row.custom_finalizers();
+    if matches!(pod.class, PodClass::Evict | PodClass::Terminating) && !finalizers.is_empty() {
+        warnings.push(format!("goes only when its finalizers are removed: {}", finalizers.join(", ")));
     }
     if pod.class != PodClass::Evict {
-        return words;
+        return warnings;
     }
     if !row.empty_dirs.is_empty() {
-        words.push(format!("local data is lost: emptyDir {}", row.empty_dirs.join(", ")));
+        warnings.push(format!("local data is lost: emptyDir {}", row.empty_dirs.join(", ")));
     }
     if let Some(rules) = row.rules.as_ref().filter(|rules| !rules.host_paths.is_empty()) {
         let paths = rules.host_paths.join(", ");
-        words.push(format!("its data in {paths} (hostPath) stays on this node, and is missing elsewhere"));
+        warnings.push(format!("its data in {paths} (hostPath) stays on this node, and is missing elsewhere"));
     }
-    words.extend(slow(options, row));
-    words.extend(owner(scene, row, siblings));
-    words.extend(pod.replacement.warning());
+    warnings.extend(grace_period_warning(options, row));
+    warnings.extend(owner_warning(input, row, siblings));
+    warnings.extend(pod.replacement.warning());
     if options.disable_eviction {
-        let covering = scene.cluster.budgets_of(row);
-        words.extend(covering.map(|budget| format!("bypasses budget {} ({})", budget.key, budget.demand)));
+        let covering = input.cluster.budgets_covering(row);
+        warnings.extend(covering.map(|budget| format!("bypasses budget {} ({})", budget.key, budget.demand)));
     }
-    words
+    warnings
 }
 
-fn slow(options: &DrainOptions, row: &PodRow) -> Option<String> {
+fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> {
     let grace = if options.grace_period < 0 { row.grace_secs } else { options.grace_period };
     let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-    let limit = options.timeout;
-    let words = || {
+    let timeout = options.timeout;
+    let message = || {
         format!(
             "may take up to {} to stop, longer than the time limit of {} (--timeout)",
-            brief(grace),
-            brief(limit)
+            format_duration(grace),
+            format_duration(timeout)
         )
     };
-    (!limit.is_zero() && grace > limit).then(words)
+    (!timeout.is_zero() && grace > timeout).then(message)
 }
 
-fn owner(scene: &ForecastInput<'_>, row: &PodRow, siblings: &BTreeMap<&str, usize>) -> Option<String> {
+fn owner_warning(
+    input: &ForecastInput<'_>,
+    row: &PodRow,
+    siblings: &BTreeMap<&str, usize>,
+) -> Option<String> {
     let Some(owner) = &row.owner else { return Some("it will not come back".to_owned()) };
-    if !has_daemonset(scene, row) {
+    if !has_daemonset(input, row) {
         return Some("its DaemonSet does not exist any more: it will not come back".to_owned());
     }
-    let is_counted = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
+    let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
     let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
-    (is_counted && is_only)
+    (is_replicated && is_only)
         .then(|| format!("the only pod of {} {}: a gap until the next is Ready", owner.kind, owner.name))
 }

@@ -1,7 +1,7 @@
 //! The ID of every check and finding, and the table of their properties.
 
 use super::{Gate, Offender, Unacceptable as Why, Verdict};
-use crate::finding::Weight;
+use crate::finding::Severity;
 use crate::time::Stamp;
 use Acceptance::{AfterReboot, Always, BeforeReboot, Never};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub enum Persistence {
 }
 
 /// One row of the table, without its name.
-struct GateProperties(GateGroup, Weight, Acceptance, Persistence, &'static str);
+struct GateProperties(GateGroup, Severity, Acceptance, Persistence, &'static str);
 
 macro_rules! gate_ids {
     ($($id:ident = $name:literal, $group:ident, $weight:ident, $accept:expr, $lasts:ident: $text:literal;)*) => {
@@ -65,8 +65,8 @@ macro_rules! gate_ids {
 
             fn row(&self) -> GateProperties {
                 match self {
-                    $(Self::$id => GateProperties(GateGroup::$group, Weight::$weight, $accept, Persistence::$lasts, $text),)*
-                    Self::Unknown(_) => GateProperties(GateGroup::Check, Weight::Stops, Never(Why::Unlisted), Persistence::Transient, ""),
+                    $(Self::$id => GateProperties(GateGroup::$group, Severity::$weight, $accept, Persistence::$lasts, $text),)*
+                    Self::Unknown(_) => GateProperties(GateGroup::Check, Severity::Stops, Never(Why::Unlisted), Persistence::Transient, ""),
                 }
             }
         }
@@ -160,7 +160,7 @@ impl GateId {
     }
 
     /// Returns the effect of a failure on a run.
-    pub fn weight(&self) -> Weight {
+    pub fn weight(&self) -> Severity {
         self.row().1
     }
 

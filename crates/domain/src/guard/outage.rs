@@ -9,33 +9,33 @@ use crate::etcd::{EtcdView, Quorum};
 use crate::ids::NodeName;
 
 /// The command-line flag that accepts a planned outage.
-pub const ACCEPT: &str = "--accept-outage";
+pub const ACCEPT_OUTAGE_FLAG: &str = "--accept-outage";
 
 /// The user-facing description of what an outage means.
-pub const AWAY: &str =
+pub const OUTAGE_IMPACT: &str =
     "the API server is down, so that nothing is scheduled, healed or changed; running pods continue";
 
 /// Returns `true` if all voters are healthy but there are too few to lose one.
-pub fn is_planned(quorum: Quorum) -> bool {
+pub fn is_outage_unavoidable(quorum: Quorum) -> bool {
     quorum.voters > 0 && quorum.voters < 3 && quorum.healthy == quorum.voters
 }
 
 /// Returns `true` if rebooting `node` is a planned outage. Without a known etcd, as with SQLite, that applies to the
 /// only control-plane node.
-pub fn is_outage(node: &NodeName, cluster: &ClusterState) -> bool {
+pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
     let Some(etcd) = &cluster.etcd else {
-        let mut masters = cluster.control_planes();
-        return masters.next().is_some_and(|row| row.name == *node) && masters.next().is_none();
+        let mut control_planes = cluster.control_planes();
+        return control_planes.next().is_some_and(|row| row.name == *node) && control_planes.next().is_none();
     };
-    let hosts = |etcd: &&EtcdView| etcd.on_node(node).is_some_and(|member| !member.learner);
-    etcd.clusters().filter(hosts).any(|etcd| etcd.quorum().is_some_and(is_planned))
+    let has_voter = |etcd: &&EtcdView| etcd.member_on(node).is_some_and(|member| !member.learner);
+    etcd.clusters().filter(has_voter).any(|etcd| etcd.quorum().is_some_and(is_outage_unavoidable))
 }
 
 impl Request {
     /// Returns `true` if the request accepts an outage and would cause one.
-    pub(super) fn accepts_outage(&self, world: GuardInput<'_>) -> bool {
-        let is_one = |node: &NodeName| world.cluster.is_some_and(|cluster| is_outage(node, cluster));
-        self.outage && self.kind.rules().reboots && self.nodes.iter().any(is_one)
+    pub(super) fn accepts_outage(&self, input: GuardInput<'_>) -> bool {
+        let is_affected = |node: &NodeName| input.cluster.is_some_and(|cluster| causes_outage(node, cluster));
+        self.outage && self.kind.rules().reboots && self.nodes.iter().any(is_affected)
     }
 }
 
@@ -44,17 +44,17 @@ mod tests {
     use super::*;
     use crate::config::Policy;
     use crate::etcd::{MemberHealth, MemberRow};
-    use crate::guard::{ConfirmLevel, Confirmation, demand, grant};
+    use crate::guard::{ConfirmLevel, Confirmation, grant, required_level};
     use crate::kinds::Kind;
 
     /// Builds a cluster with one etcd member per element, healthy if the element is `true`.
     fn cluster(members: &[bool]) -> ClusterState {
-        let member = |(at, is_well): (usize, &bool)| MemberRow {
-            id: at as u64 + 1,
-            name: format!("cp-{}", at + 1),
-            node: Some(format!("cp-{}", at + 1).as_str().into()),
+        let member = |(index, is_healthy): (usize, &bool)| MemberRow {
+            id: index as u64 + 1,
+            name: format!("cp-{}", index + 1),
+            node: Some(format!("cp-{}", index + 1).as_str().into()),
             learner: false,
-            health: if *is_well { MemberHealth::Healthy } else { MemberHealth::Unstarted },
+            health: if *is_healthy { MemberHealth::Healthy } else { MemberHealth::Unstarted },
             status: None,
             lag: None,
             peer_urls: Vec::new(),
@@ -65,44 +65,51 @@ mod tests {
         cluster
     }
 
-    fn ask(members: &[bool], outage: bool) -> Result<ConfirmLevel, String> {
-        let [reboot, roll] = [Kind::Reboot, Kind::Roll].map(|kind| asked(kind, members, outage));
+    fn reboot_level(members: &[bool], outage: bool) -> Result<ConfirmLevel, String> {
+        let [reboot, roll] = [Kind::Reboot, Kind::Roll].map(|kind| level_for_kind(kind, members, outage));
         assert_eq!(reboot, roll, "a roll reboots too");
         reboot
     }
 
-    fn asked(kind: Kind, members: &[bool], outage: bool) -> Result<ConfirmLevel, String> {
+    fn level_for_kind(kind: Kind, members: &[bool], outage: bool) -> Result<ConfirmLevel, String> {
         let cluster = cluster(members);
         let request = Request { outage, ..Request::new(kind, vec!["cp-1".into()]) };
         let policy = Policy { context: "home".into(), ..Policy::default() };
-        let world = GuardInput::of(&cluster);
-        demand(&policy, &request, world).map_err(|report| report.line())
+        let input = GuardInput::from_cluster(&cluster);
+        required_level(&policy, &request, input).map_err(|failure| failure.to_line())
     }
 
     #[test]
-    fn a_small_cluster_goes_through_a_planned_outage_and_no_accident() {
+    fn allows_planned_outage_only_if_all_members_are_healthy() {
         for small in [&[true][..], &[true, true]] {
             assert!(
-                ask(small, false)
-                    .is_err_and(|why| why.contains(ACCEPT) && why.contains("the API server is down"))
+                reboot_level(small, false).is_err_and(|message| message.contains(ACCEPT_OUTAGE_FLAG)
+                    && message.contains("the API server is down"))
             );
-            assert_eq!(ask(small, true), Ok(ConfirmLevel::TypeContext("home".into())));
+            assert_eq!(reboot_level(small, true), Ok(ConfirmLevel::TypeContext("home".into())));
         }
         for broken in [&[true, false][..], &[true, true, false], &[true, false, true, false]] {
-            assert!(ask(broken, true).is_err_and(|why| !why.contains(ACCEPT)), "{broken:?}");
+            assert!(
+                reboot_level(broken, true).is_err_and(|message| !message.contains(ACCEPT_OUTAGE_FLAG)),
+                "{broken:?}"
+            );
         }
-        assert_eq!(ask(&[true; 3], true), Ok(ConfirmLevel::TypeName("cp-1".into())), "there is no outage");
+        assert_eq!(
+            reboot_level(&[true; 3], true),
+            Ok(ConfirmLevel::TypeName("cp-1".into())),
+            "there is no outage"
+        );
     }
 
     #[test]
-    fn the_flag_is_its_own_word_and_a_protected_context_wants_its_name_too() {
+    fn protected_context_requires_context_flag_for_outage() {
         let cluster = cluster(&[true]);
         let request = Request { outage: true, ..Request::new(Kind::Reboot, vec!["cp-1".into()]) };
-        let given = |protected: Vec<String>| {
+        let is_granted = |protected: Vec<String>| {
             let policy = Policy { context: "home".into(), protected, ..Policy::default() };
-            let world = GuardInput::of(&cluster);
-            grant(&policy, &request, world, Confirmation::Flag { context: None }).is_ok()
+            let input = GuardInput::from_cluster(&cluster);
+            grant(&policy, &request, input, Confirmation::Flag { context: None }).is_ok()
         };
-        assert!(given(Vec::new()) && !given(vec!["h*".into()]));
+        assert!(is_granted(Vec::new()) && !is_granted(vec!["h*".into()]));
     }
 }

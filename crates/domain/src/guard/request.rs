@@ -62,13 +62,13 @@ impl Request {
     }
 
     /// Creates a request to apply a remedy on the nodes of its target pods.
-    pub fn resolving(chosen: Resolution) -> Self {
-        let mut nodes: Vec<NodeName> = chosen.targets.iter().map(|target| target.node.clone()).collect();
+    pub fn from_resolution(resolution: Resolution) -> Self {
+        let mut nodes: Vec<NodeName> = resolution.targets.iter().map(|target| target.node.clone()).collect();
         nodes.sort();
         nodes.dedup();
-        let disable_eviction = chosen.remedy == Remedy::DisableEviction;
+        let disable_eviction = resolution.remedy == Remedy::DisableEviction;
         let drain = DrainOptions { disable_eviction, ..DrainOptions::default() };
-        Self { drain, resolve: Some(chosen), ..Self::new(Kind::Resolve, nodes) }
+        Self { drain, resolve: Some(resolution), ..Self::new(Kind::Resolve, nodes) }
     }
 
     /// Adopts the drain options of a running drain or the command line, but keeps `disable_eviction` and drains one

@@ -1,6 +1,6 @@
 //! The `cordon` run, which marks nodes unschedulable.
 
-use super::{KindRules, OnNodes, PLAIN};
+use super::{DEFAULT_RULES, KindRules, NodeScope};
 use crate::access;
 use crate::change::Change;
 
@@ -8,22 +8,22 @@ use crate::change::Change;
 pub(super) static RULES: KindRules = KindRules {
     name: "cordon",
     about: "Make nodes unschedulable",
-    asks: "Cordon",
-    does: "cordon",
+    prompt: "Cordon",
+    verb: "cordon",
     done: "cordoned",
     consequence: "No new pods here; those that run stay",
     command: "kubectl cordon",
     result: |on| {
-        let is_open = on.has(Some(false));
+        let is_open = on.has_cordon_state(Some(false));
         let state =
             if is_open { "not cordoned any more" } else { "cordoned, so that no new pods are placed there" };
-        format!("{} {} {state}", on.nodes, on.is())
+        format!("{} {} {state}", on.nodes, on.is_or_are())
     },
-    nodes: OnNodes::Several,
-    rights: &[access::CORDON],
+    nodes: NodeScope::Several,
+    access_rules: &[access::CORDON],
     permits: |change| matches!(change, Change::Cordon(_) | Change::Uncordon(_)),
-    heeds_windows: false,
+    respects_windows: false,
     leaves_cordoned: true,
     can_be_rehearsed: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };

@@ -1,28 +1,28 @@
 //! The `drain` run, which cordons nodes and evicts their pods.
 
-use super::{KindRules, LockUse, OnNodes, PLAIN};
+use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
 use crate::access;
 use crate::change::Change;
-use crate::guard::{PermitFor, deny_while_another_is_away};
+use crate::guard::{PermitPurpose, deny_if_other_control_plane_down};
 
 /// The rules for `drain`.
 pub(super) static RULES: KindRules = KindRules {
     name: "drain",
     about: "Cordon nodes and move their pods away, one node after the other",
-    asks: "Drain",
-    does: "drain",
+    prompt: "Drain",
+    verb: "drain",
     done: "drained",
     command: "kubectl drain",
     result: |on| {
-        let state = match (on.has(Some(false)), on.is_one) {
+        let state = match (on.has_cordon_state(Some(false)), on.is_single) {
             (true, _) => ", and not cordoned any more",
             (false, true) => " and stays cordoned",
             (false, false) => " and stay cordoned",
         };
-        format!("{} {} drained{state}", on.nodes, on.is())
+        format!("{} {} drained{state}", on.nodes, on.is_or_are())
     },
-    nodes: OnNodes::Several,
-    rights: &[access::CORDON, access::DRAIN],
+    nodes: NodeScope::Several,
+    access_rules: &[access::CORDON, access::DRAIN],
     permits: |change| {
         matches!(
             change,
@@ -33,12 +33,12 @@ pub(super) static RULES: KindRules = KindRules {
         request
             .nodes
             .iter()
-            .filter(|_| permit_for != PermitFor::PutBack)
-            .try_for_each(|node| deny_while_another_is_away("draining", node, world))
+            .filter(|_| permit_for != PermitPurpose::Undo)
+            .try_for_each(|node| deny_if_other_control_plane_down("draining", node, world))
     },
-    lock: LockUse::Heeds,
+    lock: LockUse::Respects,
     drains: true,
     leaves_cordoned: true,
     can_be_rehearsed: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };

@@ -17,8 +17,8 @@ mod unlock;
 
 use super::access::AccessRule;
 use super::change::Change;
-use super::guard::{GuardInput, PermitFor, Request};
-use super::report::Report;
+use super::failure::Failure;
+use super::guard::{GuardInput, PermitPurpose, Request};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
@@ -63,9 +63,9 @@ pub struct KindRules {
     /// The description in `pitstop run --help`. Empty if the kind is available only as its own command.
     pub about: &'static str,
     /// The confirmation prompt without its object, such as `Reboot`.
-    pub asks: &'static str,
+    pub prompt: &'static str,
     /// The short label for the action, such as `drain`.
-    pub does: &'static str,
+    pub verb: &'static str,
     /// The completed action, phrased so that a clause with "but" can follow.
     pub done: &'static str,
     /// The impact on the cluster, for the confirmation dialog.
@@ -73,21 +73,21 @@ pub struct KindRules {
     /// The equivalent command line.
     pub command: &'static str,
     /// Builds the message for a successful run.
-    pub result: fn(&Serviced) -> String,
-    pub nodes: OnNodes,
+    pub result: fn(&NodesOutcome) -> String,
+    pub nodes: NodeScope,
     /// The RBAC rules that the run requires, apart from those for the lock.
-    pub rights: &'static [&'static [AccessRule]],
+    pub access_rules: &'static [&'static [AccessRule]],
     /// Returns whether a permit of this kind covers a change.
     pub permits: fn(&Change) -> bool,
     /// Denies a request that is unsafe in the given cluster state.
-    pub denies: fn(&Request, GuardInput<'_>, PermitFor) -> Result<(), Report>,
+    pub denies: fn(&Request, GuardInput<'_>, PermitPurpose) -> Result<(), Failure>,
     pub lock: LockUse,
     /// Whether the user must type the node name for workers too, not only for control-plane nodes.
-    pub asks_name: bool,
+    pub requires_typed_name: bool,
     /// Whether each step waits for confirmation, unless the run is in automatic mode.
-    pub goes_in_steps: bool,
+    pub confirms_each_step: bool,
     /// Whether the run starts automatically only within a maintenance window and sends a notification when it ends.
-    pub heeds_windows: bool,
+    pub respects_windows: bool,
     pub drains: bool,
     pub reboots: bool,
     pub cuts_power: bool,
@@ -105,14 +105,14 @@ pub struct KindRules {
 
 /// The number of nodes that a run operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OnNodes {
+pub enum NodeScope {
     /// No nodes. A node that the request mentions need not exist.
     None,
     /// Exactly one node. Holds the hint shown if several are given.
     One(&'static str),
     Several,
     /// The nodes of the target pods, if any.
-    OfPods,
+    FromPods,
 }
 
 /// How a run uses the maintenance lock.
@@ -120,27 +120,27 @@ pub enum OnNodes {
 pub enum LockUse {
     None,
     /// The run does not start while another holds the lock, and takes it if a control-plane node is involved.
-    Heeds,
+    Respects,
     Takes,
 }
 
-const PLAIN: KindRules = KindRules {
+const DEFAULT_RULES: KindRules = KindRules {
     name: "",
     about: "",
-    asks: "",
-    does: "start",
+    prompt: "",
+    verb: "start",
     done: "done",
     consequence: "",
     command: "",
     result: |_| "all temporary changes were undone".to_owned(),
-    nodes: OnNodes::None,
-    rights: &[],
+    nodes: NodeScope::None,
+    access_rules: &[],
     permits: |_| false,
     denies: |_, _, _| Ok(()),
     lock: LockUse::None,
-    asks_name: false,
-    goes_in_steps: false,
-    heeds_windows: true,
+    requires_typed_name: false,
+    confirms_each_step: false,
+    respects_windows: true,
     drains: false,
     reboots: false,
     cuts_power: false,
@@ -154,34 +154,34 @@ const PLAIN: KindRules = KindRules {
 };
 
 /// The nodes of a finished run and their final state, for building the result message.
-pub struct Serviced {
+pub struct NodesOutcome {
     /// The subject of the message, such as `w1` or `2 nodes`.
     pub nodes: String,
-    pub is_one: bool,
+    pub is_single: bool,
     /// Whether each node is cordoned, or `None` if it was not checked.
     pub cordoned: Vec<Option<bool>>,
     /// A phrase for what the nodes received, such as ` with v1.36.3`.
-    pub with: String,
+    pub suffix: String,
 }
 
-impl Serviced {
-    fn is(&self) -> &'static str {
-        if self.is_one { "is" } else { "are" }
+impl NodesOutcome {
+    fn is_or_are(&self) -> &'static str {
+        if self.is_single { "is" } else { "are" }
     }
 
-    fn has(&self, cordoned: Option<bool>) -> bool {
+    fn has_cordon_state(&self, cordoned: Option<bool>) -> bool {
         self.cordoned.contains(&cordoned)
     }
 
-    fn back(&self) -> String {
-        let takes = if self.is_one { "takes" } else { "take" };
+    fn ready_message(&self) -> String {
+        let takes = if self.is_single { "takes" } else { "take" };
         let state = match self.cordoned.iter().filter(|now| **now == Some(true)).count() {
-            0 if self.has(None) => String::new(),
+            0 if self.has_cordon_state(None) => String::new(),
             0 => format!(" and {takes} pods again"),
             all if all == self.cordoned.len() => ", still cordoned as before".to_owned(),
-            some => format!(", {some} of them still cordoned as before"),
+            count => format!(", {count} of them still cordoned as before"),
         };
-        format!("{} {} Ready{}{state}", self.nodes, self.is(), self.with)
+        format!("{} {} Ready{}{state}", self.nodes, self.is_or_are(), self.suffix)
     }
 }
 
@@ -200,8 +200,8 @@ impl Serialize for Kind {
 impl<'de> Deserialize<'de> for Kind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
-        let known = Self::ALL.iter().find(|kind| kind.rules().name == name);
-        known.copied().ok_or_else(|| serde::de::Error::custom(format!("there is no kind of run {name:?}")))
+        let found = Self::ALL.iter().find(|kind| kind.rules().name == name);
+        found.copied().ok_or_else(|| serde::de::Error::custom(format!("there is no kind of run {name:?}")))
     }
 }
 
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_read_again_as_it_was_stored() {
+    fn every_kind_round_trips_through_json() {
         for kind in Kind::ALL {
             let stored = serde_json::to_string(kind).expect("a name");
             assert_eq!(serde_json::from_str::<Kind>(&stored).ok(), Some(*kind), "{stored}");

@@ -1,26 +1,26 @@
 //! The `reboot` run, which drains, reboots, verifies and uncordons a node.
 
-use super::{KindRules, LockUse, OnNodes, PLAIN, Serviced};
+use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
 use crate::access;
 use crate::change::Change;
-use crate::guard::{GuardInput, PermitFor, Request, deny_unsafe_reboot};
+use crate::failure::Failure;
+use crate::guard::{GuardInput, PermitPurpose, Request, deny_unsafe_reboot};
 use crate::ids::NodeName;
-use crate::report::Report;
-use crate::roll::{left_alone, up_to_date};
+use crate::roll::{excluded_nodes, up_to_date};
 
 /// The rules for `reboot`.
 pub(super) static RULES: KindRules = KindRules {
     name: "reboot",
     about: "The whole way: gates, lock, backup, drain, reboot, verification, uncordon",
-    asks: "Reboot",
+    prompt: "Reboot",
     done: "rebooted",
     consequence: "The host goes down, and everything on it stops. You confirm each step",
     command: "pitstop run reboot",
-    result: Serviced::back,
-    nodes: OnNodes::One(
+    result: NodesOutcome::ready_message,
+    nodes: NodeScope::One(
         "start the next run when the first node is back, or reboot all of them with pitstop roll NODE...",
     ),
-    rights: &[access::CORDON, access::DRAIN, access::REBOOT],
+    access_rules: &[access::CORDON, access::DRAIN, access::REBOOT],
     permits: |change| {
         matches!(
             change,
@@ -36,35 +36,36 @@ pub(super) static RULES: KindRules = KindRules {
                 | Change::File(_)
         )
     },
-    denies: unsafe_now,
+    denies: deny_unsafe_reboots,
     lock: LockUse::Takes,
-    asks_name: true,
-    goes_in_steps: true,
+    requires_typed_name: true,
+    confirms_each_step: true,
     drains: true,
     reboots: true,
     uses_hosts: true,
     can_be_rehearsed: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };
 
 /// Denies the request if any of its nodes cannot be rebooted safely, ignoring those that a rolling update skips.
 ///
 /// A reboot that was already requested may finish, because stopping halfway is no safer.
-pub(super) fn unsafe_now(
+pub(super) fn deny_unsafe_reboots(
     request: &Request,
-    world: GuardInput<'_>,
-    permit_for: PermitFor,
-) -> Result<(), Report> {
-    let alone = request.roll.as_ref().zip(world.listed());
-    let alone = alone.map(|(roll, cluster)| left_alone(&roll.action, &request.nodes, cluster));
+    input: GuardInput<'_>,
+    purpose: PermitPurpose,
+) -> Result<(), Failure> {
+    let alone = request.roll.as_ref().zip(input.listed_cluster());
+    let alone = alone.map(|(roll, cluster)| excluded_nodes(&roll.action, &request.nodes, cluster));
     let alone = alone.filter(|alone| alone.len() < request.nodes.len()).unwrap_or_default();
-    let skipped = request.roll.as_ref().zip(world.listed());
+    let skipped = request.roll.as_ref().zip(input.listed_cluster());
     let skipped = skipped.map(|(roll, cluster)| up_to_date(&roll.action, &request.nodes, cluster));
     let skipped = skipped.unwrap_or_default();
-    let has_turn = |node: &&NodeName| !alone.iter().any(|one| one.node == **node) && !skipped.contains(*node);
+    let is_included =
+        |node: &&NodeName| !alone.iter().any(|entry| entry.node == **node) && !skipped.contains(*node);
     request
         .nodes
         .iter()
-        .filter(|node| permit_for.begins() && has_turn(node))
-        .try_for_each(|node| deny_unsafe_reboot(node, world, request.outage))
+        .filter(|node| purpose.is_before_request() && is_included(node))
+        .try_for_each(|node| deny_unsafe_reboot(node, input, request.outage))
 }

@@ -1,23 +1,23 @@
 //! The `replace` run, which replaces a lost node with a new machine.
 
-use super::{KindRules, LockUse, OnNodes, PLAIN, Serviced};
+use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome};
 use crate::change::Change;
-use crate::etcd::{EtcdView, MemberRow, RESTORE};
-use crate::guard::{GuardInput, deny_while_another_is_away};
+use crate::etcd::{EtcdView, MemberRow, RESTORE_HINT};
+use crate::failure::{Failure, FailureKind};
+use crate::guard::{GuardInput, deny_if_other_control_plane_down};
 use crate::ids::NodeName;
 use crate::node::NodeRow;
-use crate::report::{FailureKind, Report};
 
 /// The rules for `replace`.
 pub(super) static RULES: KindRules = KindRules {
     name: "replace",
     about: "Replace a lost node with a new machine: its etcd member and its Node object are removed",
-    asks: "Replace",
+    prompt: "Replace",
     done: "replaced",
     command: "pitstop run replace",
-    result: Serviced::back,
-    nodes: OnNodes::One("start the next run when the first node is back"),
-    rights: &[&[
+    result: NodesOutcome::ready_message,
+    nodes: NodeScope::One("start the next run when the first node is back"),
+    access_rules: &[&[
         ("get", "", "nodes"),
         ("delete", "", "nodes"),
         ("list", "", "pods"),
@@ -32,53 +32,57 @@ pub(super) static RULES: KindRules = KindRules {
         )
     },
     denies: |request, world, permit_for| {
-        request.nodes.iter().filter(|_| permit_for.begins()).try_for_each(|node| deny(node, world))
+        request
+            .nodes
+            .iter()
+            .filter(|_| permit_for.is_before_request())
+            .try_for_each(|node| deny_unsafe_replacement(node, world))
     },
     lock: LockUse::Takes,
-    asks_name: true,
-    goes_in_steps: true,
+    requires_typed_name: true,
+    confirms_each_step: true,
     uses_hosts: true,
     may_replace_nodes: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };
 
 /// Denies the replacement if the node is Ready, its etcd member is healthy, quorum is or would be lost, or another
 /// control-plane node is down. Only known state is considered.
-fn deny(node: &NodeName, world: GuardInput<'_>) -> Result<(), Report> {
-    let denied = |why: &str| {
-        Report::new(FailureKind::Denied, format!("replacing {node} is denied: {why}")).hint(format!(
+fn deny_unsafe_replacement(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
+    let denied = |reason: &str| {
+        Failure::new(FailureKind::Denied, format!("replacing {node} is denied: {reason}")).with_hint(format!(
             "if it has just died, the cluster sees that within a minute: retry then. If it answers, reboot {node}, or drain it"
         ))
     };
     // Without quorum, no member can be removed and the node table is stale.
     if let Some(lost) =
-        world.etcd().into_iter().flat_map(EtcdView::clusters).find(|one| one.has_lost_quorum())
+        input.etcd().into_iter().flat_map(EtcdView::clusters).find(|etcd| etcd.has_lost_quorum())
     {
-        let why = format!("replacing {node} is denied: {}", lost.without_quorum());
-        return Err(Report::new(FailureKind::Denied, why).hint(RESTORE));
+        let reason = format!("replacing {node} is denied: {}", lost.describe_quorum_loss());
+        return Err(Failure::new(FailureKind::Denied, reason).with_hint(RESTORE_HINT));
     }
-    if world.node(node).is_some_and(NodeRow::is_ready) {
+    if input.node(node).is_some_and(NodeRow::is_ready) {
         return Err(denied("it is Ready"));
     }
-    for cluster in world.etcd().into_iter().flat_map(EtcdView::clusters) {
-        let Some(member) = cluster.on_node(node) else { continue };
+    for cluster in input.etcd().into_iter().flat_map(EtcdView::clusters) {
+        let Some(member) = cluster.member_on(node) else { continue };
         if member.health.is_healthy() {
             return Err(denied(&format!("its {} member is healthy", cluster.label())));
         }
         deny_lost_quorum(node, cluster, member)?;
     }
-    deny_while_another_is_away("replacing", node, world)
+    deny_if_other_control_plane_down("replacing", node, input)
 }
 
-fn deny_lost_quorum(node: &NodeName, cluster: &EtcdView, member: &MemberRow) -> Result<(), Report> {
+fn deny_lost_quorum(node: &NodeName, cluster: &EtcdView, member: &MemberRow) -> Result<(), Failure> {
     let Some(quorum) = cluster.quorum() else { return Ok(()) };
-    if quorum.may_remove(member) {
+    if quorum.can_remove(member) {
         return Ok(());
     }
-    let words = quorum.words_without(member);
-    Err(Report::new(
+    let details = quorum.describe_removal(member);
+    Err(Failure::new(
         FailureKind::Denied,
-        format!("replacing {node} is denied: {} would have no quorum: {words}", cluster.label()),
+        format!("replacing {node} is denied: {} would have no quorum: {details}", cluster.label()),
     )
-    .hint(RESTORE))
+    .with_hint(RESTORE_HINT))
 }

@@ -1,22 +1,24 @@
 //! The `resolve` run, which applies a remedy to a blocked eviction. The remedy determines which changes are permitted.
 
-use super::{KindRules, OnNodes, PLAIN};
+use super::{DEFAULT_RULES, KindRules, NodeScope};
 use crate::access;
 use crate::change::{Change, TemporaryChange};
-use crate::guard::{PermitFor, Request};
+use crate::failure::{Failure, FailureKind};
+use crate::guard::{PermitPurpose, Request};
 use crate::remedy::{Remedy, Resolution};
-use crate::report::{FailureKind, Report};
 
 /// The rules for `resolve`.
 pub(super) static RULES: KindRules = KindRules {
     name: "resolve",
     about: "A way out of a disruption budget that blocks a drain",
-    does: "apply",
-    nodes: OnNodes::OfPods,
-    rights: &[access::DRAIN],
-    denies: |request, _, permit_for| if permit_for == PermitFor::PutBack { Ok(()) } else { deny(request) },
+    verb: "apply",
+    nodes: NodeScope::FromPods,
+    access_rules: &[access::DRAIN],
+    denies: |request, _, permit_for| {
+        if permit_for == PermitPurpose::Undo { Ok(()) } else { validate_remedy(request) }
+    },
     lifts_any_cordon: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };
 
 impl Resolution {
@@ -40,12 +42,12 @@ impl Resolution {
 }
 
 /// Denies a request that has no remedy, or one that pitstop only explains and does not run.
-fn deny(request: &Request) -> Result<(), Report> {
-    let denied = |words: String| Err(Report::new(FailureKind::Denied, words));
+fn validate_remedy(request: &Request) -> Result<(), Failure> {
+    let denied = |message: String| Err(Failure::new(FailureKind::Denied, message));
     match &request.resolve {
         None => denied("resolve needs a budget and a remedy".to_owned()),
-        Some(chosen) if !chosen.remedy.is_carried_out() => {
-            denied(format!("pitstop does not run {}: decide and do it yourself", chosen.remedy))
+        Some(resolution) if !resolution.remedy.is_automated() => {
+            denied(format!("pitstop does not run {}: decide and do it yourself", resolution.remedy))
         }
         Some(_) => Ok(()),
     }

@@ -1,6 +1,6 @@
 //! The `roll` run, a rolling update in which each node gets its own child run.
 
-use super::{KindRules, LockUse, OnNodes, PLAIN, Serviced, reboot};
+use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope, NodesOutcome, reboot};
 use crate::access;
 use crate::change::Change;
 
@@ -9,9 +9,9 @@ pub(super) static RULES: KindRules = KindRules {
     name: "roll",
     about: "Nodes one after the other, each in a run of its own: the control plane first, then workers, several at a time",
     done: "all nodes are done",
-    result: Serviced::back,
-    nodes: OnNodes::Several,
-    rights: &[access::CORDON, access::DRAIN, access::REBOOT],
+    result: NodesOutcome::ready_message,
+    nodes: NodeScope::Several,
+    access_rules: &[access::CORDON, access::DRAIN, access::REBOOT],
     permits: |change| {
         matches!(
             change,
@@ -23,14 +23,14 @@ pub(super) static RULES: KindRules = KindRules {
                 | Change::File(_)
         )
     },
-    denies: reboot::unsafe_now,
+    denies: reboot::deny_unsafe_reboots,
     lock: LockUse::Takes,
-    asks_name: true,
-    goes_in_steps: true,
+    requires_typed_name: true,
+    confirms_each_step: true,
     drains: true,
     reboots: true,
     uses_hosts: true,
     can_be_rehearsed: true,
     may_replace_nodes: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };

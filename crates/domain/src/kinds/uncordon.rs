@@ -1,6 +1,6 @@
 //! The `uncordon` run, which marks nodes schedulable.
 
-use super::{KindRules, OnNodes, PLAIN};
+use super::{DEFAULT_RULES, KindRules, NodeScope};
 use crate::access;
 use crate::change::Change;
 
@@ -8,20 +8,20 @@ use crate::change::Change;
 pub(super) static RULES: KindRules = KindRules {
     name: "uncordon",
     about: "Make nodes schedulable",
-    asks: "Uncordon",
-    does: "uncordon",
+    prompt: "Uncordon",
+    verb: "uncordon",
     done: "uncordoned",
     consequence: "New pods may start here immediately",
     command: "kubectl uncordon",
     result: |on| {
-        let state = if on.has(Some(true)) { "cordoned again" } else { "schedulable" };
-        format!("{} {} {state}", on.nodes, on.is())
+        let state = if on.has_cordon_state(Some(true)) { "cordoned again" } else { "schedulable" };
+        format!("{} {} {state}", on.nodes, on.is_or_are())
     },
-    nodes: OnNodes::Several,
-    rights: &[access::CORDON],
+    nodes: NodeScope::Several,
+    access_rules: &[access::CORDON],
     permits: |change| matches!(change, Change::Uncordon(_)),
-    heeds_windows: false,
+    respects_windows: false,
     can_be_rehearsed: true,
     lifts_any_cordon: true,
-    ..PLAIN
+    ..DEFAULT_RULES
 };

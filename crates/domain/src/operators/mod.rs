@@ -26,13 +26,13 @@ pub enum Release {
     /// The eviction is accepted immediately, but the pod stops only when the operator allows it, which can take hours.
     WhileStopping,
     /// The eviction requires a manual step.
-    ByHand,
+    Manual,
 }
 
 impl Release {
     /// Returns `true` if the operator itself acts to unblock the eviction.
-    pub fn is_by_itself(self) -> bool {
-        !matches!(self, Self::OneByOne | Self::WhileStopping | Self::ByHand)
+    pub fn is_automatic(self) -> bool {
+        !matches!(self, Self::OneByOne | Self::WhileStopping | Self::Manual)
     }
 }
 
@@ -43,21 +43,21 @@ pub struct Operator {
     /// The labels that all of its pods have. An empty value matches any value.
     labels: &'static [(&'static str, &'static str)],
     /// The label whose value names the custom resource that the pod belongs to. Empty if there is none.
-    cluster: &'static str,
+    cluster_label: &'static str,
     pub release: Release,
     /// The condition that it waits for, phrased to follow `allows the eviction`.
     pub when: &'static str,
     /// The consequence of bypassing its PDB.
     pub loss: &'static str,
     /// Whether its pods can run again only on the same node, or only once that node is schedulable.
-    pub is_bound: bool,
+    pub is_node_bound: bool,
     /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}` and `{cluster}`.
     commands: &'static [&'static str],
 }
 
 impl Operator {
     /// Returns the first known operator that matches a pod's labels.
-    pub fn of(labels: &BTreeMap<String, String>) -> Option<&'static Self> {
+    pub fn from_labels(labels: &BTreeMap<String, String>) -> Option<&'static Self> {
         let has = |(key, value): &(&str, &str)| {
             labels.get(*key).is_some_and(|found| value.is_empty() || found == value)
         };
@@ -66,27 +66,27 @@ impl Operator {
 
     /// Returns the operator's commands for `pod`, omitting any with a placeholder that cannot be filled.
     pub fn commands(&self, pod: &PodRow) -> Vec<String> {
-        let known = [
+        let values = [
             ("{namespace}", Some(pod.key.namespace.as_str())),
             ("{pod}", Some(pod.key.name.as_str())),
             ("{node}", pod.node.as_ref().map(|node| node.as_str())),
-            ("{cluster}", pod.labels.get(self.cluster).map(String::as_str)),
+            ("{cluster}", pod.labels.get(self.cluster_label).map(String::as_str)),
         ];
         let fill = |template: &&str| {
             let used = template
                 .match_indices('{')
-                .filter_map(|(at, _)| known.iter().find(|(name, _)| template[at..].starts_with(name)));
+                .filter_map(|(at, _)| values.iter().find(|(name, _)| template[at..].starts_with(name)));
             let arguments: Vec<Argument> =
                 used.map(|(_, value)| value.map(Argument::from)).collect::<Option<_>>()?;
             let positional =
-                known.iter().fold((*template).to_owned(), |text, (name, _)| text.replace(name, "{}"));
+                values.iter().fold((*template).to_owned(), |text, (name, _)| text.replace(name, "{}"));
             Some(command::render(&positional, &arguments))
         };
         self.commands.iter().filter_map(fill).collect()
     }
 
     /// Returns `true` if the operator decides on evictions in addition to PDBs, based on state that is not observed.
-    pub fn is_asked<'a>(&self, mut pods: impl Iterator<Item = &'a PodRow>) -> bool {
+    pub fn intercepts_evictions<'a>(&self, mut pods: impl Iterator<Item = &'a PodRow>) -> bool {
         match self.release {
             Release::OnRequest => true,
             Release::OnRequestTo(app) => {
@@ -98,12 +98,12 @@ impl Operator {
 
     /// Returns `true` if the operator may allow the node's remaining evictions after the first, even though the PDB
     /// status does not show it.
-    pub fn frees_node(&self) -> bool {
-        self.is_bound && self.release == Release::WhenDataIsSafe
+    pub fn may_release_whole_node(&self) -> bool {
+        self.is_node_bound && self.release == Release::WhenDataIsSafe
     }
 
     /// Describes the operator's condition, such as `Longhorn allows the eviction when …`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("{} allows the eviction {}", self.name, self.when)
     }
 }
@@ -111,27 +111,27 @@ impl Operator {
 /// Whether an operator will allow an eviction that the PDB normally forbids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AllowsEviction {
-    ByItself,
+    Automatically,
     /// The eviction depends on a condition that is not observed.
-    Perhaps,
+    Conditionally,
     Never,
     /// The operator does not intervene, so the PDB decides.
-    AsTheBudget,
+    PerBudget,
 }
 
 /// An operator that may unblock a PDB that allows no disruptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BudgetKeeper {
-    pub words: String,
-    pub lets: AllowsEviction,
+pub struct BudgetManager {
+    pub description: String,
+    pub allows: AllowsEviction,
     /// Whether the operator is a known one, rather than inferred from the pod's owner.
     pub is_known: bool,
 }
 
 /// Describes what a blocked eviction is waiting for if an operator may still allow it.
-pub fn awaited(pod: &PodRow) -> Option<String> {
-    if let Some(operator) = Operator::of(&pod.labels) {
-        return operator.release.is_by_itself().then(|| operator.words());
+pub fn awaited_condition(pod: &PodRow) -> Option<String> {
+    if let Some(operator) = Operator::from_labels(&pod.labels) {
+        return operator.release.is_automatic().then(|| operator.describe());
     }
     let owner = pod.owner.as_ref().filter(|owner| !owner.is_builtin())?;
     Some(format!("the operator of {} {} may allow the eviction after the cordon", owner.kind, owner.name))
@@ -140,34 +140,41 @@ pub fn awaited(pod: &PodRow) -> Option<String> {
 /// Finds the operator that manages `pod`. `neighbors` are the pods in its namespace.
 ///
 /// Returns `None` if only built-in controllers manage the pod, in which case its PDB will not be adjusted.
-pub fn keeper<'a>(pod: &PodRow, near: impl IntoIterator<Item = &'a PodRow>) -> Option<BudgetKeeper> {
-    if let Some(operator) = Operator::of(&pod.labels) {
-        let of = |pod: &PodRow| pod.labels.get(operator.cluster).cloned();
+pub fn find_budget_manager<'a>(
+    pod: &PodRow,
+    neighbors: impl IntoIterator<Item = &'a PodRow>,
+) -> Option<BudgetManager> {
+    if let Some(operator) = Operator::from_labels(&pod.labels) {
+        let cluster_of = |pod: &PodRow| pod.labels.get(operator.cluster_label).cloned();
         let is_member = |other: &&PodRow| {
             other.key != pod.key
                 && !other.is_finished()
-                && of(other) == of(pod)
-                && other.labels.contains_key(operator.cluster)
+                && cluster_of(other) == cluster_of(pod)
+                && other.labels.contains_key(operator.cluster_label)
         };
-        let others: Vec<&PodRow> = near.into_iter().filter(is_member).collect();
+        let others: Vec<&PodRow> = neighbors.into_iter().filter(is_member).collect();
         // A switchover requires all other instances to be Ready and on other nodes.
-        let is_well = others.iter().all(|other| other.ready && other.node != pod.node);
-        let lets = match operator.release {
+        let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
+        let allows = match operator.release {
             Release::ToReplica if others.is_empty() => AllowsEviction::Never,
-            Release::AfterCordon | Release::ToReplica if is_well => AllowsEviction::ByItself,
-            release if release.is_by_itself() => AllowsEviction::Perhaps,
-            _ => AllowsEviction::AsTheBudget,
+            Release::AfterCordon | Release::ToReplica if can_switch_over => AllowsEviction::Automatically,
+            release if release.is_automatic() => AllowsEviction::Conditionally,
+            _ => AllowsEviction::PerBudget,
         };
-        let words = match lets {
+        let description = match allows {
             AllowsEviction::Never => {
-                let way = operator.commands(pod).pop().unwrap_or_default();
-                format!("{} never lets its only instance go: {way}", operator.name)
+                let command = operator.commands(pod).pop().unwrap_or_default();
+                format!("{} never lets its only instance go: {command}", operator.name)
             }
-            _ => operator.words(),
+            _ => operator.describe(),
         };
-        return Some(BudgetKeeper { words, lets, is_known: true });
+        return Some(BudgetManager { description, allows, is_known: true });
     }
-    Some(BudgetKeeper { words: awaited(pod)?, lets: AllowsEviction::Perhaps, is_known: false })
+    Some(BudgetManager {
+        description: awaited_condition(pod)?,
+        allows: AllowsEviction::Conditionally,
+        is_known: false,
+    })
 }
 
 #[cfg(test)]
@@ -181,23 +188,23 @@ mod tests {
     }
 
     #[test]
-    fn each_operator_is_found_by_its_own_labels() {
+    fn finds_each_operator_by_its_labels() {
         for operator in table::OPERATORS {
             let value = |value: &'static str| if value.is_empty() { "x" } else { value };
             let labels: Vec<_> = operator.labels.iter().map(|(key, text)| (*key, value(text))).collect();
-            let found = Operator::of(&labelled(&labels).labels).map(|found| found.name);
+            let found = Operator::from_labels(&labelled(&labels).labels).map(|found| found.name);
             assert_eq!(found, Some(operator.name), "an entry before it takes its pods");
             assert!(
                 !operator.labels.is_empty() && !operator.when.ends_with('.') && !operator.loss.is_empty()
             );
         }
-        assert!(Operator::of(&labelled(&[("app", "web")]).labels).is_none());
+        assert!(Operator::from_labels(&labelled(&[("app", "web")]).labels).is_none());
     }
 
     #[test]
-    fn commands_are_complete_or_left_out() {
+    fn omits_commands_with_unfilled_placeholders() {
         for operator in table::OPERATORS {
-            let mut pod = labelled(&[(operator.cluster, "orders db")]);
+            let mut pod = labelled(&[(operator.cluster_label, "orders db")]);
             for command in operator.commands(&pod) {
                 assert!(!command.contains(['{', '}']) || command.contains("jsonpath"), "{command}");
             }
@@ -206,7 +213,8 @@ mod tests {
             assert!(operator.commands(&pod).iter().all(|command| !command.contains("{cluster}")));
         }
         let pod = labelled(&[("cnpg.io/cluster", "orders")]);
-        let commands = Operator::of(&pod.labels).map(|operator| operator.commands(&pod)).unwrap_or_default();
+        let commands =
+            Operator::from_labels(&pod.labels).map(|operator| operator.commands(&pod)).unwrap_or_default();
         assert!(
             commands.iter().any(|command| command.contains("cnpg status -n data orders")),
             "{commands:?}"
@@ -214,9 +222,9 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_operator_is_told_by_the_owner_of_its_pods() {
+    fn infers_unknown_operator_from_pod_owner() {
         let mut pod = sample("data", "db-0");
-        assert_eq!(keeper(&pod, []), None, "a ReplicaSet lets nobody go");
+        assert_eq!(find_budget_manager(&pod, []), None, "a ReplicaSet lets nobody go");
         let owner = Owner {
             api_version: "example.net/v1".into(),
             kind: "Broker".into(),
@@ -224,34 +232,37 @@ mod tests {
             uid: "u".into(),
         };
         pod.owner = Some(owner.into());
-        let keeper = keeper(&pod, []).expect("a keeper");
-        assert!(keeper.lets == AllowsEviction::Perhaps && keeper.words.contains("Broker b"), "{keeper:?}");
+        let manager = find_budget_manager(&pod, []).expect("a keeper");
+        assert!(
+            manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
+            "{manager:?}"
+        );
     }
 
     #[test]
-    fn a_role_is_handed_over_only_to_another_instance_that_is_ready() {
-        let of = |labels: &[(&str, &str)], others: &[(&str, bool)]| {
-            let near = others.iter().map(|(cluster, ready)| {
+    fn switchover_requires_another_ready_instance() {
+        let allows_for = |labels: &[(&str, &str)], others: &[(&str, bool)]| {
+            let neighbors = others.iter().map(|(cluster, ready)| {
                 let mut other = labelled(labels);
                 other.key.name = format!("{cluster}-{ready}").into();
                 (other.ready, other.node) = (*ready, Some("another".into()));
                 other.labels.values_mut().last().expect("its cluster").clone_from(&(*cluster).to_owned());
                 other
             });
-            let near: Vec<PodRow> = near.collect();
-            keeper(&labelled(labels), &near).map(|keeper| keeper.lets)
+            let neighbors: Vec<PodRow> = neighbors.collect();
+            find_budget_manager(&labelled(labels), &neighbors).map(|manager| manager.allows)
         };
         let cnpg = [("cnpg.io/cluster", "orders")];
-        assert_eq!(of(&cnpg, &[("orders", true)]), Some(AllowsEviction::ByItself));
-        assert_eq!(of(&cnpg, &[("orders", false)]), Some(AllowsEviction::Perhaps));
-        assert_eq!(of(&cnpg, &[("another", true)]), Some(AllowsEviction::Never));
+        assert_eq!(allows_for(&cnpg, &[("orders", true)]), Some(AllowsEviction::Automatically));
+        assert_eq!(allows_for(&cnpg, &[("orders", false)]), Some(AllowsEviction::Conditionally));
+        assert_eq!(allows_for(&cnpg, &[("another", true)]), Some(AllowsEviction::Never));
         assert_eq!(
-            of(&[("application", "spilo"), ("cluster-name", "orders")], &[]),
-            Some(AllowsEviction::ByItself)
+            allows_for(&[("application", "spilo"), ("cluster-name", "orders")], &[]),
+            Some(AllowsEviction::Automatically)
         );
         assert_eq!(
-            of(&[("kubevirt.io", "virt-launcher")], &[]),
-            Some(AllowsEviction::Perhaps),
+            allows_for(&[("kubevirt.io", "virt-launcher")], &[]),
+            Some(AllowsEviction::Conditionally),
             "it may not migrate live"
         );
     }

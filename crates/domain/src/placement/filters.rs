@@ -1,11 +1,11 @@
 //! The kube-scheduler filters (`pkg/scheduler/framework/plugins`), as plain functions.
 
-use super::{Amounts, SlotRow, Spread, VolumeRow};
+use super::{ResourceAmounts, SlotRow, Spread, VolumeRow};
 use crate::node::NodeRow;
 use crate::pod::PodRow;
 use std::collections::{BTreeMap, BTreeSet};
 
-const CORDON: &str = "node.kubernetes.io/unschedulable";
+const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 /// The reason why a pod cannot be scheduled on a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,35 +17,35 @@ pub enum Obstacle {
     /// The node does not match the pod's node selector or node affinity.
     Selector,
     Volume,
-    Slots,
+    VolumeLimit,
     Port,
-    Full,
+    TooManyPods,
     Cpu,
     Memory,
     /// The node has too little of this other resource.
     Other(String),
-    Apart,
-    Near,
+    PodAntiAffinity,
+    PodAffinity,
     Spread,
 }
 
 impl Obstacle {
     /// Returns a phrase that can follow a node count, such as `short of CPU`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Cordoned => "cordoned".to_owned(),
             Self::NotReady => "not Ready".to_owned(),
             Self::Taint(key) => format!("tainted {key}"),
             Self::Selector => "outside its node selector or affinity".to_owned(),
             Self::Volume => "out of reach of its volume".to_owned(),
-            Self::Slots => "without a free volume slot".to_owned(),
+            Self::VolumeLimit => "without a free volume slot".to_owned(),
             Self::Port => "with its host port taken".to_owned(),
-            Self::Full => "full of pods".to_owned(),
+            Self::TooManyPods => "full of pods".to_owned(),
             Self::Cpu => "short of CPU".to_owned(),
             Self::Memory => "short of memory".to_owned(),
             Self::Other(name) => format!("short of {name}"),
-            Self::Apart => "kept off by anti-affinity".to_owned(),
-            Self::Near => "without a pod that it must be near to".to_owned(),
+            Self::PodAntiAffinity => "kept off by anti-affinity".to_owned(),
+            Self::PodAffinity => "without a pod that it must be near to".to_owned(),
             Self::Spread => "past its topology spread".to_owned(),
         }
     }
@@ -54,7 +54,7 @@ impl Obstacle {
 /// The resources that the unfinished pods of a node use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Load {
-    pub used: Amounts,
+    pub used: ResourceAmounts,
     pub pods: usize,
     /// The host ports in use, such as `80/TCP`.
     pub ports: Vec<String>,
@@ -84,7 +84,7 @@ impl Load {
 #[derive(Debug)]
 pub(super) struct NodeCapacity<'a> {
     pub row: &'a NodeRow,
-    pub is_closed: bool,
+    pub is_cordoned: bool,
     pub load: Load,
     pub slots: Option<&'a SlotRow>,
     /// The volumes of its pods, with one entry for each pod that uses a volume.
@@ -93,37 +93,37 @@ pub(super) struct NodeCapacity<'a> {
 
 impl<'a> NodeCapacity<'a> {
     pub(super) fn new(row: &'a NodeRow, load: Load) -> Self {
-        Self { row, is_closed: row.cordoned, load, slots: None, attached: Vec::new() }
+        Self { row, is_cordoned: row.cordoned, load, slots: None, attached: Vec::new() }
     }
 
     /// Returns `true` if the node is Ready and not cordoned.
-    pub(super) fn is_open(&self) -> bool {
-        !self.is_closed && self.row.is_ready()
+    pub(super) fn is_schedulable(&self) -> bool {
+        !self.is_cordoned && self.row.is_ready()
     }
 
     /// Returns the unrequested CPU in millicores. It is effectively unlimited if the kubelet has not reported its
     /// capacity.
     pub(super) fn free_cpu(&self) -> u64 {
-        let have = self.row.allocatable.as_ref().map_or(u64::MAX, |have| have.cpu_milli);
-        have.saturating_sub(self.load.used.cpu_milli)
+        let allocatable = self.row.allocatable.as_ref().map_or(u64::MAX, |allocatable| allocatable.cpu_milli);
+        allocatable.saturating_sub(self.load.used.cpu_milli)
     }
 }
 
 /// Precomputed cluster state for filtering nodes for one pod.
 #[derive(Default)]
-pub(super) struct Frame<'a, 'p> {
+pub(super) struct FilterState<'a, 'p> {
     /// The topology key and excluded values for each anti-affinity term of the pod.
-    pub apart: Vec<(&'p str, BTreeSet<&'a str>)>,
+    pub anti_affinity: Vec<(&'p str, BTreeSet<&'a str>)>,
     /// The topology domains excluded by the anti-affinity of other pods.
     pub repelled: BTreeSet<(&'a str, &'a str)>,
     /// The topology key and allowed values for each affinity term. `None` means that no pod matches yet and this one
     /// may be the first.
-    pub near: Vec<(&'p str, Option<BTreeSet<&'a str>>)>,
+    pub affinity: Vec<(&'p str, Option<BTreeSet<&'a str>>)>,
     /// The number of matching pods per topology domain for each spread constraint.
     pub spread: Vec<(&'p Spread, BTreeMap<&'a str, usize>)>,
     pub volumes: Vec<&'a VolumeRow>,
     /// The volumes that a replacement pod keeps, and that therefore restrict its placement.
-    pub ties: Vec<&'a VolumeRow>,
+    pub bound_volumes: Vec<&'a VolumeRow>,
 }
 
 fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
@@ -131,117 +131,126 @@ fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
 }
 
 /// Returns `true` if two host ports conflict. A port without an address binds all addresses.
-fn clashes(one: &str, other: &str) -> bool {
+fn ports_conflict(first: &str, second: &str) -> bool {
     let parts = |port| str::rsplit_once(port, ':').unwrap_or(("", port));
-    let ((address, port), (taken, same)) = (parts(one), parts(other));
-    port == same && (address.is_empty() || taken.is_empty() || address == taken)
+    let ((address, port), (taken, taken_port)) = (parts(first), parts(second));
+    port == taken_port && (address.is_empty() || taken.is_empty() || address == taken)
 }
 
 /// Returns `true` if `node` matches the pod's node selector and required node affinity.
-pub(super) fn selects(pod: &PodRow, node: &NodeRow) -> bool {
+pub(super) fn matches_node_affinity(pod: &PodRow, node: &NodeRow) -> bool {
     let terms = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_ref());
     pod.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
-        && terms.is_none_or(|terms| terms.iter().any(|term| term.holds(node.name.as_str(), &node.labels)))
+        && terms.is_none_or(|terms| terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels)))
 }
 
 /// Returns `true` if the node is cordoned and the pod does not tolerate that.
-pub(super) fn is_shut(pod: &PodRow, place: &NodeCapacity<'_>) -> bool {
-    place.is_closed && !pod.tolerates_cordon
+pub(super) fn is_blocked_by_cordon(pod: &PodRow, capacity: &NodeCapacity<'_>) -> bool {
+    capacity.is_cordoned && !pod.tolerates_cordon
 }
 
 /// Returns the key of the first blocking taint that the pod does not tolerate. The cordon taint is handled separately.
-pub(super) fn taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&'n str> {
-    let repels = |taint: &&String| {
+pub(super) fn untolerated_taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&'n str> {
+    let is_blocking = |taint: &&String| {
         let effect = taint.rsplit_once(':').map_or("", |(_, effect)| effect);
-        matches!(effect, "NoSchedule" | "NoExecute") && !taint.starts_with(CORDON)
+        matches!(effect, "NoSchedule" | "NoExecute") && !taint.starts_with(CORDON_TAINT)
     };
     let tolerations = pod.rules.as_ref().map_or(&[][..], |rules| &rules.tolerations);
-    let mut taints = node.taints.iter().filter(repels);
-    let found = taints.find(|taint| !tolerations.iter().any(|toleration| toleration.covers(taint)))?;
+    let mut taints = node.taints.iter().filter(is_blocking);
+    let found = taints.find(|taint| !tolerations.iter().any(|toleration| toleration.tolerates(taint)))?;
     Some(found.split([':', '=']).next().unwrap_or(found))
 }
 
 /// Runs all filters and returns the first that rejects the node for `pod`.
-pub(super) fn obstacle(pod: &PodRow, place: &NodeCapacity<'_>, frame: &Frame<'_, '_>) -> Option<Obstacle> {
-    let node = place.row;
-    if is_shut(pod, place) {
+pub(super) fn find_obstacle(
+    pod: &PodRow,
+    capacity: &NodeCapacity<'_>,
+    state: &FilterState<'_, '_>,
+) -> Option<Obstacle> {
+    let node = capacity.row;
+    if is_blocked_by_cordon(pod, capacity) {
         return Some(Obstacle::Cordoned);
     }
     if !node.is_ready() {
         return Some(Obstacle::NotReady);
     }
-    if let Some(key) = taint(pod, node) {
+    if let Some(key) = untolerated_taint(pod, node) {
         return Some(Obstacle::Taint(key.to_owned()));
     }
-    if !selects(pod, node) {
+    if !matches_node_affinity(pod, node) {
         return Some(Obstacle::Selector);
     }
-    if !frame.ties.iter().all(|volume| volume.reaches(node)) {
+    if !state.bound_volumes.iter().all(|volume| volume.is_accessible_from(node)) {
         return Some(Obstacle::Volume);
     }
-    if place.slots.is_some_and(|slots| overflows(slots, &place.attached, &frame.volumes)) {
-        return Some(Obstacle::Slots);
+    if capacity.slots.is_some_and(|slots| exceeds_volume_limit(slots, &capacity.attached, &state.volumes)) {
+        return Some(Obstacle::VolumeLimit);
     }
-    lacks(pod, place).or_else(|| breaks(pod, node, frame))
+    check_resources(pod, capacity).or_else(|| check_topology(pod, node, state))
 }
 
-fn overflows(slots: &SlotRow, attached: &[&VolumeRow], asked: &[&VolumeRow]) -> bool {
-    slots.most.iter().any(|(driver, most)| {
-        let (there, asked) = (of_driver(attached, driver), of_driver(asked, driver));
-        let further = asked.difference(&there).count();
-        further > 0 && there.len() + further > *most
+fn exceeds_volume_limit(slots: &SlotRow, attached: &[&VolumeRow], requested: &[&VolumeRow]) -> bool {
+    slots.most.iter().any(|(driver, max)| {
+        let (existing, requested) =
+            (volumes_of_driver(attached, driver), volumes_of_driver(requested, driver));
+        let additional = requested.difference(&existing).count();
+        additional > 0 && existing.len() + additional > *max
     })
 }
 
-fn of_driver<'v>(volumes: &[&'v VolumeRow], driver: &String) -> BTreeSet<&'v str> {
+fn volumes_of_driver<'v>(volumes: &[&'v VolumeRow], driver: &String) -> BTreeSet<&'v str> {
     let own = volumes.iter().filter(|volume| volume.driver.as_ref() == Some(driver));
     own.map(|volume| volume.name.as_str()).collect()
 }
 
-fn lacks(pod: &PodRow, place: &NodeCapacity<'_>) -> Option<Obstacle> {
-    let node = place.row;
-    if ports(pod).any(|port| place.load.ports.iter().any(|taken| clashes(port, taken))) {
+fn check_resources(pod: &PodRow, capacity: &NodeCapacity<'_>) -> Option<Obstacle> {
+    let node = capacity.row;
+    if ports(pod).any(|port| capacity.load.ports.iter().any(|taken| ports_conflict(port, taken))) {
         return Some(Obstacle::Port);
     }
-    if node.pod_capacity.is_some_and(|most| place.load.pods >= usize::try_from(most).unwrap_or(usize::MAX)) {
-        return Some(Obstacle::Full);
+    if node.pod_capacity.is_some_and(|max| capacity.load.pods >= usize::try_from(max).unwrap_or(usize::MAX)) {
+        return Some(Obstacle::TooManyPods);
     }
-    let have = node.allocatable.as_ref()?;
-    let asks = &pod.requests;
-    let is_short = |asks: u64, used: u64, have: u64| asks > 0 && used.saturating_add(asks) > have;
-    if is_short(asks.cpu_milli, place.load.used.cpu_milli, have.cpu_milli) {
+    let allocatable = node.allocatable.as_ref()?;
+    let requested = &pod.requests;
+    let is_short = |requested: u64, used: u64, allocatable: u64| {
+        requested > 0 && used.saturating_add(requested) > allocatable
+    };
+    if is_short(requested.cpu_milli, capacity.load.used.cpu_milli, allocatable.cpu_milli) {
         return Some(Obstacle::Cpu);
     }
-    if is_short(asks.memory, place.load.used.memory, have.memory) {
+    if is_short(requested.memory, capacity.load.used.memory, allocatable.memory) {
         return Some(Obstacle::Memory);
     }
-    let mut others = asks.others.iter().flat_map(|others| others.iter());
-    let short = others.find(|(name, count)| is_short(**count, place.load.used.other(name), have.other(name)));
+    let mut others = requested.others.iter().flat_map(|others| others.iter());
+    let short = others
+        .find(|(name, count)| is_short(**count, capacity.load.used.other(name), allocatable.other(name)));
     short.map(|(name, _)| Obstacle::Other(name.clone()))
 }
 
-fn breaks(pod: &PodRow, node: &NodeRow, frame: &Frame<'_, '_>) -> Option<Obstacle> {
+fn check_topology(pod: &PodRow, node: &NodeRow, state: &FilterState<'_, '_>) -> Option<Obstacle> {
     let value = |key: &str| node.labels.get(key).map(String::as_str);
-    let is_kept_off = frame.apart.iter().any(|(key, taken)| value(key).is_some_and(|v| taken.contains(v)))
-        || frame.repelled.iter().any(|(key, taken)| value(key) == Some(taken));
-    if is_kept_off {
-        return Some(Obstacle::Apart);
+    let is_excluded =
+        state.anti_affinity.iter().any(|(key, taken)| value(key).is_some_and(|v| taken.contains(v)))
+            || state.repelled.iter().any(|(key, taken)| value(key) == Some(taken));
+    if is_excluded {
+        return Some(Obstacle::PodAntiAffinity);
     }
-    let is_near = |(key, found): &(&str, Option<BTreeSet<&str>>)| match (value(key), found) {
+    let has_affinity = |(key, found): &(&str, Option<BTreeSet<&str>>)| match (value(key), found) {
         (None, _) => false,
         (Some(_), None) => true,
         (Some(value), Some(found)) => found.contains(value),
     };
-    if !frame.near.iter().all(is_near) {
-        return Some(Obstacle::Near);
+    if !state.affinity.iter().all(has_affinity) {
+        return Some(Obstacle::PodAffinity);
     }
-    for (spread, counts) in &frame.spread {
+    for (spread, counts) in &state.spread {
         let enough = counts.len() >= usize::try_from(spread.least_places).unwrap_or(usize::MAX);
-        let least = if enough { counts.values().min().copied().unwrap_or(0) } else { 0 };
-        let own = usize::from(spread.selector.matches(&pod.labels));
-        let most = least + usize::try_from(spread.skew).unwrap_or(usize::MAX);
+        let min = if enough { counts.values().min().copied().unwrap_or(0) } else { 0 };
+        let self_match = usize::from(spread.selector.matches(&pod.labels));
+        let max = min + usize::try_from(spread.skew).unwrap_or(usize::MAX);
         match value(&spread.topology).and_then(|value| counts.get(value)) {
-            Some(count) if count + own <= most => {}
+            Some(count) if count + self_match <= max => {}
             _ => return Some(Obstacle::Spread),
         }
     }

@@ -3,9 +3,9 @@
 //! Only the filters of kube-scheduler (`pkg/scheduler/framework/plugins`) are modeled. Preferences are omitted because
 //! they never keep a pod from running.
 
+mod anti_affinity;
 mod filters;
-mod repellers;
-mod space;
+mod model;
 
 use super::feed::Row;
 use super::ids::{NodeName, Text};
@@ -13,14 +13,14 @@ use super::node::NodeRow;
 use super::pod::PodRow;
 use super::selector::{Requirement, Selector};
 pub use filters::{Load, Obstacle};
+pub use model::{PlacedPod, SchedulingModel};
 use serde::{Deserialize, Serialize};
-pub use space::{Resident, Space};
 use std::collections::BTreeMap;
 
 /// Resource quantities that a pod requests or a node provides.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Amounts {
+pub struct ResourceAmounts {
     pub cpu_milli: u64,
     /// Memory in bytes.
     pub memory: u64,
@@ -29,29 +29,29 @@ pub struct Amounts {
     pub others: Option<Box<BTreeMap<String, u64>>>,
 }
 
-impl Amounts {
+impl ResourceAmounts {
     /// Returns the quantity of a resource other than CPU and memory, or 0 if it is absent.
     pub fn other(&self, name: &str) -> u64 {
         self.others.as_ref().and_then(|others| others.get(name)).copied().unwrap_or(0)
     }
 
     /// Adds `more`, saturating on overflow.
-    pub fn add(&mut self, more: &Amounts) {
+    pub fn add(&mut self, more: &ResourceAmounts) {
         self.cpu_milli = self.cpu_milli.saturating_add(more.cpu_milli);
         self.memory = self.memory.saturating_add(more.memory);
         for (name, count) in more.others.iter().flat_map(|others| others.iter()) {
-            let mine = self.others.get_or_insert_default().entry(name.clone()).or_default();
-            *mine = mine.saturating_add(*count);
+            let total = self.others.get_or_insert_default().entry(name.clone()).or_default();
+            *total = total.saturating_add(*count);
         }
     }
 
     /// Subtracts `less`, saturating at zero.
-    pub fn subtract(&mut self, less: &Amounts) {
+    pub fn subtract(&mut self, less: &ResourceAmounts) {
         self.cpu_milli = self.cpu_milli.saturating_sub(less.cpu_milli);
         self.memory = self.memory.saturating_sub(less.memory);
         for (name, count) in less.others.iter().flat_map(|others| others.iter()) {
-            if let Some(mine) = self.others.as_mut().and_then(|others| others.get_mut(name)) {
-                *mine = mine.saturating_sub(*count);
+            if let Some(total) = self.others.as_mut().and_then(|others| others.get_mut(name)) {
+                *total = total.saturating_sub(*count);
             }
         }
     }
@@ -60,7 +60,7 @@ impl Amounts {
 /// The scheduling constraints of a pod other than its `nodeSelector`. Most pods have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Rules {
+pub struct SchedulingRules {
     pub tolerations: Vec<Toleration>,
     /// The required node affinity, if any. At least one term must match.
     pub node_terms: Option<Vec<NodeTerm>>,
@@ -82,23 +82,23 @@ pub struct Rules {
     pub host_paths: Vec<String>,
     /// How long the pod tolerates an unreachable node, or `None` for the default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub stays_for: Option<StaysFor>,
+    pub stays_for: Option<UnreachableToleration>,
 }
 
 /// How long a pod stays bound to an unreachable node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StaysFor {
+pub enum UnreachableToleration {
     Seconds(u32),
     Ever,
 }
 
-impl StaysFor {
+impl UnreachableToleration {
     /// The toleration that admission adds to pods that do not specify one.
-    pub const USUAL: Self = Self::Seconds(300);
+    pub const DEFAULT: Self = Self::Seconds(300);
 }
 
-impl Rules {
+impl SchedulingRules {
     /// Returns `true` if the pod has no such constraints.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -121,9 +121,9 @@ pub struct Toleration {
 
 impl Toleration {
     /// Returns `true` if this matches a taint written as `key=value:Effect`.
-    pub fn covers(&self, taint: &str) -> bool {
-        let (what, effect) = taint.rsplit_once(':').unwrap_or((taint, ""));
-        let (key, value) = what.split_once('=').unwrap_or((what, ""));
+    pub fn tolerates(&self, taint: &str) -> bool {
+        let (key_value, effect) = taint.rsplit_once(':').unwrap_or((taint, ""));
+        let (key, value) = key_value.split_once('=').unwrap_or((key_value, ""));
         (self.effect.is_empty() || self.effect == effect)
             && (self.key == key || (self.key.is_empty() && self.exists))
             && (self.exists || self.value == value)
@@ -141,11 +141,11 @@ pub struct NodeTerm {
 
 impl NodeTerm {
     /// Returns `true` if a node with this name and these labels satisfies the term.
-    pub fn holds(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
+    pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
         let name = BTreeMap::from([("metadata.name".to_owned(), name.to_owned())]);
         !(self.expressions.is_empty() && self.fields.is_empty())
-            && self.expressions.iter().all(|need| need.holds(labels))
-            && self.fields.iter().all(|need| need.holds(&name))
+            && self.expressions.iter().all(|requirement| requirement.matches(labels))
+            && self.fields.iter().all(|requirement| requirement.matches(&name))
     }
 }
 
@@ -163,13 +163,13 @@ pub struct PodTerm {
 
 impl PodTerm {
     /// Returns `true` if this term, declared by the pod `source`, selects `other`.
-    pub fn means(&self, of: &PodRow, other: &PodRow) -> bool {
-        let is_near = if self.namespaces.is_empty() {
-            of.key.namespace == other.key.namespace
+    pub fn matches(&self, source: &PodRow, other: &PodRow) -> bool {
+        let in_scope = if self.namespaces.is_empty() {
+            source.key.namespace == other.key.namespace
         } else {
             self.namespaces.contains(&other.key.namespace)
         };
-        (self.everywhere || is_near) && self.selector.matches(&other.labels)
+        (self.everywhere || in_scope) && self.selector.matches(&other.labels)
     }
 }
 
@@ -202,16 +202,16 @@ pub struct VolumeRow {
 
 impl VolumeRow {
     /// Returns `true` if `node` satisfies the volume's node affinity.
-    pub fn reaches(&self, node: &NodeRow) -> bool {
-        self.terms.is_empty() || self.terms.iter().any(|term| term.holds(node.name.as_str(), &node.labels))
+    pub fn is_accessible_from(&self, node: &NodeRow) -> bool {
+        self.terms.is_empty() || self.terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels))
     }
 
     /// Returns `true` if `pod` uses the volume through a claim that is not ephemeral.
-    pub fn is_of(&self, pod: &PodRow) -> bool {
-        let of = |(namespace, claim): &(String, String)| {
+    pub fn is_claimed_by(&self, pod: &PodRow) -> bool {
+        let is_used = |(namespace, claim): &(String, String)| {
             pod.key.namespace == *namespace && pod.claims.contains(claim) && !pod.is_ephemeral(claim)
         };
-        self.claim.as_ref().is_some_and(of)
+        self.claim.as_ref().is_some_and(is_used)
     }
 }
 
@@ -243,7 +243,7 @@ mod tests {
     use crate::selector::SelectorOperator;
 
     #[test]
-    fn tolerations_as_the_scheduler_reads_them() {
+    fn tolerations_match_taints_like_scheduler() {
         let plain = |key: &str, value: &str, effect: &str| Toleration {
             key: key.into(),
             value: value.into(),
@@ -256,7 +256,7 @@ mod tests {
             effect: effect.into(),
             ..Toleration::default()
         };
-        for (toleration, taint, covers) in [
+        for (toleration, taint, expected) in [
             (exists("", ""), "a=b:NoExecute", true),
             (exists("a", ""), "a=b:NoSchedule", true),
             (exists("a", "NoExecute"), "a=b:NoSchedule", false),
@@ -265,33 +265,33 @@ mod tests {
             (plain("a", "c", ""), "a=b:NoSchedule", false),
             (plain("", "b", ""), "a=b:NoSchedule", false),
         ] {
-            assert_eq!(toleration.covers(taint), covers, "{toleration:?} {taint}");
+            assert_eq!(toleration.tolerates(taint), expected, "{toleration:?} {taint}");
         }
     }
 
     #[test]
-    fn a_term_without_requirements_means_no_node() {
+    fn node_term_matches_only_with_satisfied_requirements() {
         let labels = BTreeMap::from([("cores".to_owned(), "8".to_owned())]);
-        assert!(!NodeTerm::default().holds("n", &labels));
-        let need = |operator, values: &[&str]| Requirement {
+        assert!(!NodeTerm::default().matches("n", &labels));
+        let requirement = |operator, values: &[&str]| Requirement {
             key: "cores".into(),
             operator,
             values: values.iter().map(|value| (*value).to_owned()).collect(),
         };
-        let term = |need| NodeTerm { expressions: vec![need], fields: Vec::new() };
-        assert!(term(need(SelectorOperator::Gt, &["4"])).holds("n", &labels));
-        assert!(!term(need(SelectorOperator::Lt, &["8"])).holds("n", &labels));
-        assert!(!term(need(SelectorOperator::Gt, &["many"])).holds("n", &labels));
+        let term = |requirement| NodeTerm { expressions: vec![requirement], fields: Vec::new() };
+        assert!(term(requirement(SelectorOperator::Gt, &["4"])).matches("n", &labels));
+        assert!(!term(requirement(SelectorOperator::Lt, &["8"])).matches("n", &labels));
+        assert!(!term(requirement(SelectorOperator::Gt, &["many"])).matches("n", &labels));
     }
 
     #[test]
-    fn what_is_added_can_be_taken_away() {
-        let gpu = Amounts {
+    fn adds_and_subtracts_resources() {
+        let gpu = ResourceAmounts {
             cpu_milli: 500,
             memory: 1,
             others: Some(Box::new(BTreeMap::from([("gpu".to_owned(), 2)]))),
         };
-        let mut sum = Amounts::default();
+        let mut sum = ResourceAmounts::default();
         sum.add(&gpu);
         sum.add(&gpu);
         sum.subtract(&gpu);

@@ -2,25 +2,25 @@
 //!
 //! All thresholds are defined here, each with a minimum sample count so that a few outliers have no effect.
 
-use super::{Budget, Digest, ProbeSpec, millis};
-use crate::time::brief;
+use super::{Budget, Digest, ProbeSpec, format_latency};
+use crate::time::format_duration;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The minimum number of samples for any comparison.
-pub const LEAST_ANSWERS: u64 = 10;
+pub const MIN_SAMPLES: u64 = 10;
 /// The minimum number of failures that can exhaust the error budget.
-pub const LEAST_FAILED: u64 = 3;
+pub const MIN_FAILED: u64 = 3;
 /// The minimum number of slow or failed samples that can exhaust the latency budget.
-pub const LEAST_SLOW: u64 = 5;
+pub const MIN_SLOW: u64 = 5;
 /// The minimum number of samples for comparing percentiles. With 20, the 95th percentile is the second slowest.
-pub const LEAST_COMPARED: u64 = 20;
+pub const MIN_PERCENTILE_SAMPLES: u64 = 20;
 /// The percentage of the baseline's p95 that a p95 must exceed to count as slower.
-const SLOWER: u64 = 150;
+const SLOWER_PERCENT: u64 = 150;
 /// The margin in microseconds by which it must also exceed the baseline's p95.
-const SLOWER_BY: u64 = 25_000;
+const SLOWER_MARGIN_US: u64 = 25_000;
 /// The lower bound in microseconds for the default slow limit, which is three times the baseline's p95.
-const SLOW_FROM: u64 = 500_000;
+const MIN_SLOW_LIMIT_US: u64 = 500_000;
 
 /// The result of comparing a probe with its baseline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,8 +65,8 @@ impl ProbeVerdict {
 /// Returns the latency in microseconds above which a response is slow, or `None` if none is configured and the baseline
 /// has no successful response.
 pub fn slow_limit(budget: &Budget, baseline: &Digest) -> Option<u64> {
-    let given = budget.slow_after.map(|span| u64::try_from(span.as_micros()).unwrap_or(u64::MAX));
-    given.or_else(|| baseline.p95_us.map(|p95| (p95 * 3).max(SLOW_FROM)))
+    let configured = budget.slow_after.map(|span| u64::try_from(span.as_micros()).unwrap_or(u64::MAX));
+    configured.or_else(|| baseline.p95_us.map(|p95| (p95 * 3).max(MIN_SLOW_LIMIT_US)))
 }
 
 /// Returns `true` if `part / total` exceeds the baseline's ratio by more than `percent` percentage points.
@@ -78,71 +78,76 @@ fn exceeds(part: u64, total: u64, before: (u64, u64), percent: u8) -> bool {
 }
 
 /// Returns `true` if at least half of the baseline failed, which makes later failures inconclusive.
-pub fn is_unfit(baseline: &Digest) -> bool {
+pub fn is_unusable(baseline: &Digest) -> bool {
     baseline.failed * 2 >= baseline.total
 }
 
 /// Returns a verdict and message if the error or latency budget is exhausted.
-fn spent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest, span: &str) -> Option<(ProbeVerdict, String)> {
-    if recent.total < LEAST_ANSWERS {
+fn check_budgets(
+    spec: &ProbeSpec,
+    baseline: &Digest,
+    recent: &Digest,
+    span: &str,
+) -> Option<(ProbeVerdict, String)> {
+    if recent.total < MIN_SAMPLES {
         return None;
     }
     let failed_before = (baseline.failed, baseline.total);
-    if recent.failed >= LEAST_FAILED
-        && exceeds(recent.failed, recent.total, failed_before, spec.budget.failed)
+    if recent.failed >= MIN_FAILED && exceeds(recent.failed, recent.total, failed_before, spec.budget.failed)
     {
-        return Some((ProbeVerdict::Spent, failing(baseline, recent, span)));
+        return Some((ProbeVerdict::Spent, describe_failures(baseline, recent, span)));
     }
     let bad = recent.failed + recent.slow;
     let bad_before = (baseline.failed + baseline.slow, baseline.total);
-    if bad >= LEAST_SLOW && exceeds(bad, recent.total, bad_before, spec.budget.slow) {
+    if bad >= MIN_SLOW && exceeds(bad, recent.total, bad_before, spec.budget.slow) {
         let limit = slow_limit(&spec.budget, baseline)
-            .map_or_else(String::new, |us| format!("over {}, ", millis(us)));
-        let p95 =
-            baseline.p95_us.map_or_else(|| "no good answer".to_owned(), |us| format!("p95 {}", millis(us)));
+            .map_or_else(String::new, |us| format!("over {}, ", format_latency(us)));
+        let p95 = baseline
+            .p95_us
+            .map_or_else(|| "no good answer".to_owned(), |us| format!("p95 {}", format_latency(us)));
         let also = if recent.failed > 0 { format!(", {}", recent.failures()) } else { String::new() };
-        let words = format!(
+        let message = format!(
             "{} of {} were slow in the last {span} ({limit}baseline {p95}){also}",
             recent.slow, recent.total
         );
-        return Some((ProbeVerdict::Slow, words));
+        return Some((ProbeVerdict::Slow, message));
     }
     None
 }
 
-fn failing(baseline: &Digest, recent: &Digest, span: &str) -> String {
-    let why = recent.why.as_deref().unwrap_or("no answer");
+fn describe_failures(baseline: &Digest, recent: &Digest, span: &str) -> String {
+    let reason = recent.why.as_deref().unwrap_or("no answer");
     let before = match baseline.failed {
         0 => String::new(),
         failed => format!("; {failed} of {} in the baseline", baseline.total),
     };
-    format!("{} of {} failed in the last {span}: {why}{before}", recent.failed, recent.total)
+    format!("{} of {} failed in the last {span}: {reason}{before}", recent.failed, recent.total)
 }
 
 /// Compares the sliding window with the baseline, and returns a verdict and message.
-pub fn recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
-    let span = brief(spec.window());
-    if let Some(judged) = spent(spec, baseline, recent, &span) {
-        return judged;
+pub fn evaluate_recent(spec: &ProbeSpec, baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
+    let span = format_duration(spec.window());
+    if let Some(result) = check_budgets(spec, baseline, recent, &span) {
+        return result;
     }
-    if recent.total < LEAST_ANSWERS {
-        let answers = crate::text::count(usize::try_from(recent.total).unwrap_or(usize::MAX), "answer");
-        return (ProbeVerdict::Early, format!("{answers} so far, baseline {}", figures(baseline)));
+    if recent.total < MIN_SAMPLES {
+        let answers = crate::text::pluralize(usize::try_from(recent.total).unwrap_or(usize::MAX), "answer");
+        return (ProbeVerdict::Early, format!("{answers} so far, baseline {}", summarize_baseline(baseline)));
     }
-    if is_unfit(baseline) && recent.failed > 0 {
-        return (ProbeVerdict::FailedBefore, failing(baseline, recent, &span));
+    if is_unusable(baseline) && recent.failed > 0 {
+        return (ProbeVerdict::FailedBefore, describe_failures(baseline, recent, &span));
     }
     if recent.failed > 0 && exceeds(recent.failed, recent.total, (baseline.failed, baseline.total), 0) {
-        return (ProbeVerdict::Failing, failing(baseline, recent, &span));
+        return (ProbeVerdict::Failing, describe_failures(baseline, recent, &span));
     }
-    latency(baseline, recent)
+    compare_latency(baseline, recent)
 }
 
 /// Compares all samples of a run with the baseline, and returns a verdict and message.
 ///
 /// A small sample matches the baseline if all of it succeeded and none was slow. Otherwise it is inconclusive.
-pub fn whole(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdict, String) {
-    let head = format!(
+pub fn evaluate_run(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdict, String) {
+    let details = format!(
         "{} asked, {}, {}; baseline of {}: {}, {}",
         whole.total,
         whole.failures(),
@@ -155,13 +160,11 @@ pub fn whole(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdi
         (Some(slowest), Some(limit)) => whole.failed == 0 && slowest <= limit,
         _ => false,
     };
-    let (verdict, words) = match (is_unfit(baseline), whole.total) {
-        (false, 1..LEAST_ANSWERS) if is_quick => {
-            (ProbeVerdict::AsBaseline, "as the baseline, by few answers")
-        }
-        (_, ..LEAST_ANSWERS) => (ProbeVerdict::Early, "too few to compare"),
+    let (verdict, message) = match (is_unusable(baseline), whole.total) {
+        (false, 1..MIN_SAMPLES) if is_quick => (ProbeVerdict::AsBaseline, "as the baseline, by few answers"),
+        (_, ..MIN_SAMPLES) => (ProbeVerdict::Early, "too few to compare"),
         (true, _) if whole.failed > 0 => (ProbeVerdict::FailedBefore, "it failed before already"),
-        _ if whole.failed >= LEAST_FAILED
+        _ if whole.failed >= MIN_FAILED
             && exceeds(whole.failed, whole.total, (baseline.failed, baseline.total), 1) =>
         {
             (ProbeVerdict::Failing, "worse than the baseline")
@@ -169,49 +172,53 @@ pub fn whole(spec: &ProbeSpec, baseline: &Digest, whole: &Digest) -> (ProbeVerdi
         _ if is_slower(baseline, whole) => (ProbeVerdict::Slower, "slower than the baseline"),
         _ => (ProbeVerdict::AsBaseline, "as the baseline"),
     };
-    (verdict, format!("{words}: {head}"))
+    (verdict, format!("{message}: {details}"))
 }
 
 fn is_slower(baseline: &Digest, now: &Digest) -> bool {
     match (baseline.p95_us, now.p95_us) {
-        (Some(before), Some(now)) => now * 100 > before * SLOWER && now > before + SLOWER_BY,
+        (Some(before), Some(now)) => now * 100 > before * SLOWER_PERCENT && now > before + SLOWER_MARGIN_US,
         _ => false,
     }
 }
 
-fn latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
+fn compare_latency(baseline: &Digest, recent: &Digest) -> (ProbeVerdict, String) {
     let Some(now) = recent.p95_us else { return (ProbeVerdict::Early, "no good answer yet".to_owned()) };
     let Some(before) = baseline.p95_us else {
-        return (ProbeVerdict::Early, format!("p95 {}, and no good answer in the baseline", millis(now)));
+        return (
+            ProbeVerdict::Early,
+            format!("p95 {}, and no good answer in the baseline", format_latency(now)),
+        );
     };
-    let is_enough = [baseline, recent].iter().all(|one| one.total - one.failed >= LEAST_COMPARED);
-    let (verdict, words) = match (is_slower(baseline, recent), is_enough) {
+    let is_enough =
+        [baseline, recent].iter().all(|digest| digest.total - digest.failed >= MIN_PERCENTILE_SAMPLES);
+    let (verdict, message) = match (is_slower(baseline, recent), is_enough) {
         (false, _) => (ProbeVerdict::AsBaseline, "as the baseline"),
         (true, true) => (ProbeVerdict::Slower, "slower than the baseline"),
         (true, false) => (ProbeVerdict::Early, "slower than the baseline, by too few answers to be sure"),
     };
-    (verdict, format!("p95 {}, baseline {}: {words}", millis(now), millis(before)))
+    (verdict, format!("p95 {}, baseline {}: {message}", format_latency(now), format_latency(before)))
 }
 
 /// Summarizes a baseline, such as `p95 38 ms` or `20 of 20 failed: connection refused`.
-pub fn figures(baseline: &Digest) -> String {
+pub fn summarize_baseline(baseline: &Digest) -> String {
     match (baseline.p95_us, baseline.failed) {
-        (Some(p95), 0) => format!("p95 {}", millis(p95)),
+        (Some(p95), 0) => format!("p95 {}", format_latency(p95)),
         (p95, failed) => {
-            let why = baseline.why.as_deref().unwrap_or("no answer");
-            let p95 = p95.map_or_else(String::new, |us| format!("p95 {}, ", millis(us)));
-            format!("{p95}{failed} of {} failed: {why}", baseline.total)
+            let reason = baseline.why.as_deref().unwrap_or("no answer");
+            let p95 = p95.map_or_else(String::new, |us| format!("p95 {}, ", format_latency(us)));
+            format!("{p95}{failed} of {} failed: {reason}", baseline.total)
         }
     }
 }
 
 /// Describes a baseline in full, such as `100 answers at 52.1/s, 0 failed, p50 12 ms, p95 38 ms, p99 77 ms`.
-pub fn baseline(digest: &Digest) -> String {
+pub fn describe_baseline(digest: &Digest) -> String {
     format!("{} answers at {}, {}, {}", digest.total, digest.rate(), digest.failures(), digest.latencies())
 }
 
 /// The shortest allowed interval between the requests of a probe.
-pub const LEAST_INTERVAL: Duration = Duration::from_millis(50);
+pub const MIN_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 #[path = "compare_tests.rs"]

@@ -15,14 +15,14 @@ fn digest(total: u64, failed: u64, slow: u64, p95_ms: u64) -> Digest {
     Digest { total, failed, slow, span_ms: 10_000, p50_us: us, p95_us: us, p99_us: us, why }
 }
 
-fn judged(baseline: &Digest, now: &Digest) -> (ProbeVerdict, String) {
-    recent(&spec(), baseline, now)
+fn evaluate(baseline: &Digest, now: &Digest) -> (ProbeVerdict, String) {
+    evaluate_recent(&spec(), baseline, now)
 }
 
 #[test]
-fn the_last_seconds_in_words() {
+fn evaluates_recent_window() {
     let before = digest(100, 0, 0, 38);
-    for (now, verdict, words) in [
+    for (now, verdict, message) in [
         (digest(20, 0, 0, 41), ProbeVerdict::AsBaseline, "p95 41 ms, baseline 38 ms: as the baseline"),
         (digest(20, 0, 0, 12), ProbeVerdict::AsBaseline, "p95 12 ms, baseline 38 ms: as the baseline"),
         (digest(20, 0, 0, 62), ProbeVerdict::AsBaseline, "p95 62 ms, baseline 38 ms: as the baseline"),
@@ -50,30 +50,30 @@ fn the_last_seconds_in_words() {
             "5 of 20 were slow in the last 10s (over 500 ms, baseline p95 38 ms), 2 failed (connection refused)",
         ),
     ] {
-        assert_eq!(judged(&before, &now), (verdict, words.to_owned()));
+        assert_eq!(evaluate(&before, &now), (verdict, message.to_owned()));
     }
 }
 
 #[test]
-fn what_failed_before_is_not_held_against_the_run() {
+fn discounts_failures_present_in_baseline() {
     let before = digest(100, 20, 0, 38);
-    assert_eq!(judged(&before, &digest(20, 4, 0, 41)).0, ProbeVerdict::AsBaseline);
-    assert_eq!(judged(&before, &digest(20, 5, 0, 41)).0, ProbeVerdict::Failing);
-    let (verdict, words) = judged(&before, &digest(20, 7, 0, 41));
+    assert_eq!(evaluate(&before, &digest(20, 4, 0, 41)).0, ProbeVerdict::AsBaseline);
+    assert_eq!(evaluate(&before, &digest(20, 5, 0, 41)).0, ProbeVerdict::Failing);
+    let (verdict, message) = evaluate(&before, &digest(20, 7, 0, 41));
     assert_eq!(verdict, ProbeVerdict::Spent);
-    assert_eq!(words, "7 of 20 failed in the last 10s: connection refused; 20 of 100 in the baseline");
+    assert_eq!(message, "7 of 20 failed in the last 10s: connection refused; 20 of 100 in the baseline");
     let dead = digest(100, 100, 0, 0);
-    assert_eq!(judged(&dead, &digest(20, 20, 0, 0)).0, ProbeVerdict::FailedBefore);
-    assert!(is_unfit(&dead) && !is_unfit(&before));
+    assert_eq!(evaluate(&dead, &digest(20, 20, 0, 0)).0, ProbeVerdict::FailedBefore);
+    assert!(is_unusable(&dead) && !is_unusable(&before));
 }
 
 #[test]
-fn the_whole_run_in_figures() {
+fn evaluates_whole_run() {
     let before = digest(100, 0, 0, 38);
-    let (verdict, words) = whole(&spec(), &before, &digest(1204, 1, 0, 41));
+    let (verdict, message) = evaluate_run(&spec(), &before, &digest(1204, 1, 0, 41));
     assert_eq!(verdict, ProbeVerdict::AsBaseline);
     assert_eq!(
-        words,
+        message,
         "as the baseline: 1204 asked, 1 failed (connection refused), p50 41 ms, p95 41 ms, p99 41 ms; \
          baseline of 100: 0 failed, p50 38 ms, p95 38 ms, p99 38 ms"
     );
@@ -86,24 +86,24 @@ fn the_whole_run_in_figures() {
         (digest(1000, 10, 0, 41), ProbeVerdict::AsBaseline),
         (digest(1000, 0, 0, 120), ProbeVerdict::Slower),
     ] {
-        assert_eq!(whole(&spec(), &before, &now).0, verdict, "{now:?}");
+        assert_eq!(evaluate_run(&spec(), &before, &now).0, verdict, "{now:?}");
     }
 }
 
 #[test]
-fn an_answer_is_slow_by_the_baseline_or_by_what_is_given() {
-    let given = Budget { slow_after: Some(Duration::from_millis(250)), ..Budget::default() };
+fn slow_limit_comes_from_config_or_baseline() {
+    let configured = Budget { slow_after: Some(Duration::from_millis(250)), ..Budget::default() };
     assert_eq!(slow_limit(&Budget::default(), &digest(100, 0, 0, 200)), Some(600_000));
     assert_eq!(slow_limit(&Budget::default(), &digest(100, 0, 0, 25)), Some(500_000), "80 ms are no harm");
     assert_eq!(slow_limit(&Budget::default(), &digest(100, 100, 0, 0)), None);
-    assert_eq!(slow_limit(&given, &digest(100, 0, 0, 38)), Some(250_000));
+    assert_eq!(slow_limit(&configured, &digest(100, 0, 0, 38)), Some(250_000));
 }
 
 proptest! {
     #[test]
     fn two_bad_answers_never_spend_a_budget(total in 0_u64..200, failed in 0_u64..=2, slow in 0_u64..=2) {
         let total = total.max(failed + slow);
-        let (verdict, _) = judged(&digest(100, 0, 0, 38), &digest(total, failed, slow, 40));
+        let (verdict, _) = evaluate(&digest(100, 0, 0, 38), &digest(total, failed, slow, 40));
         prop_assert_ne!(verdict, ProbeVerdict::Spent);
     }
 
@@ -111,14 +111,14 @@ proptest! {
     fn more_failures_never_look_better(total in 10_u64..200, failed in 0_u64..199, before in 0_u64..=50) {
         let failed = failed.min(total - 1);
         let baseline = digest(100, before, 0, 38);
-        let one = judged(&baseline, &digest(total, failed, 0, 40)).0;
-        let more = judged(&baseline, &digest(total, failed + 1, 0, 40)).0;
+        let one = evaluate(&baseline, &digest(total, failed, 0, 40)).0;
+        let more = evaluate(&baseline, &digest(total, failed + 1, 0, 40)).0;
         prop_assert!(one != ProbeVerdict::Spent || more == ProbeVerdict::Spent);
     }
 
     #[test]
     fn what_is_as_the_baseline_spends_nothing(failed in 0_u64..=100) {
         let baseline = digest(100, failed, 0, 38);
-        prop_assert_ne!(judged(&baseline, &baseline).0, ProbeVerdict::Spent);
+        prop_assert_ne!(evaluate(&baseline, &baseline).0, ProbeVerdict::Spent);
     }
 }

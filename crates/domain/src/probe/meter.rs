@@ -1,23 +1,23 @@
 //! Aggregates the samples of one probe into a baseline, a sliding window and a fixed-size histogram of the whole run.
 
 use super::compare::{self, ProbeVerdict};
-use super::scale::{Scale, micros};
+use super::histogram::{Histogram, micros};
 use super::{Bar, Digest, ProbeReading, ProbeSpec, Sample};
 use crate::time::Stamp;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The maximum number of samples in the window. Older ones are dropped.
-const MOST: usize = 4096;
-const SORTS: usize = 32;
+const MAX_WINDOW_SAMPLES: usize = 4096;
+const MAX_FAILURE_REASONS: usize = 32;
 
 /// Collects the samples of one probe and evaluates them against its baseline.
 #[derive(Debug, Clone)]
 pub struct Meter {
     spec: ProbeSpec,
     baseline: Option<Digest>,
-    first: AnswerTally,
-    whole: AnswerTally,
+    baseline_tally: Tally,
+    run_tally: Tally,
     window: VecDeque<Sample>,
     /// The current chart bar and the last completed one.
     bars: (Option<Bar>, Option<Bar>),
@@ -25,29 +25,30 @@ pub struct Meter {
 
 /// Running totals of samples that are not stored individually.
 #[derive(Debug, Clone, Default)]
-struct AnswerTally {
-    scale: Scale,
+struct Tally {
+    latencies: Histogram,
     total: u64,
     failed: u64,
     slow: u64,
     span: Option<(Stamp, Stamp)>,
-    whys: BTreeMap<String, u64>,
+    failure_counts: BTreeMap<String, u64>,
 }
 
-impl AnswerTally {
+impl Tally {
     fn add(&mut self, sample: &Sample, slow: Option<u64>) {
         self.total += 1;
         let (from, to) = self.span.unwrap_or((sample.at, sample.at));
         self.span = Some((from.min(sample.at), to.max(sample.at)));
         match &sample.failure {
             None => {
-                self.scale.add(sample.took);
+                self.latencies.add(sample.took);
                 self.slow += u64::from(is_slow(sample, slow));
             }
-            Some(why) => {
+            Some(reason) => {
                 self.failed += 1;
-                if self.whys.len() < SORTS || self.whys.contains_key(why) {
-                    *self.whys.entry(why.clone()).or_default() += 1;
+                if self.failure_counts.len() < MAX_FAILURE_REASONS || self.failure_counts.contains_key(reason)
+                {
+                    *self.failure_counts.entry(reason.clone()).or_default() += 1;
                 }
             }
         }
@@ -60,10 +61,14 @@ impl AnswerTally {
             failed: self.failed,
             slow: self.slow,
             span_ms: u64::try_from(span.as_millis()).unwrap_or(u64::MAX),
-            p50_us: self.scale.percentile(50),
-            p95_us: self.scale.percentile(95),
-            p99_us: self.scale.percentile(99),
-            why: self.whys.iter().max_by_key(|(_, times)| **times).map(|(why, _)| why.clone()),
+            p50_us: self.latencies.percentile(50),
+            p95_us: self.latencies.percentile(95),
+            p99_us: self.latencies.percentile(99),
+            why: self
+                .failure_counts
+                .iter()
+                .max_by_key(|(_, times)| **times)
+                .map(|(reason, _)| reason.clone()),
         }
     }
 }
@@ -77,8 +82,8 @@ impl Meter {
         Self {
             spec,
             baseline: None,
-            first: AnswerTally::default(),
-            whole: AnswerTally::default(),
+            baseline_tally: Tally::default(),
+            run_tally: Tally::default(),
             window: VecDeque::new(),
             bars: (None, None),
         }
@@ -94,14 +99,14 @@ impl Meter {
     }
 
     /// Adopts a baseline that an earlier process measured for the same run.
-    pub fn based_on(&mut self, baseline: Digest) {
+    pub fn set_baseline(&mut self, baseline: Digest) {
         self.baseline = Some(baseline);
     }
 
     /// Turns the samples so far into the baseline, unless there already is one.
-    pub fn settle_baseline(&mut self) {
+    pub fn finish_baseline(&mut self) {
         if self.baseline.is_none() {
-            self.baseline = Some(self.first.digest());
+            self.baseline = Some(self.baseline_tally.digest());
         }
     }
 
@@ -110,20 +115,20 @@ impl Meter {
         if sample.is_unknown {
             return;
         }
-        self.draw(&sample);
-        let Some(baseline) = &self.baseline else { return self.first.add(&sample, None) };
+        self.update_bars(&sample);
+        let Some(baseline) = &self.baseline else { return self.baseline_tally.add(&sample, None) };
         let limit = compare::slow_limit(&self.spec.budget, baseline);
-        self.whole.add(&sample, limit);
-        if self.window.len() >= MOST {
+        self.run_tally.add(&sample, limit);
+        if self.window.len() >= MAX_WINDOW_SAMPLES {
             self.window.pop_front();
         }
         self.window.push_back(sample);
     }
 
-    fn draw(&mut self, sample: &Sample) {
-        let wide = self.spec.pace.interval.max(Duration::from_secs(1));
-        let wide = i64::try_from(wide.as_millis()).unwrap_or(1000);
-        let at = Stamp(sample.at.0.div_euclid(wide) * wide);
+    fn update_bars(&mut self, sample: &Sample) {
+        let width = self.spec.pace.interval.max(Duration::from_secs(1));
+        let width = i64::try_from(width.as_millis()).unwrap_or(1000);
+        let at = Stamp(sample.at.0.div_euclid(width) * width);
         let mut bar = match self.bars.0.take() {
             Some(bar) if bar.at >= at => bar,
             before => {
@@ -144,7 +149,7 @@ impl Meter {
         let baseline = self.baseline.as_ref();
         let limit = baseline.and_then(|baseline| compare::slow_limit(&self.spec.budget, baseline));
         let span = self.spec.window();
-        let mut tally = AnswerTally::default();
+        let mut tally = Tally::default();
         self.window.iter().filter(|sample| now.since(sample.at) < span).for_each(|one| tally.add(one, limit));
         tally.digest()
     }
@@ -156,35 +161,36 @@ impl Meter {
             self.window.pop_front();
         }
         let recent = self.recent(now);
-        let (verdict, words) = if let Some(baseline) = &self.baseline {
-            compare::recent(&self.spec, baseline, &recent)
+        let (verdict, message) = if let Some(baseline) = &self.baseline {
+            compare::evaluate_recent(&self.spec, baseline, &recent)
         } else {
-            let words = format!("baseline: {} of {} answers", self.first.total, self.spec.pace.count);
-            (ProbeVerdict::Measuring, words)
+            let message =
+                format!("baseline: {} of {} answers", self.baseline_tally.total, self.spec.pace.count);
+            (ProbeVerdict::Measuring, message)
         };
-        self.read(recent, verdict, words)
+        self.build_reading(recent, verdict, message)
     }
 
     /// Evaluates the whole run against the baseline.
-    pub fn account(&self, now: Stamp) -> ProbeReading {
-        let (verdict, words) = match &self.baseline {
-            Some(baseline) => compare::whole(&self.spec, baseline, &self.whole.digest()),
+    pub fn report(&self, now: Stamp) -> ProbeReading {
+        let (verdict, message) = match &self.baseline {
+            Some(baseline) => compare::evaluate_run(&self.spec, baseline, &self.run_tally.digest()),
             None => (ProbeVerdict::Measuring, "the baseline was not taken".to_owned()),
         };
-        self.read(self.recent(now), verdict, words)
+        self.build_reading(self.recent(now), verdict, message)
     }
 
-    fn read(&self, recent: Digest, verdict: ProbeVerdict, words: String) -> ProbeReading {
+    fn build_reading(&self, recent: Digest, verdict: ProbeVerdict, message: String) -> ProbeReading {
         ProbeReading {
             name: self.spec.name.clone(),
-            target: self.spec.target.shown(),
+            target: self.spec.target.redacted(),
             baseline: self.baseline.clone(),
             recent,
             window_ms: u64::try_from(self.spec.window().as_millis()).unwrap_or(u64::MAX),
-            whole: self.whole.digest(),
+            whole: self.run_tally.digest(),
             bar: self.bars.1,
             verdict,
-            words,
+            message,
         }
     }
 }
@@ -203,35 +209,35 @@ mod tests {
         Sample { at, took, failure: failure.map(str::to_owned), is_unknown: false }
     }
 
-    fn based() -> Meter {
+    fn meter_with_baseline() -> Meter {
         let mut meter = meter();
-        (0..100).for_each(|at| meter.add(sample(at * 10, 20, None)));
-        meter.settle_baseline();
+        (0..100).for_each(|index| meter.add(sample(index * 10, 20, None)));
+        meter.finish_baseline();
         meter
     }
 
     #[test]
-    fn a_baseline_then_a_window_that_slides() {
+    fn measures_baseline_then_slides_window() {
         let mut meter = meter();
         meter.add(sample(0, 20, None));
-        assert_eq!(meter.reading(Stamp(0)).words, "baseline: 1 of 100 answers");
-        let mut meter = based();
-        assert_eq!(meter.baseline().map(|one| (one.total, one.failed)), Some((100, 0)));
-        for at in 0..20 {
-            meter.add(sample(1_000 + at * 500, 21, (at >= 17).then_some("connection refused")));
+        assert_eq!(meter.reading(Stamp(0)).message, "baseline: 1 of 100 answers");
+        let mut meter = meter_with_baseline();
+        assert_eq!(meter.baseline().map(|baseline| (baseline.total, baseline.failed)), Some((100, 0)));
+        for index in 0..20 {
+            meter.add(sample(1_000 + index * 500, 21, (index >= 17).then_some("connection refused")));
         }
         let reading = meter.reading(Stamp(10_600));
         assert_eq!((reading.verdict, reading.target.as_str()), (ProbeVerdict::Spent, "http://web/x?…"));
-        assert_eq!(reading.words, "3 of 20 failed in the last 10s: connection refused");
+        assert_eq!(reading.message, "3 of 20 failed in the last 10s: connection refused");
         // The failures have left the window.
-        (0..20).for_each(|at| meter.add(sample(11_000 + at * 500, 21, None)));
+        (0..20).for_each(|index| meter.add(sample(11_000 + index * 500, 21, None)));
         assert_eq!(meter.reading(Stamp(20_600)).verdict, ProbeVerdict::AsBaseline);
-        assert_eq!(meter.account(Stamp(20_600)).whole.failed, 3);
+        assert_eq!(meter.report(Stamp(20_600)).whole.failed, 3);
     }
 
     #[test]
-    fn the_bar_is_that_of_the_last_full_second() {
-        let mut meter = based();
+    fn reading_contains_last_completed_bar() {
+        let mut meter = meter_with_baseline();
         meter.add(sample(5_000, 10, None));
         meter.add(sample(5_500, 30, Some("x")));
         assert_ne!(meter.reading(Stamp(5_600)).bar.map(|bar| bar.at), Some(Stamp(5_000)));
@@ -241,8 +247,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_answered_lately_is_said_and_spends_nothing() {
-        let mut meter = based();
+    fn empty_window_is_inconclusive() {
+        let mut meter = meter_with_baseline();
         meter.add(sample(1_000, 20, None));
         assert_eq!(meter.reading(Stamp(60_000)).verdict, ProbeVerdict::Early);
     }

@@ -5,17 +5,17 @@
 //! `meter` module aggregates samples and `compare` evaluates them. Neither performs I/O.
 
 pub mod compare;
+mod histogram;
 pub mod meter;
-mod scale;
 mod suggest;
 mod target;
 
 pub use compare::ProbeVerdict;
 pub use meter::Meter;
-pub use suggest::{Suggestion, longer};
+pub use suggest::{Suggestion, suggest_longer_interval};
 pub use target::ProbeTarget;
 
-use super::time::{Stamp, brief};
+use super::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Default for Budget {
 }
 
 /// The minimum number of requests in a window, regardless of the interval.
-pub const LEAST_WINDOW: u32 = 20;
+pub const MIN_WINDOW_REQUESTS: u32 = 20;
 
 /// The configuration of one probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,32 +72,33 @@ pub struct ProbeSpec {
     pub ca: Option<PathBuf>,
     /// Whether the probe was given on the command line instead of in the configuration. The journal then stores its
     /// address for resumed runs.
-    pub is_by_hand: bool,
+    pub is_ad_hoc: bool,
 }
 
 impl ProbeSpec {
     /// Creates an ad hoc probe with the default pace and budget, named after its target.
     pub fn new(target: ProbeTarget) -> Self {
         let (name, pace, budget) = (target.host(), ProbePace::default(), Budget::default());
-        Self { name, target, pace, budget, ca: None, is_by_hand: true }
+        Self { name, target, pace, budget, ca: None, is_ad_hoc: true }
     }
 
     /// Returns the effective length of the sliding window.
     pub fn window(&self) -> Duration {
-        self.budget.window.max(self.pace.interval * LEAST_WINDOW)
+        self.budget.window.max(self.pace.interval * MIN_WINDOW_REQUESTS)
     }
 }
 
 /// Makes probe names unique by numbering duplicates: `web`, `web (2)`.
-pub fn named_apart(mut specs: Vec<ProbeSpec>) -> Vec<ProbeSpec> {
-    for at in 1..specs.len() {
-        let (before, rest) = specs.split_at_mut(at);
-        let same = |name: &str| before.iter().any(|known| known.name == name);
-        if !same(&rest[0].name) {
+pub fn deduplicate_names(mut specs: Vec<ProbeSpec>) -> Vec<ProbeSpec> {
+    for index in 1..specs.len() {
+        let (before, rest) = specs.split_at_mut(index);
+        let is_taken = |name: &str| before.iter().any(|earlier| earlier.name == name);
+        if !is_taken(&rest[0].name) {
             continue;
         }
         // With `index` earlier probes, one of `index + 1` numbers must be free.
-        let free = (2..=at + 2).map(|number| format!("{} ({number})", rest[0].name)).find(|name| !same(name));
+        let free =
+            (2..=index + 2).map(|number| format!("{} ({number})", rest[0].name)).find(|name| !is_taken(name));
         rest[0].name = free.unwrap_or_default();
     }
     specs
@@ -137,16 +138,21 @@ pub struct Digest {
 impl Digest {
     /// Formats the percentiles, such as `p50 12 ms, p95 41 ms, p99 80 ms`.
     pub fn latencies(&self) -> String {
-        let one = |name: &str, us: Option<u64>| us.map(|us| format!("{name} {}", millis(us)));
-        let parts = [one("p50", self.p50_us), one("p95", self.p95_us), one("p99", self.p99_us)];
-        let words: Vec<String> = parts.into_iter().flatten().collect();
-        if words.is_empty() { "no good answer".to_owned() } else { words.join(", ") }
+        let format_percentile =
+            |name: &str, us: Option<u64>| us.map(|us| format!("{name} {}", format_latency(us)));
+        let parts = [
+            format_percentile("p50", self.p50_us),
+            format_percentile("p95", self.p95_us),
+            format_percentile("p99", self.p99_us),
+        ];
+        let formatted: Vec<String> = parts.into_iter().flatten().collect();
+        if formatted.is_empty() { "no good answer".to_owned() } else { formatted.join(", ") }
     }
 
     /// Formats the failure count, such as `0 failed` or `3 failed (connection refused)`.
     pub fn failures(&self) -> String {
         match &self.why {
-            Some(why) if self.failed > 0 => format!("{} failed ({why})", self.failed),
+            Some(reason) if self.failed > 0 => format!("{} failed ({reason})", self.failed),
             _ => format!("{} failed", self.failed),
         }
     }
@@ -159,7 +165,7 @@ impl Digest {
 }
 
 /// Formats a latency given in microseconds, such as `0.4 ms`, `41 ms` or `1.3 s`.
-pub fn millis(us: u64) -> String {
+pub fn format_latency(us: u64) -> String {
     match us {
         0..10_000 => format!("{}.{} ms", us / 1000, us % 1000 / 100),
         10_000..1_000_000 => format!("{} ms", us / 1000),
@@ -194,39 +200,40 @@ pub struct ProbeReading {
     pub bar: Option<Bar>,
     pub verdict: ProbeVerdict,
     /// The verdict with its details, such as `p95 41 ms, baseline 38 ms: as the baseline`.
-    pub words: String,
+    #[serde(rename = "words")]
+    pub message: String,
 }
 
 impl ProbeReading {
     /// Formats the reading as a log line.
     pub fn line(&self) -> String {
-        format!("probe {}: {}", self.name, self.words)
+        format!("probe {}: {}", self.name, self.message)
     }
 
     /// Returns the part of the message before the first colon, such as `as the baseline`.
-    pub fn judgement(&self) -> &str {
-        self.words.split_once(':').map_or(self.words.as_str(), |(judgement, _)| judgement)
+    pub fn headline(&self) -> &str {
+        self.message.split_once(':').map_or(self.message.as_str(), |(headline, _)| headline)
     }
 
     /// Formats the length of the sliding window.
     pub fn window(&self) -> String {
-        brief(Duration::from_millis(self.window_ms))
+        format_duration(Duration::from_millis(self.window_ms))
     }
 }
 
 /// The occasion on which probe results were reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Moment {
+pub enum ReportTrigger {
     Baseline,
     Spent,
     Recovered,
     End,
 }
 
-impl Moment {
+impl ReportTrigger {
     /// Returns the display text.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Baseline => "baseline",
             Self::Spent => "error budget spent",
@@ -237,31 +244,31 @@ impl Moment {
 }
 
 /// The number of chart bars kept per probe.
-pub const BARS: usize = 60;
+pub const MAX_BARS: usize = 60;
 
 /// The display state of a probe: its latest reading and recent chart bars.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProbeShown {
+pub struct ProbeView {
     pub reading: ProbeReading,
     pub bars: Vec<Bar>,
 }
 
 /// Merges new readings into `views`, keeping at most `MAX_BARS` bars per probe.
-pub fn show(shown: &mut Vec<ProbeShown>, readings: &[ProbeReading]) {
+pub fn update_views(views: &mut Vec<ProbeView>, readings: &[ProbeReading]) {
     for reading in readings {
-        let at = shown.iter().position(|known| known.reading.name == reading.name);
-        let at = at.unwrap_or_else(|| {
-            shown.push(ProbeShown { reading: reading.clone(), bars: Vec::new() });
-            shown.len() - 1
+        let index = views.iter().position(|view| view.reading.name == reading.name);
+        let index = index.unwrap_or_else(|| {
+            views.push(ProbeView { reading: reading.clone(), bars: Vec::new() });
+            views.len() - 1
         });
-        let known = &mut shown[at];
-        known.reading.clone_from(reading);
+        let view = &mut views[index];
+        view.reading.clone_from(reading);
         let Some(bar) = reading.bar else { continue };
-        if known.bars.last().is_none_or(|last| last.at < bar.at) {
-            known.bars.push(bar);
+        if view.bars.last().is_none_or(|last| last.at < bar.at) {
+            view.bars.push(bar);
         }
-        let old = known.bars.len().saturating_sub(BARS);
-        known.bars.drain(..old);
+        let excess = view.bars.len().saturating_sub(MAX_BARS);
+        view.bars.drain(..excess);
     }
 }
 
@@ -270,22 +277,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_at_a_glance() {
-        let words: Vec<String> = [0, 450, 9_999, 41_234, 1_340_000].into_iter().map(millis).collect();
-        assert_eq!(words, ["0.0 ms", "0.4 ms", "9.9 ms", "41 ms", "1.3 s"]);
+    fn formats_latencies() {
+        let formatted: Vec<String> =
+            [0, 450, 9_999, 41_234, 1_340_000].into_iter().map(format_latency).collect();
+        assert_eq!(formatted, ["0.0 ms", "0.4 ms", "9.9 ms", "41 ms", "1.3 s"]);
     }
 
     #[test]
-    fn probes_of_one_name_are_told_apart() {
+    fn numbers_duplicate_probe_names() {
         let spec = |url: &str| ProbeSpec::new(ProbeTarget::parse(url).expect("a target"));
         let specs =
             vec![spec("http://web/a"), spec("http://web/b"), spec("tcp://db:1"), spec("http://web/c")];
-        let names: Vec<String> = named_apart(specs).into_iter().map(|spec| spec.name).collect();
+        let names: Vec<String> = deduplicate_names(specs).into_iter().map(|spec| spec.name).collect();
         assert_eq!(names, ["web", "web (2)", "db:1", "web (3)"]);
     }
 
     #[test]
-    fn a_window_holds_enough_questions_to_judge() {
+    fn window_grows_with_interval() {
         let mut spec = ProbeSpec::new(ProbeTarget::parse("http://web").expect("a target"));
         assert_eq!(spec.window(), Duration::from_secs(10));
         spec.pace.interval = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Probe targets and their address syntax.
 
-use super::super::secret::scrub;
-use super::super::text::clean;
+use super::super::secret::redact;
+use super::super::text::sanitize;
 use std::fmt;
 
 /// The endpoint that a probe sends requests to.
@@ -59,8 +59,8 @@ impl ProbeTarget {
                 }
                 _ => Err("tcp:// needs a host and a port: tcp://db.example.org:5432".to_owned()),
             },
-            "dns" => dns(rest),
-            "service" => service(rest),
+            "dns" => parse_dns(rest),
+            "service" => parse_service(rest),
             _ => Err(FORMS.to_owned()),
         }
     }
@@ -77,26 +77,26 @@ impl ProbeTarget {
             Self::Dns { name, .. } => name,
             Self::Service { name, .. } => name.strip_prefix("https:").unwrap_or(name),
         };
-        clean(text)
+        sanitize(text)
     }
 
     /// Returns the full address if it is safe to store in a journal, or `None` if it has credentials, a query string or
     /// anything that resembles a secret.
-    pub fn plain(&self) -> Option<String> {
-        let shown = self.shown();
-        let is_whole = Self::parse(&shown).is_ok_and(|same| same == *self);
-        is_whole.then_some(shown)
+    pub fn storable_address(&self) -> Option<String> {
+        let redacted = self.redacted();
+        let is_lossless = Self::parse(&redacted).is_ok_and(|parsed| parsed == *self);
+        is_lossless.then_some(redacted)
     }
 
     /// Returns the address without credentials, the query string or anything that resembles a secret.
-    pub fn shown(&self) -> String {
+    pub fn redacted(&self) -> String {
         let text = match self {
             Self::Http { url } => {
                 let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
                 let (before, query) = rest.split_once('?').map_or((rest, ""), |(before, _)| (before, "?…"));
-                let (authority, path) = before.find('/').map_or((before, ""), |at| before.split_at(at));
+                let (authority, path) = before.find('/').map_or((before, ""), |index| before.split_at(index));
                 let host = authority.rsplit('@').next().unwrap_or_default();
-                format!("{scheme}://{host}{}{query}", scrub(path))
+                format!("{scheme}://{host}{}{query}", redact(path))
             }
             Self::Tcp { address } => format!("tcp://{address}"),
             Self::Dns { server: Some(server), name } => format!("dns://{server}/{name}"),
@@ -104,21 +104,21 @@ impl ProbeTarget {
             Self::Service { namespace, name, port, path } => {
                 let (path, query) =
                     path.split_once('?').map_or((path.as_str(), ""), |(path, _)| (path, "?…"));
-                format!("service://{namespace}/{name}:{port}{}{query}", scrub(path))
+                format!("service://{namespace}/{name}:{port}{}{query}", redact(path))
             }
         };
-        clean(&text)
+        sanitize(&text)
     }
 }
 
 impl fmt::Debug for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown())
+        f.write_str(&self.redacted())
     }
 }
 
-fn dns(rest: &str) -> Result<ProbeTarget, String> {
-    let wrong =
+fn parse_dns(rest: &str) -> Result<ProbeTarget, String> {
+    let usage_error =
         || "dns:// needs a name: dns://NAME, or dns://SERVER/NAME to ask a server of your own".to_owned();
     let is_name = |name: &str| {
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -127,14 +127,14 @@ fn dns(rest: &str) -> Result<ProbeTarget, String> {
     };
     let (server, name) = match rest.split_once('/') {
         None => (None, rest),
-        Some((server, name)) if !server.is_empty() => (Some(with_port(server, 53)), name),
+        Some((server, name)) if !server.is_empty() => (Some(with_default_port(server, 53)), name),
         Some((_, name)) => (None, name),
     };
-    if is_name(name) { Ok(ProbeTarget::Dns { server, name: name.to_owned() }) } else { Err(wrong()) }
+    if is_name(name) { Ok(ProbeTarget::Dns { server, name: name.to_owned() }) } else { Err(usage_error()) }
 }
 
 /// Appends `port` unless `host` already has one, so `10.96.0.10` becomes `10.96.0.10:53`.
-fn with_port(host: &str, port: u16) -> String {
+fn with_default_port(host: &str, port: u16) -> String {
     let has_port = match host.rsplit_once(':') {
         Some((before, _)) if before.starts_with('[') => before.ends_with(']'),
         Some((before, _)) => !before.contains(':'),
@@ -147,19 +147,19 @@ fn with_port(host: &str, port: u16) -> String {
     }
 }
 
-fn service(rest: &str) -> Result<ProbeTarget, String> {
-    let wrong =
+fn parse_service(rest: &str) -> Result<ProbeTarget, String> {
+    let usage_error =
         || "service:// needs a namespace, a name and a port: service://shop/web:80/healthz".to_owned();
-    let (namespace, rest) = rest.split_once('/').ok_or_else(wrong)?;
+    let (namespace, rest) = rest.split_once('/').ok_or_else(usage_error)?;
     let (object, path) =
         rest.split_once('/').map_or((rest, "/".to_owned()), |(object, path)| (object, format!("/{path}")));
-    let (name, port) = object.rsplit_once(':').ok_or_else(wrong)?;
-    let is_word = |word: &str| {
-        !word.is_empty() && word.chars().all(|ch| ch.is_ascii_alphanumeric() || "-.".contains(ch))
+    let (name, port) = object.rsplit_once(':').ok_or_else(usage_error)?;
+    let is_valid = |part: &str| {
+        !part.is_empty() && part.chars().all(|ch| ch.is_ascii_alphanumeric() || "-.".contains(ch))
     };
     let bare = name.strip_prefix("https:").unwrap_or(name);
-    if !is_word(namespace) || !is_word(bare) || !is_word(port) {
-        return Err(wrong());
+    if !is_valid(namespace) || !is_valid(bare) || !is_valid(port) {
+        return Err(usage_error());
     }
     Ok(ProbeTarget::Service {
         namespace: namespace.to_owned(),
@@ -174,8 +174,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_and_shown() {
-        for (text, host, shown) in [
+    fn parses_and_redacts_addresses() {
+        for (text, host, redacted) in [
             ("http://web.example.org", "web.example.org", "http://web.example.org"),
             ("https://ann:pw@web:8443/a/b?token=x#y", "web:8443", "https://web:8443/a/b?…"),
             ("http://[::1]:80/x", "[::1]:80", "http://[::1]:80/x"),
@@ -192,27 +192,27 @@ mod tests {
             ("service://shop/https:web:https/ok?k=v", "web", "service://shop/https:web:https/ok?…"),
         ] {
             let target = ProbeTarget::parse(text).expect(text);
-            assert_eq!((target.host().as_str(), target.shown().as_str()), (host, shown), "{text}");
-            assert_eq!(format!("{target:?}"), shown);
-            let is_whole = !shown.contains('?');
-            assert_eq!(target.plain().as_deref(), is_whole.then_some(shown), "{text}");
+            assert_eq!((target.host().as_str(), target.redacted().as_str()), (host, redacted), "{text}");
+            assert_eq!(format!("{target:?}"), redacted);
+            let is_lossless = !redacted.contains('?');
+            assert_eq!(target.storable_address().as_deref(), is_lossless.then_some(redacted), "{text}");
         }
     }
 
     #[test]
-    fn what_may_hold_a_secret_is_not_written_down() {
+    fn addresses_with_secrets_are_not_storable() {
         for text in [
             "http://ann:pw@web/",
             "http://web/?key=1",
             "http://web/token=abcdef0123456789",
             "service://shop/web:80/ok?k=v",
         ] {
-            assert_eq!(ProbeTarget::parse(text).expect(text).plain(), None, "{text}");
+            assert_eq!(ProbeTarget::parse(text).expect(text).storable_address(), None, "{text}");
         }
     }
 
     #[test]
-    fn what_is_none_is_refused_without_being_shown() {
+    fn rejects_invalid_addresses_without_echoing_them() {
         for text in [
             "",
             "web",
@@ -232,8 +232,8 @@ mod tests {
             "service://shop/we%2Fb:80",
             "http://we b/topsecret",
         ] {
-            let why = ProbeTarget::parse(text).expect_err(text);
-            assert!(!why.contains("topsecret"), "{why}");
+            let error = ProbeTarget::parse(text).expect_err(text);
+            assert!(!error.contains("topsecret"), "{error}");
         }
     }
 }

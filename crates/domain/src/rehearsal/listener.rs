@@ -1,20 +1,20 @@
 //! Collects simulation results from the events of a run. Performs no I/O.
 
-use super::{NeedsSomebody, RehearsedBlock, Stretch};
+use super::{Intervention, RehearsedBlock, StepRecord};
 use crate::ids::{BudgetKey, NodeName, RunId};
 use crate::plan::{Step, StepKind};
-use crate::run::{BudgetWait, Outcome, RunChange, RunEvent, RunState, Skip};
+use crate::run::{BudgetWait, Outcome, RunChange, RunEvent, RunState, SkipReason};
 use crate::time::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Identifies a step of a rolling update or of one of its node runs, by run ID and index.
-type StepPlace = (RunId, usize);
+type StepKey = (RunId, usize);
 
 /// The longest gap between two blocks by the same PDB that are merged into one.
-const BETWEEN: Duration = Duration::from_secs(5);
+const MAX_BLOCK_GAP: Duration = Duration::from_secs(5);
 
-fn begin(wait: &BudgetWait, at: Duration) -> RehearsedBlock {
+fn new_block(wait: &BudgetWait, at: Duration) -> RehearsedBlock {
     RehearsedBlock {
         at,
         lasted: Duration::ZERO,
@@ -34,43 +34,43 @@ pub struct Listener {
     began: Option<Stamp>,
     ended: Option<(Stamp, RunState)>,
     plans: BTreeMap<RunId, Vec<Step>>,
-    under_way: BTreeMap<StepPlace, Stamp>,
-    open: BTreeMap<(StepPlace, NodeName, BudgetKey), RehearsedBlock>,
-    pub steps: Vec<Stretch>,
+    running: BTreeMap<StepKey, Stamp>,
+    open: BTreeMap<(StepKey, NodeName, BudgetKey), RehearsedBlock>,
+    pub steps: Vec<StepRecord>,
     pub blocks: Vec<RehearsedBlock>,
-    pub person: Vec<NeedsSomebody>,
+    pub interventions: Vec<Intervention>,
 }
 
 impl Listener {
     /// Processes an event of the top-level run.
-    pub fn hear(&mut self, event: &RunEvent) {
+    pub fn handle_event(&mut self, event: &RunEvent) {
         if self.began.is_none() {
             self.began = Some(event.at);
         }
-        self.take(event);
+        self.apply_event(event);
         if let RunChange::Finished { state, .. } = &event.change {
             self.ended = Some((event.at, *state));
         }
     }
 
     /// Returns the time from the start of the run to `at`.
-    pub fn since(&self, at: Stamp) -> Duration {
+    pub fn elapsed_at(&self, at: Stamp) -> Duration {
         self.began.map_or(Duration::ZERO, |began| at.since(began))
     }
 
     /// Returns the duration and final state of the run once it has finished.
     pub fn end(&self) -> Option<(Duration, RunState)> {
-        self.ended.map(|(at, state)| (self.since(at), state))
+        self.ended.map(|(at, state)| (self.elapsed_at(at), state))
     }
 
     /// Iterates over the ongoing blocks, each with its duration so far.
-    pub fn lasting(&mut self, now: Stamp) -> impl Iterator<Item = (Duration, &mut RehearsedBlock)> {
-        let now = self.since(now);
+    pub fn open_blocks(&mut self, now: Stamp) -> impl Iterator<Item = (Duration, &mut RehearsedBlock)> {
+        let now = self.elapsed_at(now);
         self.open.values_mut().map(move |block| (now.saturating_sub(block.at), block))
     }
 
-    fn take(&mut self, event: &RunEvent) {
-        let place = |step: usize| (event.run.clone(), step);
+    fn apply_event(&mut self, event: &RunEvent) {
+        let step_key = |step: usize| (event.run.clone(), step);
         match &event.change {
             RunChange::Planned { plan } => {
                 self.plans.insert(event.run.clone(), plan.steps.clone());
@@ -79,28 +79,30 @@ impl Listener {
                 self.plans.entry(event.run.clone()).or_default().extend(steps.iter().cloned());
             }
             RunChange::StepStarted { step, .. } => {
-                self.under_way.insert(place(*step), event.at);
+                self.running.insert(step_key(*step), event.at);
             }
-            RunChange::Progressed { step, progress } => self.wait(&place(*step), &progress.waits, event.at),
-            RunChange::StepEnded { step, outcome, .. } => self.end_step(&place(*step), outcome, event.at),
-            RunChange::Child { child, .. } => self.take(child),
+            RunChange::Progressed { step, progress } => {
+                self.update_blocks(&step_key(*step), &progress.waits, event.at)
+            }
+            RunChange::StepEnded { step, outcome, .. } => self.end_step(&step_key(*step), outcome, event.at),
+            RunChange::Child { child, .. } => self.apply_event(child),
             _ => {}
         }
     }
 
-    fn step(&self, place: &StepPlace) -> Option<&Step> {
-        self.plans.get(&place.0)?.get(place.1)
+    fn step(&self, step_key: &StepKey) -> Option<&Step> {
+        self.plans.get(&step_key.0)?.get(step_key.1)
     }
 
-    fn wait(&mut self, place: &StepPlace, waits: &[BudgetWait], at: Stamp) {
+    fn update_blocks(&mut self, step_key: &StepKey, waits: &[BudgetWait], at: Stamp) {
         let now: BTreeSet<_> =
-            waits.iter().map(|wait| (place.clone(), wait.node.clone(), wait.budget.clone())).collect();
-        self.close(at, true, |key| key.0 == *place && !now.contains(key));
-        let at = self.since(at);
+            waits.iter().map(|wait| (step_key.clone(), wait.node.clone(), wait.budget.clone())).collect();
+        self.close_blocks(at, true, |key| key.0 == *step_key && !now.contains(key));
+        let at = self.elapsed_at(at);
         for wait in waits {
-            let key = (place.clone(), wait.node.clone(), wait.budget.clone());
+            let key = (step_key.clone(), wait.node.clone(), wait.budget.clone());
             if !self.open.contains_key(&key) {
-                let block = self.earlier(wait, at).unwrap_or_else(|| begin(wait, at));
+                let block = self.reopen_block(wait, at).unwrap_or_else(|| new_block(wait, at));
                 self.open.insert(key.clone(), block);
             }
             let Some(block) = self.open.get_mut(&key) else { continue };
@@ -115,50 +117,52 @@ impl Listener {
     }
 
     /// Removes and returns a matching block that just ended, as happens when an eviction is retried and refused again.
-    fn earlier(&mut self, wait: &BudgetWait, at: Duration) -> Option<RehearsedBlock> {
+    fn reopen_block(&mut self, wait: &BudgetWait, at: Duration) -> Option<RehearsedBlock> {
         let is_same = |block: &RehearsedBlock| {
             block.node == wait.node
                 && block.budget == wait.budget
-                && at.saturating_sub(block.at + block.lasted) <= BETWEEN
+                && at.saturating_sub(block.at + block.lasted) <= MAX_BLOCK_GAP
         };
-        self.blocks.iter().rposition(is_same).map(|place| self.blocks.remove(place))
+        self.blocks.iter().rposition(is_same).map(|index| self.blocks.remove(index))
     }
 
     /// Closes the open blocks that match `predicate`.
-    fn close(
+    fn close_blocks(
         &mut self,
         at: Stamp,
-        by_itself: bool,
-        which: impl Fn(&(StepPlace, NodeName, BudgetKey)) -> bool,
+        resolved: bool,
+        predicate: impl Fn(&(StepKey, NodeName, BudgetKey)) -> bool,
     ) {
-        let now = self.since(at);
-        let keys: Vec<_> = self.open.keys().filter(|key| which(key)).cloned().collect();
+        let now = self.elapsed_at(at);
+        let keys: Vec<_> = self.open.keys().filter(|key| predicate(key)).cloned().collect();
         for block in keys.iter().filter_map(|key| self.open.remove(key)) {
             self.blocks.push(RehearsedBlock {
                 lasted: now.saturating_sub(block.at),
-                ended: by_itself,
+                ended: resolved,
                 ..block
             });
         }
     }
 
-    fn end_step(&mut self, place: &StepPlace, outcome: &Outcome, at: Stamp) {
-        let (well, words) = match outcome {
-            Outcome::Done(words) | Outcome::Warned(words) => (true, words.clone()),
-            Outcome::Skipped(Skip::LeftOut) => (false, "skipped: somebody has to decide".to_owned()),
-            Outcome::Skipped(why) => (true, why.words().to_owned()),
-            Outcome::Failed(report) => (false, report.line()),
+    fn end_step(&mut self, step_key: &StepKey, outcome: &Outcome, at: Stamp) {
+        let (well, message) = match outcome {
+            Outcome::Done(message) | Outcome::Warned(message) => (true, message.clone()),
+            Outcome::Skipped(SkipReason::LeftOut) => (false, "skipped: somebody has to decide".to_owned()),
+            Outcome::Skipped(why) => (true, why.message().to_owned()),
+            Outcome::Failed(failure) => (false, failure.to_line()),
             Outcome::Aborted => (false, "stopped".to_owned()),
         };
-        self.close(at, well, |key| key.0 == *place);
-        let Some(began) = self.under_way.remove(place) else { return };
-        let Some((node, step)) = self.step(place).map(|step| (step.node.clone(), step.kind)) else { return };
-        let (began, now) = (self.since(began), self.since(at));
-        self.steps.push(Stretch { at: began, took: now.saturating_sub(began), node, step, well, words });
+        self.close_blocks(at, well, |key| key.0 == *step_key);
+        let Some(began) = self.running.remove(step_key) else { return };
+        let Some((node, step)) = self.step(step_key).map(|step| (step.node.clone(), step.kind)) else {
+            return;
+        };
+        let (began, now) = (self.elapsed_at(began), self.elapsed_at(at));
+        self.steps.push(StepRecord { at: began, took: now.saturating_sub(began), node, step, well, message });
     }
 
     /// Records that a user must decide. Ignores duplicates, since a rolling update repeats the message of its node run.
-    pub fn need(
+    pub fn record_intervention(
         &mut self,
         at: Stamp,
         node: Option<NodeName>,
@@ -166,15 +170,15 @@ impl Listener {
         why: String,
         avoid: Vec<String>,
     ) {
-        let at = self.since(at);
-        let is_said = |known: &NeedsSomebody| {
-            let is_same = known.node == node && known.why == why;
-            is_same || (why.len() > known.why.len() && why.contains(&known.why))
+        let at = self.elapsed_at(at);
+        let is_duplicate = |existing: &Intervention| {
+            let is_same = existing.node == node && existing.why == why;
+            is_same || (why.len() > existing.why.len() && why.contains(&existing.why))
         };
-        if self.person.iter().any(is_said) {
+        if self.interventions.iter().any(is_duplicate) {
             return;
         }
-        self.person.push(NeedsSomebody { at, node, step, why, avoid });
+        self.interventions.push(Intervention { at, node, step, why, avoid });
     }
 }
 
@@ -186,7 +190,7 @@ mod tests {
     use crate::run::Progress;
 
     #[test]
-    fn a_pod_that_is_asked_for_again_is_still_blocked() {
+    fn merges_blocks_across_eviction_retries() {
         let mut listener = Listener::default();
         let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
         let pod = PodKey { namespace: "shop".into(), name: "web-1".into(), uid: "u".into() };
@@ -197,28 +201,28 @@ mod tests {
             why: format!("{waiting}"),
             waiting,
         };
-        let mut tell = |second: i64, waits: Vec<BudgetWait>| {
+        let mut emit = |second: i64, waits: Vec<BudgetWait>| {
             let progress = Progress { waits, ..Progress::default() };
             let change = RunChange::Progressed { step: 0, progress };
-            listener.hear(&RunEvent {
+            listener.handle_event(&RunEvent {
                 op: OpId(1),
                 run: RunId("r".into()),
                 at: Stamp(second * 1000),
                 change,
             });
         };
-        tell(0, Vec::new());
-        tell(10, vec![wait(Waiting::Helps)]);
-        tell(30, Vec::new());
-        tell(31, vec![wait(Waiting::Never)]);
-        tell(50, Vec::new());
-        tell(90, vec![wait(Waiting::Helps)]);
-        tell(95, Vec::new());
-        let found: Vec<(u64, u64, Waiting)> = listener
+        emit(0, Vec::new());
+        emit(10, vec![wait(Waiting::Helps)]);
+        emit(30, Vec::new());
+        emit(31, vec![wait(Waiting::Never)]);
+        emit(50, Vec::new());
+        emit(90, vec![wait(Waiting::Helps)]);
+        emit(95, Vec::new());
+        let blocks: Vec<(u64, u64, Waiting)> = listener
             .blocks
             .iter()
             .map(|block| (block.at.as_secs(), block.lasted.as_secs(), block.waiting))
             .collect();
-        assert_eq!(found, [(10, 40, Waiting::Never), (90, 5, Waiting::Helps)]);
+        assert_eq!(blocks, [(10, 40, Waiting::Never), (90, 5, Waiting::Helps)]);
     }
 }

@@ -50,7 +50,7 @@ impl BlockClass {
     }
 
     /// Returns a short description for display.
-    pub fn name(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Recovering => "pods are recovering",
             Self::StructuralZero => "the budget needs all its pods",
@@ -102,7 +102,7 @@ pub struct BlockFinding {
 
 impl BlockFinding {
     /// Formats the finding for a table cell, such as `minAvailable 1 needs 1 of 1: never`.
-    pub fn note(&self) -> String {
+    pub fn short_summary(&self) -> String {
         let waiting = match self.waiting {
             Waiting::Helps => ": wait",
             Waiting::MayHelp => "",
@@ -112,8 +112,8 @@ impl BlockFinding {
     }
 
     /// Formats the class description, the first piece of evidence and the class code as one line.
-    pub fn line(&self) -> String {
+    pub fn summary(&self) -> String {
         let evidence = self.evidence.first().map_or("", String::as_str);
-        format!("{}: {evidence} ({})", self.class.name(), self.class.code())
+        format!("{}: {evidence} ({})", self.class.description(), self.class.code())
     }
 }

@@ -1,58 +1,59 @@
 //! Detects why a PDB blocks evictions. Performs no I/O.
 
 use super::class::{BlockClass, BlockFinding, Waiting};
-use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE};
-use super::keepers::pinned_role;
-use crate::budget::{Amount, Demand, UnhealthyPolicy};
+use super::facts::{BudgetFacts, CoveredPod, LEASE_STALE_AFTER};
+use super::managers::primary_role;
+use crate::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::node::NodeRow;
-use crate::operators::{AllowsEviction, Operator, Release, keeper};
-use crate::text::count;
-use crate::time::brief;
+use crate::operators::{AllowsEviction, Operator, Release, find_budget_manager};
+use crate::text::pluralize;
+use crate::time::format_duration;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The age after which an unready pod is considered unhealthy rather than starting.
-pub(super) const STARTS_WITHIN: Duration = Duration::from_mins(10);
+pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
 
 /// Returns whether evictions under the PDB are blocked.
 ///
 /// This is the case if it covers pods and allows no disruptions, if another PDB covers one of its pods, or if a target
 /// pod is terminating or on a dead node.
-pub fn blocks(facts: &BudgetFacts) -> bool {
+pub fn is_blocking(facts: &BudgetFacts) -> bool {
     let row = &facts.budget;
     let is_covered_twice = |pod: &CoveredPod| facts.overlapping(&pod.row).next().is_some();
     if facts.pods.is_empty() {
         return false;
     }
-    !row.has_room()
+    !row.allows_disruption()
         || facts.pods.iter().any(is_covered_twice)
-        || facts.targets().any(|pod| pod.row.deleting.is_some() || facts.grave(&pod.row).is_some())
+        || facts.targets().any(|pod| pod.row.deleting.is_some() || facts.dead_node_of(&pod.row).is_some())
 }
 
 /// Returns the block classes that apply, most significant first. The result is empty if nothing is blocked.
 pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
-    if !blocks(facts) {
+    if !is_blocking(facts) {
         return Vec::new();
     }
-    let is_full = !facts.budget.has_room();
-    let when_full = |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_full.then(|| rule(facts)).flatten();
+    let is_exhausted = !facts.budget.allows_disruption();
+    let if_exhausted =
+        |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_exhausted.then(|| rule(facts)).flatten();
     let mut findings: Vec<BlockFinding> = [
-        not_the_budget(facts),
-        overlap(facts),
-        when_full(uncomputed),
-        when_full(structural),
-        when_full(unplaced),
-        when_full(unhealthy),
-        when_full(used_elsewhere),
-        when_full(recovering),
-        when_full(wide),
-        operator(facts),
-        pinned(facts),
+        detect_non_pdb_block(facts),
+        detect_overlap(facts),
+        if_exhausted(detect_uncomputed),
+        if_exhausted(detect_structural_zero),
+        if_exhausted(detect_no_capacity),
+        if_exhausted(detect_unhealthy),
+        if_exhausted(detect_concurrent_eviction),
+        if_exhausted(detect_recovering),
+        if_exhausted(detect_wide_selector),
+        detect_operator(facts),
+        detect_pinned_pod(facts),
     ]
     .into_iter()
     .flatten()
     .collect();
-    weigh_operator(&mut findings);
+    adjust_for_operator(&mut findings);
     let waiting = verdict(facts, &findings);
     for finding in &mut findings {
         finding.waiting = waiting;
@@ -61,13 +62,13 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
 }
 
 /// A known operator that releases the pod explains the block better than the PDB's numbers do, so it is listed first.
-fn weigh_operator(findings: &mut [BlockFinding]) {
-    let is_released =
+fn adjust_for_operator(findings: &mut [BlockFinding]) {
+    let releases_automatically =
         findings.iter().any(|one| one.class == BlockClass::OperatorOwned && one.waiting == Waiting::Helps);
-    let is_zero =
+    let has_numeric_block =
         findings.iter().any(|one| matches!(one.class, BlockClass::StructuralZero | BlockClass::Uncomputed));
     findings.sort_by_key(|finding| match finding.class {
-        BlockClass::OperatorOwned if is_released && is_zero => 0,
+        BlockClass::OperatorOwned if releases_automatically && has_numeric_block => 0,
         BlockClass::OperatorOwned | BlockClass::PinnedPod => 2,
         _ => 1,
     });
@@ -76,7 +77,7 @@ fn weigh_operator(findings: &mut [BlockFinding]) {
 /// Whether the operator of the pods to move releases them, by the rule that the drain forecast uses.
 pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
     let peers = || facts.peers.iter().map(|pod| &**pod);
-    in_question(facts).find_map(|pod| keeper(&pod.row, peers())).map(|keeper| keeper.lets)
+    relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers())).map(|keeper| keeper.allows)
 }
 
 /// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
@@ -86,8 +87,8 @@ fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
         // These describe the PDB or its pods, but none of them refuses an eviction.
         (BlockClass::OperatorOwned | BlockClass::WideSelector | BlockClass::PinnedPod, ..) => None,
         (BlockClass::Overlap, waiting, _) => Some(waiting),
-        (_, Waiting::Never, Some(AllowsEviction::ByItself)) => Some(Waiting::Helps),
-        (_, Waiting::Never, Some(AllowsEviction::Perhaps)) => Some(Waiting::MayHelp),
+        (_, Waiting::Never, Some(AllowsEviction::Automatically)) => Some(Waiting::Helps),
+        (_, Waiting::Never, Some(AllowsEviction::Conditionally)) => Some(Waiting::MayHelp),
         (_, waiting, _) => Some(waiting),
     });
     let waits_for_data = known_operator(facts).is_some_and(|(one, _)| one.release == Release::WhenDataIsSafe);
@@ -106,51 +107,56 @@ fn finding(
 }
 
 /// Returns the target pods, or all covered pods if there are no targets.
-fn in_question(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
+fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
     let has_targets = facts.targets().next().is_some();
     facts.pods.iter().filter(move |pod| pod.is_target || !has_targets)
 }
 
-fn recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
     for pod in facts.pods.iter().filter(|pod| pod.is_starting()) {
         let age = pod.row.created.map(|created| facts.now.since(created));
-        if age.is_some_and(|age| age < STARTS_WITHIN) {
-            let age = age.map(brief).unwrap_or_default();
+        if age.is_some_and(|age| age < STARTUP_GRACE) {
+            let age = age.map(format_duration).unwrap_or_default();
             evidence.push(format!("{} is {age} old and not Ready yet", pod.row.key.name));
         }
     }
     for workload in facts.workloads.iter().flatten() {
         let rollout = &workload.rollout;
-        let wanted = workload.replicas.unwrap_or(0);
-        let moves = rollout.progressing.as_ref().is_some_and(|(is_moving, _)| *is_moving);
-        if moves && rollout.updated < wanted && !rollout.is_paused {
-            evidence.push(format!("{} rolls out: {} of {wanted} updated", workload.key, rollout.updated));
+        let desired = workload.replicas.unwrap_or(0);
+        let is_progressing = rollout.progressing.as_ref().is_some_and(|(is_moving, _)| *is_moving);
+        if is_progressing && rollout.updated < desired && !rollout.is_paused {
+            evidence.push(format!("{} rolls out: {} of {desired} updated", workload.key, rollout.updated));
         }
     }
     let starting = facts.pods.iter().filter(|pod| pod.is_starting()).count();
-    let brief =
-        if starting > 0 { format!("{} not Ready yet", count(starting, "pod")) } else { "rolls out".into() };
+    let brief = if starting > 0 {
+        format!("{} not Ready yet", pluralize(starting, "pod"))
+    } else {
+        "rolls out".into()
+    };
     finding(BlockClass::Recovering, Waiting::Helps, brief, evidence)
 }
 
-fn structural(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
     let row = &facts.budget;
     if row.sync_failed.is_some() || !row.is_current() {
         return None;
     }
     let zero = match row.demand {
-        Demand::Nothing => Some("sets neither minAvailable nor maxUnavailable".to_owned()),
-        Demand::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
+        BudgetConstraint::Nothing => Some("sets neither minAvailable nor maxUnavailable".to_owned()),
+        BudgetConstraint::MaxUnavailable(Amount::Pods(..=0) | Amount::Percent(..=0)) => {
             Some(format!("{}: no pod may be evicted", row.demand))
         }
-        Demand::MinAvailable(Amount::Percent(100..)) => Some(format!("{} needs every pod", row.demand)),
+        BudgetConstraint::MinAvailable(Amount::Percent(100..)) => {
+            Some(format!("{} needs every pod", row.demand))
+        }
         _ => None,
     };
     let arithmetic = (row.expected > 0 && row.desired >= row.expected).then(|| {
-        let rounds = matches!(row.demand, Demand::MinAvailable(Amount::Percent(..=99)));
-        let why = if rounds { " (shares round up)" } else { "" };
-        format!("{} needs {} of {}{why}", row.demand, row.desired, row.expected)
+        let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(..=99)));
+        let suffix = if rounds_up { " (shares round up)" } else { "" };
+        format!("{} needs {} of {}{suffix}", row.demand, row.desired, row.expected)
     });
     let evidence: Vec<String> = zero.or(arithmetic).into_iter().collect();
     finding(
@@ -161,54 +167,59 @@ fn structural(facts: &BudgetFacts) -> Option<BlockFinding> {
     )
 }
 
-fn unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
     let policy = facts.budget.unhealthy;
-    let sick: Vec<&CoveredPod> = facts.pods.iter().filter(|pod| pod.is_sick()).collect();
+    let failing: Vec<&CoveredPod> = facts.pods.iter().filter(|pod| pod.is_failing()).collect();
     let stale: Vec<&CoveredPod> = facts
         .pods
         .iter()
         .filter(|pod| pod.is_starting() && pod.row.node.is_some())
-        .filter(|pod| pod.row.created.is_some_and(|created| facts.now.since(created) >= STARTS_WITHIN))
+        .filter(|pod| pod.row.created.is_some_and(|created| facts.now.since(created) >= STARTUP_GRACE))
         .collect();
     // With `AlwaysAllow`, the PDB only blocks the eviction of Ready pods.
-    let holds = in_question(facts).any(|pod| pod.row.ready || policy == UnhealthyPolicy::IfHealthyBudget);
-    if !holds {
+    let is_blocked =
+        relevant_pods(facts).any(|pod| pod.row.ready || policy == UnhealthyPolicy::IfHealthyBudget);
+    if !is_blocked {
         return None;
     }
-    let mut evidence: Vec<String> = sick
+    let mut evidence: Vec<String> = failing
         .iter()
         .map(|pod| {
-            let reason = pod.ails().unwrap_or("not Ready");
-            format!("{}: {reason}, {}", pod.row.key.name, count(pod.row.restarts as usize, "restart"))
+            let reason = pod.container_error().unwrap_or("not Ready");
+            format!("{}: {reason}, {}", pod.row.key.name, pluralize(pod.row.restarts as usize, "restart"))
         })
         .chain(stale.iter().map(|pod| format!("{} runs and is not Ready", pod.row.key.name)))
         .collect();
     if !evidence.is_empty() {
         evidence.push(format!("{} of {} needed pods are healthy", facts.healthy(), facts.budget.desired));
     }
-    let reason = sick.iter().find_map(|pod| pod.ails()).unwrap_or("not Ready");
-    let brief = format!("{} unhealthy: {reason}", count(sick.len() + stale.len(), "pod"));
+    let reason = failing.iter().find_map(|pod| pod.container_error()).unwrap_or("not Ready");
+    let brief = format!("{} unhealthy: {reason}", pluralize(failing.len() + stale.len(), "pod"));
     finding(BlockClass::AppUnhealthy, Waiting::MayHelp, brief, evidence)
 }
 
-fn unplaced(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
     let pods = facts.pods.iter().filter_map(|pod| {
-        let why = pod.row.unplaced()?;
-        let why = why.strip_prefix("Unschedulable: ").unwrap_or(why);
-        Some(format!("{} has no node: {why}", pod.row.key.name))
+        let reason = pod.row.unschedulable_reason()?;
+        let reason = reason.strip_prefix("Unschedulable: ").unwrap_or(reason);
+        Some(format!("{} has no node: {reason}", pod.row.key.name))
     });
     let failures = facts.workloads.iter().flatten().filter_map(|workload| {
-        workload.rollout.failure.as_ref().map(|why| format!("{} cannot create a pod: {why}", workload.key))
+        workload
+            .rollout
+            .failure
+            .as_ref()
+            .map(|reason| format!("{} cannot create a pod: {reason}", workload.key))
     });
     let evidence: Vec<String> = pods.chain(failures).collect();
-    let brief = format!("{} without a node", count(evidence.len(), "pod"));
+    let brief = format!("{} without a node", pluralize(evidence.len(), "pod"));
     finding(BlockClass::NoCapacity, Waiting::MayHelp, brief, evidence)
 }
 
-fn overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut names: BTreeSet<&str> = BTreeSet::new();
     let mut pods = Vec::new();
-    for pod in in_question(facts) {
+    for pod in relevant_pods(facts) {
         let others: Vec<&str> = facts.overlapping(&pod.row).map(|other| other.key.name.as_str()).collect();
         if !others.is_empty() {
             names.extend(others);
@@ -226,12 +237,13 @@ fn overlap(facts: &BudgetFacts) -> Option<BlockFinding> {
     finding(BlockClass::Overlap, Waiting::Never, format!("covered by {names} too"), evidence)
 }
 
-fn uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     let row = &facts.budget;
-    let lag = match &facts.controller {
-        Ok(age) if *age > LEASE_STALE => {
-            Some(format!("the kube-controller-manager has not renewed its lease for {}", brief(*age)))
-        }
+    let lag = match &facts.controller_lease_age {
+        Ok(age) if *age > LEASE_STALE_AFTER => Some(format!(
+            "the kube-controller-manager has not renewed its lease for {}",
+            format_duration(*age)
+        )),
         _ => None,
     };
     let mut evidence = Vec::new();
@@ -242,11 +254,11 @@ fn uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
         evidence
             .push(format!("its status is of generation {}, its spec is {}", row.observed, row.generation));
         waiting = Waiting::MayHelp;
-    } else if row.expected == 0 && row.healthy > 0 && row.demand != Demand::Nothing {
+    } else if row.expected == 0 && row.healthy > 0 && row.demand != BudgetConstraint::Nothing {
         evidence.push("its pods have no controller with a replica count".to_owned());
     }
-    let needs_sizes = row.sync_failed.is_some() || row.expected == 0;
-    if let (Some(pod), true) = (facts.sizeless().next(), needs_sizes && !evidence.is_empty()) {
+    let needs_scale = row.sync_failed.is_some() || row.expected == 0;
+    if let (Some(pod), true) = (facts.unscalable_pods().next(), needs_scale && !evidence.is_empty()) {
         let (kind, owner) = pod.owner.as_ref().map_or(("", ""), |owner| (&owner.kind, &owner.name));
         let ended = if pod.is_finished() { "has ended and " } else { "" };
         evidence.push(format!("{} {ended}is of {kind} {owner}, which has no replica count", pod.key.name));
@@ -268,40 +280,40 @@ fn uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 /// Returns the first relevant pod that a known operator manages, together with that operator.
 pub(super) fn known_operator(facts: &BudgetFacts) -> Option<(&'static Operator, &CoveredPod)> {
-    in_question(facts).find_map(|pod| Some((Operator::of(&pod.row.labels)?, pod)))
+    relevant_pods(facts).find_map(|pod| Some((Operator::from_labels(&pod.row.labels)?, pod)))
 }
 
-fn operator(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     let known = known_operator(facts).map(|(operator, _)| operator);
-    let mut evidence: Vec<String> = known.map(Operator::words).into_iter().collect();
-    if let Some(owner) = facts.keepers.operator() {
+    let mut evidence: Vec<String> = known.map(Operator::describe).into_iter().collect();
+    if let Some(owner) = facts.ownership.operator() {
         evidence.push(format!("the budget belongs to {} {}", owner.kind, owner.name));
     }
     for workload in facts.workloads.iter().flatten() {
-        if let Some(owner) = workload.keepers.operator() {
+        if let Some(owner) = workload.ownership.operator() {
             evidence.push(format!("{} belongs to {} {}", workload.key, owner.kind, owner.name));
         }
     }
-    let foreign =
+    let custom_owner =
         facts.pods.iter().filter_map(|pod| pod.row.owner.as_ref()).find(|owner| !owner.is_builtin());
-    if let Some(owner) = foreign {
+    if let Some(owner) = custom_owner {
         evidence.push(format!("its pods belong to {} {}", owner.kind, owner.name));
     }
     // A role label alone does not prove that an operator is involved.
     if !evidence.is_empty()
-        && let Some(role) = pinned_role(&facts.budget.selector.labels)
+        && let Some(role) = primary_role(&facts.budget.selector.labels)
     {
         evidence.push(format!("the budget is for the {role} alone"));
     }
     let brief = format!("kept by {}", known.map_or("an operator", |operator| operator.name));
     let waiting = match known {
-        Some(operator) if operator.release.is_by_itself() => Waiting::Helps,
+        Some(operator) if operator.release.is_automatic() => Waiting::Helps,
         _ => Waiting::MayHelp,
     };
     finding(BlockClass::OperatorOwned, waiting, brief, evidence)
 }
 
-fn used_elsewhere(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_concurrent_eviction(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence: Vec<String> =
         facts.budget.disrupted.iter().map(|pod| format!("{pod} is being evicted already")).collect();
     for pod in facts.pods.iter().filter(|pod| pod.row.deleting.is_some() && !pod.is_target) {
@@ -311,41 +323,46 @@ fn used_elsewhere(facts: &BudgetFacts) -> Option<BlockFinding> {
     }
     let target_nodes: BTreeSet<_> = facts.targets().filter_map(|pod| pod.row.node.as_ref()).collect();
     // If the PDB never allows a disruption, no other drain can have used one.
-    if target_nodes.len() > 1 && facts.budget.never_allows().is_none() {
+    if target_nodes.len() > 1 && facts.budget.permanent_block_reason().is_none() {
         let nodes: Vec<&str> = target_nodes.iter().map(|node| node.as_str()).collect();
         evidence.push(format!("several nodes with its pods are cordoned: {}", nodes.join(", ")));
     }
-    let going = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
-    finding(BlockClass::UsedElsewhere, Waiting::Helps, format!("{} going", count(going, "pod")), evidence)
+    let evicting = facts.budget.disrupted.len().max(usize::from(!evidence.is_empty()));
+    finding(
+        BlockClass::UsedElsewhere,
+        Waiting::Helps,
+        format!("{} going", pluralize(evicting, "pod")),
+        evidence,
+    )
 }
 
-fn not_the_budget(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
     let (mut evidence, mut is_in_grace) = (Vec::new(), true);
     for pod in facts.targets() {
         let name = &pod.row.key.name;
-        let Some(end) = pod.row.deleting else {
-            let dead = facts.grave(&pod.row);
+        let Some(deadline) = pod.row.deleting else {
+            let dead = facts.dead_node_of(&pod.row);
             is_in_grace &= dead.is_none();
             evidence.extend(
                 dead.map(|node| format!("{name} is on {}, which is dead: nobody stops it", node.name)),
             );
             continue;
         };
-        is_in_grace &= facts.now <= end && facts.node_of(&pod.row).is_none_or(NodeRow::is_ready);
+        is_in_grace &= facts.now <= deadline && facts.node_of(&pod.row).is_none_or(NodeRow::is_ready);
         if let Some(node) = facts.node_of(&pod.row).filter(|node| !node.is_ready()) {
             evidence.push(format!("{name} is Terminating, but its node {} is not Ready", node.name));
-        } else if facts.now > end && !pod.row.finalizers.is_empty() {
+        } else if facts.now > deadline && !pod.row.finalizers.is_empty() {
             let finalizers = pod.row.finalizers.join(", ");
             evidence.push(format!("{name} has ended and is held by finalizer {finalizers}"));
-        } else if facts.now > end {
-            let late = brief(facts.now.since(end));
-            evidence.push(format!("{name} is still Terminating, {late} after its grace period"));
+        } else if facts.now > deadline {
+            let overdue = format_duration(facts.now.since(deadline));
+            evidence.push(format!("{name} is still Terminating, {overdue} after its grace period"));
         } else {
-            let left = brief(end.since(facts.now));
-            evidence.push(format!("{name} is Terminating, {left} of its grace period left"));
+            let remaining = format_duration(deadline.since(facts.now));
+            evidence.push(format!("{name} is Terminating, {remaining} of its grace period left"));
         }
     }
-    if facts.ends == Ok(true) {
+    if facts.is_namespace_terminating == Ok(true) {
         is_in_grace = false;
         evidence.push("the namespace is being terminated: nothing can be created in it".to_owned());
     }
@@ -354,30 +371,30 @@ fn not_the_budget(facts: &BudgetFacts) -> Option<BlockFinding> {
     finding(BlockClass::NotTheBudget, waiting, brief, evidence)
 }
 
-fn wide(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
     let evidence = match &facts.workloads {
         Ok(workloads) if workloads.len() > 1 => {
-            let words: Vec<String> = workloads.iter().map(super::facts::Workload::word).collect();
-            vec![format!("it covers pods of {} together: {}", words.len(), words.join(", "))]
+            let names: Vec<String> = workloads.iter().map(super::facts::Workload::kubectl_name).collect();
+            vec![format!("it covers pods of {} together: {}", names.len(), names.join(", "))]
         }
         Ok(_) => Vec::new(),
         Err(_) => {
             // The workloads are unknown, so use pod labels to group the ReplicaSets of each Deployment.
             let owners: BTreeSet<_> = facts.pods.iter().filter_map(|pod| pod.row.workload()).collect();
-            let words: Vec<&str> = owners.into_iter().collect();
-            if words.len() < 2 {
+            let names: Vec<&str> = owners.into_iter().collect();
+            if names.len() < 2 {
                 return None;
             }
-            let list = words.join(", ");
-            vec![format!("it covers pods of {} together: {list}", words.len())]
+            let list = names.join(", ");
+            vec![format!("it covers pods of {} together: {list}", names.len())]
         }
     };
     finding(BlockClass::WideSelector, Waiting::Never, "one budget over several workloads", evidence)
 }
 
-fn pinned(facts: &BudgetFacts) -> Option<BlockFinding> {
+fn detect_pinned_pod(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
-    for pod in in_question(facts) {
+    for pod in relevant_pods(facts) {
         let name = &pod.row.key.name;
         if let Some(host) = pod.row.node_selector.get("kubernetes.io/hostname") {
             evidence.push(format!("{name} may run on {host} only"));

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::pod::Owner;
-use crate::remedy::scene::{NOW, crash, facts, node, recount, unplace};
+use crate::remedy::fixtures::{NOW, crash_pod, facts, make_unschedulable, node, recompute_allowed};
 use crate::time::Stamp;
 use Amount::{Percent, Pods};
-use Demand::{MaxUnavailable, MinAvailable, Nothing};
+use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
 
 fn classes(facts: &BudgetFacts) -> Vec<BlockClass> {
     detect(facts).into_iter().map(|finding| finding.class).collect()
@@ -21,17 +21,17 @@ fn waiting(facts: &BudgetFacts, class: BlockClass) -> Waiting {
 }
 
 #[test]
-fn a_budget_with_room_has_no_class() {
+fn no_findings_when_disruptions_are_allowed() {
     let free = facts(MinAvailable(Pods(2)), 3);
-    assert!(!blocks(&free) && classes(&free).is_empty());
+    assert!(!is_blocking(&free) && classes(&free).is_empty());
     let mut empty = facts(MinAvailable(Pods(1)), 1);
     empty.pods.clear();
-    assert!(!blocks(&empty), "what covers no pod blocks nothing");
+    assert!(!is_blocking(&empty), "what covers no pod blocks nothing");
 }
 
 #[test]
-fn d2_every_pod_is_needed() {
-    for (demand, replicas, words) in [
+fn detects_structural_zero() {
+    for (demand, replicas, expected) in [
         (MinAvailable(Pods(1)), 1, "minAvailable 1 needs 1 of 1"),
         (MinAvailable(Percent(80)), 3, "minAvailable 80% needs 3 of 3 (shares round up)"),
         (MinAvailable(Percent(100)), 3, "minAvailable 100% needs every pod"),
@@ -40,18 +40,18 @@ fn d2_every_pod_is_needed() {
     ] {
         let facts = facts(demand, replicas);
         assert_eq!(classes(&facts), [BlockClass::StructuralZero], "{demand}");
-        assert_eq!(evidence(&facts, BlockClass::StructuralZero), words);
+        assert_eq!(evidence(&facts, BlockClass::StructuralZero), expected);
         assert_eq!(waiting(&facts, BlockClass::StructuralZero), Waiting::Never);
     }
 }
 
 #[test]
-fn d1_pods_that_have_just_started() {
+fn detects_starting_pods_and_rollouts() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     facts.pods[2].row.ready = false;
     facts.pods[2].row.created = Some(Stamp(NOW.0 - 12_000));
     facts.budget.healthy = 2;
-    recount(&mut facts);
+    recompute_allowed(&mut facts);
     assert_eq!(classes(&facts), [BlockClass::Recovering]);
     assert_eq!(evidence(&facts, BlockClass::Recovering), "web-3 is 12s old and not Ready yet");
     assert_eq!(waiting(&facts, BlockClass::Recovering), Waiting::Helps);
@@ -62,33 +62,33 @@ fn d1_pods_that_have_just_started() {
 }
 
 #[test]
-fn d3_an_application_that_is_not_healthy() {
+fn detects_unhealthy_application() {
     let mut facts = facts(MinAvailable(Pods(1)), 2);
-    crash(&mut facts, 0);
-    crash(&mut facts, 1);
+    crash_pod(&mut facts, 0);
+    crash_pod(&mut facts, 1);
     assert_eq!(classes(&facts), [BlockClass::AppUnhealthy]);
     assert!(evidence(&facts, BlockClass::AppUnhealthy).starts_with("web-1: CrashLoopBackOff, 17 restarts"));
     facts.budget.unhealthy = UnhealthyPolicy::AlwaysAllow;
     assert!(!classes(&facts).contains(&BlockClass::AppUnhealthy), "under AlwaysAllow it goes");
     facts.pods[0].row.ready = true;
     facts.budget.healthy = 1;
-    recount(&mut facts);
+    recompute_allowed(&mut facts);
     assert!(classes(&facts).contains(&BlockClass::AppUnhealthy), "a Ready one is held back by the other");
 }
 
 #[test]
-fn a_pod_that_runs_long_and_is_not_ready_is_not_starting() {
+fn old_unready_pod_is_unhealthy_not_starting() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     facts.pods[2].row.ready = false;
     facts.budget.healthy = 2;
-    recount(&mut facts);
+    recompute_allowed(&mut facts);
     assert_eq!(classes(&facts), [BlockClass::AppUnhealthy]);
 }
 
 #[test]
-fn d4_a_pod_that_is_placed_nowhere_or_not_created() {
+fn detects_unschedulable_or_uncreatable_pod() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
-    unplace(&mut facts, 2);
+    make_unschedulable(&mut facts, 2);
     assert_eq!(classes(&facts), [BlockClass::NoCapacity]);
     assert_eq!(evidence(&facts, BlockClass::NoCapacity), "web-3 has no node: 0/3 nodes are available");
     facts.pods.remove(2);
@@ -97,18 +97,18 @@ fn d4_a_pod_that_is_placed_nowhere_or_not_created() {
 }
 
 #[test]
-fn d5_two_budgets_on_the_pod_even_with_room() {
+fn detects_overlap_even_with_disruptions_allowed() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     let mut other = facts.budget.clone();
     other.key.name = "all".into();
-    facts.others.push(other);
+    facts.other_budgets.push(other);
     assert_eq!(classes(&facts), [BlockClass::Overlap]);
     assert!(evidence(&facts, BlockClass::Overlap).starts_with("all covers web-1 too"));
     assert_eq!(waiting(&facts, BlockClass::Overlap), Waiting::Never);
 }
 
 #[test]
-fn d6_a_budget_that_is_not_computed() {
+fn detects_uncomputed_status() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     facts.budget.sync_failed = Some("no matches for kind".into());
     facts.budget.allowed = 0;
@@ -117,12 +117,12 @@ fn d6_a_budget_that_is_not_computed() {
     facts.budget.sync_failed = None;
     facts.budget.generation = 2;
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::MayHelp);
-    facts.controller = Ok(Duration::from_mins(3));
+    facts.controller_lease_age = Ok(Duration::from_mins(3));
     assert_eq!(waiting(&facts, BlockClass::Uncomputed), Waiting::Helps);
     assert!(
         evidence(&facts, BlockClass::Uncomputed).starts_with("the kube-controller-manager has not renewed")
     );
-    let mut bare = super::super::scene::facts(MaxUnavailable(Pods(1)), 1);
+    let mut bare = super::super::fixtures::facts(MaxUnavailable(Pods(1)), 1);
     bare.pods[0].row.owner = None;
     bare.budget.expected = 0;
     bare.budget.allowed = 0;
@@ -130,9 +130,9 @@ fn d6_a_budget_that_is_not_computed() {
 }
 
 #[test]
-fn d7_an_operator_by_owner_or_label() {
+fn detects_operator_by_owner_or_label() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
-    facts.keepers.controller = Some(Owner {
+    facts.ownership.controller = Some(Owner {
         api_version: "postgresql.cnpg.io/v1".into(),
         kind: "Cluster".into(),
         name: "orders".into(),
@@ -148,8 +148,8 @@ fn d7_an_operator_by_owner_or_label() {
 }
 
 #[test]
-fn who_releases_a_budget_weighs_more_than_its_numbers() {
-    let told = |label: Option<(&str, &str)>, owner: &str| {
+fn releasing_operator_outranks_structural_zero() {
+    let diagnose = |label: Option<(&str, &str)>, owner: &str| {
         let mut facts = facts(MinAvailable(Pods(1)), 1);
         let row = &mut facts.pods[0].row;
         row.labels.extend(label.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -162,26 +162,26 @@ fn who_releases_a_budget_weighs_more_than_its_numbers() {
         ("elasticsearch.k8s.elastic.co/cluster-name", "logs"),
         ("kubevirt.io", "virt-launcher"),
     ] {
-        let (first, waiting, words) = told(Some(label), "apps/v1");
+        let (first, waiting, message) = diagnose(Some(label), "apps/v1");
         assert_eq!((first, waiting), (BlockClass::OperatorOwned, Waiting::MayHelp), "{label:?}");
-        assert!(words.contains("allows the eviction") && !words.contains("never"), "{words}");
+        assert!(message.contains("allows the eviction") && !message.contains("never"), "{message}");
     }
-    let (first, waiting, words) = told(None, "example.net/v1");
+    let (first, waiting, message) = diagnose(None, "example.net/v1");
     assert_eq!(
         (first, waiting),
         (BlockClass::StructuralZero, Waiting::MayHelp),
-        "an operator that is unknown: {words}"
+        "an operator that is unknown: {message}"
     );
-    let (first, waiting, _) = told(None, "apps/v1");
+    let (first, waiting, _) = diagnose(None, "apps/v1");
     assert_eq!((first, waiting), (BlockClass::StructuralZero, Waiting::Never), "nobody releases it");
 }
 
 #[test]
-fn d8_room_that_another_eviction_uses() {
+fn detects_concurrent_eviction() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     facts.budget.disrupted = vec!["web-3".into()];
     facts.budget.healthy = 2;
-    recount(&mut facts);
+    recompute_allowed(&mut facts);
     assert_eq!(classes(&facts), [BlockClass::UsedElsewhere]);
     assert_eq!(waiting(&facts, BlockClass::UsedElsewhere), Waiting::Helps);
     facts.budget.disrupted.clear();
@@ -190,7 +190,7 @@ fn d8_room_that_another_eviction_uses() {
 }
 
 #[test]
-fn d9_a_pod_that_was_let_go_and_stays() {
+fn detects_terminating_pod() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
     facts.pods[0].row.deleting = Some(Stamp(NOW.0 + 20_000));
     assert_eq!(
@@ -202,16 +202,16 @@ fn d9_a_pod_that_was_let_go_and_stays() {
     facts.pods[0].row.finalizers = vec!["example.net/flush".into()];
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("held by finalizer example.net/flush"));
     assert_eq!(waiting(&facts, BlockClass::NotTheBudget), Waiting::MayHelp);
-    let mut gone = node("worker-1", true);
-    gone.readiness = crate::node::Readiness::NotReady;
-    facts.nodes.as_mut().unwrap().insert(gone);
+    let mut not_ready = node("worker-1", true);
+    not_ready.readiness = crate::node::Readiness::NotReady;
+    facts.nodes.as_mut().unwrap().insert(not_ready);
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("its node worker-1 is not Ready"));
 }
 
 #[test]
-fn d10_a_selector_over_two_workloads() {
+fn detects_selector_spanning_workloads() {
     let mut facts = facts(MinAvailable(Pods(3)), 3);
-    let mut other = super::super::scene::deployment(1);
+    let mut other = super::super::fixtures::deployment(1);
     other.key.name = "api".into();
     other.key.uid = "uid-api".into();
     facts.workloads.as_mut().unwrap().push(other);
@@ -219,8 +219,8 @@ fn d10_a_selector_over_two_workloads() {
     assert!(evidence(&facts, BlockClass::WideSelector).contains("deployment/web, deployment/api"));
     // Without the workloads, two ReplicaSets of one Deployment still count as one.
     facts.workloads = Err("not read".into());
-    for (at, hash) in [(0, "aaa"), (1, "bbb"), (2, "bbb")] {
-        let row = &mut facts.pods[at].row;
+    for (index, hash) in [(0, "aaa"), (1, "bbb"), (2, "bbb")] {
+        let row = &mut facts.pods[index].row;
         row.labels.insert("pod-template-hash".into(), hash.into());
         row.owner.as_mut().unwrap().name = format!("web-{hash}").into();
     }
@@ -230,7 +230,7 @@ fn d10_a_selector_over_two_workloads() {
 }
 
 #[test]
-fn d11_a_pod_that_fits_on_no_other_node() {
+fn detects_pinned_pod() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     facts.pods[0].row.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
     assert_eq!(classes(&facts), [BlockClass::StructuralZero, BlockClass::PinnedPod]);
@@ -240,8 +240,8 @@ fn d11_a_pod_that_fits_on_no_other_node() {
 }
 
 #[test]
-fn a_terminating_namespace_is_told() {
+fn detects_terminating_namespace() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
-    facts.ends = Ok(true);
+    facts.is_namespace_terminating = Ok(true);
     assert!(evidence(&facts, BlockClass::NotTheBudget).contains("being terminated"));
 }

@@ -3,11 +3,11 @@
 //! A value that could not be fetched is stored as an error message, so that unknown is never mistaken for healthy.
 
 use super::impact::NodeImpact;
-use super::keepers::Keepers;
+use super::managers::Ownership;
 use crate::budget::{Amount, BudgetRow};
 use crate::change::{BudgetSpec, ObjectKey};
 use crate::cluster::ClusterState;
-use crate::feed::KeptTable;
+use crate::feed::TableKind;
 use crate::ids::{NodeName, PodKey, Text};
 use crate::node::{NodeRow, Readiness};
 use crate::operators::Operator;
@@ -19,10 +19,10 @@ use std::time::Duration;
 
 /// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews its lease
 /// every 2s and loses it after 15s.
-pub(super) const LEASE_STALE: Duration = Duration::from_secs(30);
+pub(super) const LEASE_STALE_AFTER: Duration = Duration::from_secs(30);
 
 /// A value read from the cluster, or the reason why it is unknown.
-pub type Learned<T> = Result<T, String>;
+pub type Fetched<T> = Result<T, String>;
 
 /// A pod that the PDB selects.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,32 +33,34 @@ pub struct CoveredPod {
     /// Reasons other than the node selector why the pod cannot run elsewhere, such as node-local volumes.
     pub pins: Vec<String>,
     /// The pod's `metadata.resourceVersion` at the time it was fetched.
-    pub version: String,
+    pub resource_version: String,
 }
 
 impl CoveredPod {
     /// Wraps `row` and marks it as a target if its node is cordoned.
-    pub fn of(row: Shared<PodRow>, nodes: &Table<NodeRow>) -> Self {
+    pub fn new(row: Shared<PodRow>, nodes: &Table<NodeRow>) -> Self {
         let node = row.node.as_ref().and_then(|node| nodes.get(node));
         Self {
             is_target: node.is_some_and(|node| node.cordoned),
             row,
             pins: Vec::new(),
-            version: String::new(),
+            resource_version: String::new(),
         }
     }
 
     /// Returns whether the pod is unready, is not terminating, and has restarted repeatedly or has a container error.
-    pub fn is_sick(&self) -> bool {
-        !self.row.ready && self.row.deleting.is_none() && (self.row.restarts > 1 || self.ails().is_some())
+    pub fn is_failing(&self) -> bool {
+        !self.row.ready
+            && self.row.deleting.is_none()
+            && (self.row.restarts > 1 || self.container_error().is_some())
     }
 
     /// Returns the container's waiting reason if it indicates an error, such as `CrashLoopBackOff`.
-    pub fn ails(&self) -> Option<&str> {
+    pub fn container_error(&self) -> Option<&str> {
         let reason = self.row.waiting.as_deref()?;
-        let word = reason.split(':').next().unwrap_or(reason);
+        let code = reason.split(':').next().unwrap_or(reason);
         matches!(
-            word,
+            code,
             "CrashLoopBackOff"
                 | "ImagePullBackOff"
                 | "ErrImagePull"
@@ -73,7 +75,10 @@ impl CoveredPod {
 
     /// Returns whether the pod is unready but neither failing, terminating nor unschedulable.
     pub fn is_starting(&self) -> bool {
-        !self.row.ready && self.row.deleting.is_none() && !self.is_sick() && self.row.unplaced().is_none()
+        !self.row.ready
+            && self.row.deleting.is_none()
+            && !self.is_failing()
+            && self.row.unschedulable_reason().is_none()
     }
 }
 
@@ -126,14 +131,14 @@ pub struct Autoscaler {
     /// `spec.maxReplicas`.
     pub max: i32,
     /// The autoscaler's owner and field managers. A KEDA ScaledObject appears as its controller.
-    pub keepers: Keepers,
+    pub ownership: Ownership,
 }
 
 /// The top-level owner of some of a PDB's pods.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Workload {
     pub key: ObjectKey,
-    pub keepers: Keepers,
+    pub ownership: Ownership,
     /// `spec.replicas`, or `None` if the kind has no such field.
     pub replicas: Option<i32>,
     /// Whether pitstop can scale this kind (an apps/v1 Deployment or ReplicaSet).
@@ -143,17 +148,17 @@ pub struct Workload {
     /// Whether every container has a readiness probe, so that Ready means more than started.
     pub has_probe: bool,
     /// Whether the pods mount persistent volume claims. A `ReadWriteOnce` volume attaches to one node at a time.
-    pub claims: bool,
+    pub mounts_claims: bool,
     /// Whether required anti-affinity by hostname keeps the pods on separate nodes.
-    pub spreads: bool,
-    pub autoscaler: Learned<Option<Autoscaler>>,
+    pub has_anti_affinity: bool,
+    pub autoscaler: Fetched<Option<Autoscaler>>,
     /// The UIDs of the workload and of the ReplicaSets between it and its pods.
     pub uids: Vec<Text>,
 }
 
 impl Workload {
     /// Returns the name in kubectl's `kind/name` form, such as `deployment/web`.
-    pub fn word(&self) -> String {
+    pub fn kubectl_name(&self) -> String {
         format!("{}/{}", self.key.kind.to_lowercase(), self.key.name)
     }
 
@@ -169,25 +174,25 @@ pub struct BudgetFacts {
     pub now: Stamp,
     pub budget: BudgetRow,
     pub spec: BudgetSpec,
-    pub keepers: Keepers,
+    pub ownership: Ownership,
     pub pods: Vec<CoveredPod>,
     /// Covered pods that have finished. The disruption controller looks up the scale of their owners too.
-    pub ended: Vec<Shared<PodRow>>,
+    pub finished_pods: Vec<Shared<PodRow>>,
     /// The other PDBs in the namespace.
-    pub others: Vec<BudgetRow>,
-    pub workloads: Learned<Vec<Workload>>,
-    pub nodes: Learned<Table<NodeRow>>,
+    pub other_budgets: Vec<BudgetRow>,
+    pub workloads: Fetched<Vec<Workload>>,
+    pub nodes: Fetched<Table<NodeRow>>,
     /// The time since the kube-controller-manager, which computes every PDB's status, last renewed its lease.
-    pub controller: Learned<Duration>,
-    pub ends: Learned<bool>,
+    pub controller_lease_age: Fetched<Duration>,
+    pub is_namespace_terminating: Fetched<bool>,
     /// The minor version of the API server.
-    pub minor: Learned<u32>,
+    pub server_minor: Fetched<u32>,
     /// Other nodes on which a replacement pod fits.
-    pub room: Learned<Vec<NodeName>>,
+    pub candidate_nodes: Fetched<Vec<NodeName>>,
     /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under another PDB.
     pub peers: Vec<Shared<PodRow>>,
     /// The effect of deleting every pod on the node of the first target.
-    pub node_impact: Learned<NodeImpact>,
+    pub node_impact: Fetched<NodeImpact>,
 }
 
 impl BudgetFacts {
@@ -200,33 +205,34 @@ impl BudgetFacts {
         let covered: Vec<&Shared<PodRow>> = if budget.uid.is_empty() {
             cluster
                 .pods()
-                .within(&budget.key.namespace)
+                .in_namespace(&budget.key.namespace)
                 .filter(|pod| pod.application() == budget.key.name.as_str())
                 .collect()
         } else {
-            cluster.pods().covered(&budget.key).iter().collect()
+            cluster.pods().covered_by(&budget.key).iter().collect()
         };
         let (ended, pods): (Vec<_>, Vec<_>) = covered.into_iter().partition(|pod| pod.is_finished());
-        let is_operated = pods.iter().any(|pod| Operator::of(&pod.labels).is_some());
-        let peers = is_operated.then(|| cluster.pods().within(&budget.key.namespace)).into_iter().flatten();
+        let is_operated = pods.iter().any(|pod| Operator::from_labels(&pod.labels).is_some());
+        let peers =
+            is_operated.then(|| cluster.pods().in_namespace(&budget.key.namespace)).into_iter().flatten();
         let others = cluster.budgets_in(&budget.key.namespace).filter(|other| other.key != budget.key);
         Self {
             now,
             budget: budget.clone(),
             spec: BudgetSpec { demand: budget.demand, unhealthy: Some(budget.unhealthy) },
-            keepers: Keepers::default(),
-            pods: pods.into_iter().map(|pod| CoveredPod::of(pod.clone(), &cluster.nodes)).collect(),
-            ended: ended.into_iter().cloned().collect(),
-            others: others.cloned().collect(),
+            ownership: Ownership::default(),
+            pods: pods.into_iter().map(|pod| CoveredPod::new(pod.clone(), &cluster.nodes)).collect(),
+            finished_pods: ended.into_iter().cloned().collect(),
+            other_budgets: others.cloned().collect(),
             workloads: Err(unread()),
-            nodes: match cluster.trouble(KeptTable::Nodes) {
-                Some(report) if !cluster.has(KeptTable::Nodes) => Err(report.line()),
+            nodes: match cluster.failure(TableKind::Nodes) {
+                Some(failure) if !cluster.was_listed(TableKind::Nodes) => Err(failure.to_line()),
                 _ => Ok(cluster.nodes.clone()),
             },
-            controller: Err(unread()),
-            ends: Err(unread()),
-            minor: Err(unread()),
-            room: Err(unread()),
+            controller_lease_age: Err(unread()),
+            is_namespace_terminating: Err(unread()),
+            server_minor: Err(unread()),
+            candidate_nodes: Err(unread()),
             peers: peers.cloned().collect(),
             node_impact: Err(unread()),
         }
@@ -234,20 +240,25 @@ impl BudgetFacts {
 
     /// Returns whether the PDB's status is unreliable because it is outdated, was not computed, or the controller is
     /// down.
-    pub fn is_dead(&self) -> bool {
-        !self.budget.is_counted() || self.controller.as_ref().is_ok_and(|age| *age > LEASE_STALE)
+    pub fn is_status_stale(&self) -> bool {
+        !self.budget.has_valid_status()
+            || self.controller_lease_age.as_ref().is_ok_and(|age| *age > LEASE_STALE_AFTER)
     }
 
     /// Returns the number of healthy pods from the PDB's status, or counts the pods if the status is stale.
     pub fn healthy(&self) -> i32 {
-        let own = || self.pods.iter().filter(|pod| self.budget.counts(&pod.row)).count();
-        if self.is_dead() { i32::try_from(own()).unwrap_or(i32::MAX) } else { self.budget.healthy }
+        let count_pods = || self.pods.iter().filter(|pod| self.budget.counts_as_healthy(&pod.row)).count();
+        if self.is_status_stale() {
+            i32::try_from(count_pods()).unwrap_or(i32::MAX)
+        } else {
+            self.budget.healthy
+        }
     }
 
     /// Returns the pods, including finished ones, whose owner has no replica count. They prevent the controller from
     /// computing a PDB that depends on replica counts.
-    pub fn sizeless(&self) -> impl Iterator<Item = &PodRow> {
-        let all = self.pods.iter().map(|pod| &pod.row).chain(&self.ended).map(|row| &**row);
+    pub fn unscalable_pods(&self) -> impl Iterator<Item = &PodRow> {
+        let all = self.pods.iter().map(|pod| &pod.row).chain(&self.finished_pods).map(|row| &**row);
         all.filter(|row| {
             let kind = row.owner.as_ref().filter(|owner| owner.is_builtin()).map(|owner| owner.kind.as_str());
             matches!(kind, Some("Job" | "DaemonSet" | "Node"))
@@ -260,7 +271,7 @@ impl BudgetFacts {
     }
 
     /// Returns the workload that owns the covered pods, or `None` unless exactly one is known.
-    pub fn only_workload(&self) -> Option<&Workload> {
+    pub fn single_workload(&self) -> Option<&Workload> {
         match self.workloads.as_deref() {
             Ok([only]) => Some(only),
             _ => None,
@@ -269,7 +280,7 @@ impl BudgetFacts {
 
     /// Returns the other PDBs that also select `pod`.
     pub fn overlapping<'a>(&'a self, pod: &'a PodRow) -> impl Iterator<Item = &'a BudgetRow> {
-        self.others.iter().filter(move |other| other.covers(pod))
+        self.other_budgets.iter().filter(move |other| other.covers(pod))
     }
 
     /// Returns whether these facts describe pods that no PDB covers.
@@ -278,7 +289,7 @@ impl BudgetFacts {
     }
 
     /// Returns the pod's node if its readiness is `Unknown`, in which case no kubelet can terminate the pod.
-    pub fn grave(&self, pod: &PodRow) -> Option<&NodeRow> {
+    pub fn dead_node_of(&self, pod: &PodRow) -> Option<&NodeRow> {
         self.node_of(pod).filter(|node| node.readiness == Readiness::Unknown)
     }
 

@@ -9,7 +9,7 @@ use crate::pod::PodRow;
 /// Why a pod may hold data that its PDB protects. Returns `None` only for a pod that is known to be stateless.
 fn holds_data(pod: &PodRow) -> Option<String> {
     let name = &pod.key.name;
-    if let Some(operator) = Operator::of(&pod.labels) {
+    if let Some(operator) = Operator::from_labels(&pod.labels) {
         return Some(format!("{name} is managed by {} ({})", operator.name, operator.loss));
     }
     if let Some(claim) = pod.claims.iter().find(|claim| !pod.is_ephemeral(claim)) {
@@ -43,16 +43,17 @@ impl NodeImpact {
     /// Computes the impact for `node`. `cluster` must contain the pods and PDBs of all namespaces.
     pub fn of(node: &NodeName, cluster: &ClusterState) -> Self {
         let is_removed =
-            |pod: &PodRow| pod.node.as_ref() == Some(node) && pod.has_to_move() && pod.deleting.is_none();
+            |pod: &PodRow| pod.node.as_ref() == Some(node) && pod.needs_eviction() && pod.deleting.is_none();
         let mut impact = Self::default();
         for budget in cluster.budgets().values() {
-            let pods: Vec<&PodRow> = cluster.covered(budget).collect();
+            let pods: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
             let removed: Vec<&PodRow> = pods.iter().copied().filter(|pod| is_removed(pod)).collect();
-            let is_allowed =
-                budget.has_room() && usize::try_from(budget.allowed).is_ok_and(|n| n >= removed.len());
+            let is_allowed = budget.allows_disruption()
+                && usize::try_from(budget.allowed).is_ok_and(|n| n >= removed.len());
             // These operators decide on each eviction request, whatever the PDB allows.
             let is_vetoed = |pod: &PodRow| {
-                Operator::of(&pod.labels).is_some_and(|operator| operator.is_asked(cluster.pods().all()))
+                Operator::from_labels(&pod.labels)
+                    .is_some_and(|operator| operator.intercepts_evictions(cluster.pods().all()))
             };
             let mut bypassed = removed.iter().copied().filter(|pod| !is_allowed || is_vetoed(pod));
             impact.guarded.extend(bypassed.find_map(holds_data).map(|why| (budget.key.clone(), why)));
@@ -66,7 +67,7 @@ impl NodeImpact {
 
 /// Why `remedy` must not run: it would bypass a PDB that guards data, or that cannot be ruled out. No flag overrides this.
 pub fn data_risk(facts: &BudgetFacts, remedy: Remedy) -> Option<String> {
-    if !remedy.weakens() && remedy != Remedy::DeleteUnready {
+    if !remedy.weakens_protection() && remedy != Remedy::DeleteUnready {
         return None;
     }
     if let Some(why) = facts.pods.iter().find_map(|pod| holds_data(&pod.row)) {

@@ -7,18 +7,18 @@
 pub mod class;
 pub mod detect;
 pub mod facts;
+#[cfg(test)]
+mod fixtures;
 pub mod impact;
-pub mod keepers;
+mod kubectl;
+pub mod managers;
 mod offer;
 pub mod ownership;
-pub mod room;
-#[cfg(test)]
-mod scene;
+pub mod placement;
 pub mod size;
-mod words;
 
 pub use class::{BlockClass, BlockFinding, Waiting};
-pub use detect::{blocks, detect};
+pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
 pub use offer::{Condition, Met, Offer};
 
@@ -120,7 +120,7 @@ impl Remedy {
     }
 
     /// Returns the remedy with the given kebab-case identifier.
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|remedy| remedy.name() == name)
     }
 
@@ -147,7 +147,7 @@ impl Remedy {
     }
 
     /// Returns whether pitstop can apply the remedy. The others are only explained.
-    pub fn is_carried_out(self) -> bool {
+    pub fn is_automated(self) -> bool {
         !matches!(
             self,
             Self::Capacity | Self::HandOver | Self::Narrow | Self::ForceDelete | Self::DeleteBudget
@@ -155,13 +155,13 @@ impl Remedy {
     }
 
     /// Returns whether the remedy makes a change that must be reverted afterwards.
-    pub fn borrows(self) -> bool {
+    pub fn makes_temporary_change(self) -> bool {
         matches!(self, Self::Surge | Self::AllowUnhealthy | Self::Relax)
     }
 
     /// Returns whether the remedy removes a PDB's protection from a pod. The user must type a name to confirm such a
     /// remedy.
-    pub fn weakens(self) -> bool {
+    pub fn weakens_protection(self) -> bool {
         matches!(self, Self::AllowUnhealthy | Self::Relax | Self::DeleteHealthy | Self::DisableEviction)
     }
 
@@ -179,8 +179,8 @@ impl Remedy {
     }
 
     /// Returns whether pitstop applies the remedy and it does more than wait.
-    pub fn changes(self) -> bool {
-        self.is_carried_out() && self != Self::Wait
+    pub fn is_mutating(self) -> bool {
+        self.is_automated() && self != Self::Wait
     }
 }
 
@@ -244,8 +244,8 @@ impl Analysis {
     /// pods.
     pub fn choose_all(&self, remedy: Remedy) -> Resolution {
         let chosen = self.choose(remedy);
-        let is_for_all = matches!(remedy, Remedy::Relax | Remedy::SkipPod);
-        let Some(first) = chosen.targets.first().filter(|_| is_for_all) else { return chosen };
+        let is_per_pod = matches!(remedy, Remedy::Relax | Remedy::SkipPod);
+        let Some(first) = chosen.targets.first().filter(|_| is_per_pod) else { return chosen };
         let others = self.targets.iter().filter(|other| other.node == first.node && other.pod != first.pod);
         let targets = std::iter::once(first).chain(others).cloned().collect();
         Resolution { targets, ..chosen }
@@ -254,13 +254,16 @@ impl Analysis {
     /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that they apply
     /// to.
     pub fn choose(&self, remedy: Remedy) -> Resolution {
-        let of = |wanted: &dyn Fn(&PodToMove) -> bool| -> Vec<PodToMove> {
-            self.targets.iter().filter(|target| wanted(target)).cloned().collect()
+        let filter_targets = |predicate: &dyn Fn(&PodToMove) -> bool| -> Vec<PodToMove> {
+            self.targets.iter().filter(|target| predicate(target)).cloned().collect()
         };
         let mut targets = match remedy {
-            Remedy::AllowUnhealthy | Remedy::DeleteUnready => of(&|target| !target.is_ready),
-            Remedy::DeleteHealthy => of(&|target| target.is_ready),
-            Remedy::Relax => [of(&|target| target.is_ready), of(&|target| !target.is_ready)].concat(),
+            Remedy::AllowUnhealthy | Remedy::DeleteUnready => filter_targets(&|target| !target.is_ready),
+            Remedy::DeleteHealthy => filter_targets(&|target| target.is_ready),
+            Remedy::Relax => {
+                [filter_targets(&|target| target.is_ready), filter_targets(&|target| !target.is_ready)]
+                    .concat()
+            }
             _ => self.targets.clone(),
         };
         if matches!(remedy, Remedy::DeleteUnready | Remedy::DeleteHealthy | Remedy::Relax | Remedy::SkipPod) {
@@ -271,7 +274,7 @@ impl Analysis {
         {
             targets.retain(|target| target.node == first);
         }
-        let is_unsure = self.offer(remedy).is_some_and(Offer::is_unsure);
+        let is_unsure = self.offer(remedy).is_some_and(Offer::is_uncertain);
         let healthy = Some(self.healthy);
         Resolution { budget: self.budget.clone(), remedy, targets, is_unsure, healthy }
     }
@@ -279,17 +282,18 @@ impl Analysis {
 
 /// Returns the PDBs to diagnose for the pods on those `nodes` that are dead. A pod without a PDB is keyed by its
 /// application name.
-pub fn on_dead_nodes<'a>(
+pub fn budgets_on_dead_nodes<'a>(
     cluster: &ClusterState,
     nodes: impl IntoIterator<Item = &'a NodeName>,
 ) -> Vec<BudgetKey> {
     let is_dead =
         |node: &&NodeName| cluster.nodes.get(*node).is_some_and(|row| row.readiness == Readiness::Unknown);
-    let pods = nodes.into_iter().filter(is_dead).flat_map(|node| cluster.pods().on(node));
-    let keys = pods.filter(|pod| pod.has_to_move()).map(|pod| match cluster.budgets_of(pod).next() {
-        Some(budget) => budget.key.clone(),
-        None => BudgetKey { namespace: pod.key.namespace.clone(), name: pod.application().into() },
-    });
+    let pods = nodes.into_iter().filter(is_dead).flat_map(|node| cluster.pods().on_node(node));
+    let keys =
+        pods.filter(|pod| pod.needs_eviction()).map(|pod| match cluster.budgets_covering(pod).next() {
+            Some(budget) => budget.key.clone(),
+            None => BudgetKey { namespace: pod.key.namespace.clone(), name: pod.application().into() },
+        });
     keys.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
@@ -298,27 +302,27 @@ pub fn summary(facts: &BudgetFacts, findings: &[BlockFinding]) -> String {
     let row = &facts.budget;
     match findings {
         [] if facts.pods.is_empty() => "covers no pod: blocks nothing".to_owned(),
-        [] if row.has_room() => format!("blocks nothing now: {} may go", row.allowed),
+        [] if row.allows_disruption() => format!("blocks nothing now: {} may go", row.allowed),
         [] => format!("allows nothing now: needs {} and has {} healthy", row.desired, facts.healthy()),
-        [first, more @ ..] => {
+        [first, rest @ ..] => {
             let waiting = first.waiting;
-            let also: Vec<&str> = more.iter().map(|finding| finding.class.name()).collect();
+            let also: Vec<&str> = rest.iter().map(|finding| finding.class.description()).collect();
             let also = if also.is_empty() { String::new() } else { format!("; also {}", also.join(", ")) };
-            format!("{}; {waiting}{also}", first.line())
+            format!("{}; {waiting}{also}", first.summary())
         }
     }
 }
 
 /// Summarizes the block for a table cell, or returns `None` if nothing is blocked.
-pub fn note(facts: &BudgetFacts) -> Option<String> {
+pub fn short_summary(facts: &BudgetFacts) -> Option<String> {
     let findings = detect(facts);
     let first = findings.first()?;
     let more = findings.len() - 1;
-    Some(if more == 0 { first.note() } else { format!("{} (+{more} more)", first.note()) })
+    Some(if more == 0 { first.short_summary() } else { format!("{} (+{more} more)", first.short_summary()) })
 }
 
 /// Diagnoses the PDB and lists the applicable remedies.
-pub fn analyse(facts: &BudgetFacts) -> Analysis {
+pub fn analyze(facts: &BudgetFacts) -> Analysis {
     let findings = detect(facts);
     let targets = facts
         .targets()
@@ -326,11 +330,11 @@ pub fn analyse(facts: &BudgetFacts) -> Analysis {
             Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
         })
         .collect();
-    let (offers, notes) = offer::offers(facts, &findings);
+    let (offers, notes) = offer::build_offers(facts, &findings);
     Analysis {
         budget: facts.budget.key.clone(),
         at: facts.now,
-        is_blocked: blocks(facts),
+        is_blocked: is_blocking(facts),
         healthy: facts.healthy(),
         summary: summary(facts, &findings),
         findings,

@@ -1,10 +1,10 @@
 //! Remedies must not risk data, hide downtime, or touch another user's drain.
 
+use super::fixtures::{crash_pod, facts, node};
 use super::impact::NodeImpact;
-use super::scene::{crash, facts, node};
 use super::*;
 use crate::budget::Amount::Pods;
-use crate::budget::Demand::{MaxUnavailable, MinAvailable};
+use crate::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
 use crate::node::{CordonNote, NodeRow};
 use crate::pod::{PodRow, sample_of};
 
@@ -19,14 +19,14 @@ const BYPASSES: [Remedy; 5] = [
 /// A PDB with one healthy and one crashing pod on the cordoned node, so that every bypass is offered.
 fn available_bypasses(change: impl Fn(&mut PodRow)) -> Vec<Remedy> {
     let mut facts = facts(MinAvailable(Pods(3)), 3);
-    crash(&mut facts, 1);
+    crash_pod(&mut facts, 1);
     facts.pods[1].is_target = true;
     facts.pods[1].row.node = Some("worker-1".into());
     for pod in &mut facts.pods {
         change(&mut pod.row);
     }
-    let analysis = analyse(&facts);
-    BYPASSES.into_iter().filter(|remedy| analysis.offer(*remedy).unwrap().may_run()).collect()
+    let analysis = analyze(&facts);
+    BYPASSES.into_iter().filter(|remedy| analysis.offer(*remedy).unwrap().is_runnable()).collect()
 }
 
 #[test]
@@ -51,26 +51,26 @@ fn disable_eviction_considers_every_pdb_on_the_node() {
             claims: vec!["data".into()],
             ..sample_of("shop", "db", &format!("db-{on}"))
         };
-        let cluster = ClusterState::of([node("worker-1", true)], replicas.iter().map(pod), [budget]);
+        let cluster = ClusterState::from_rows([node("worker-1", true)], replicas.iter().map(pod), [budget]);
         facts.node_impact = Ok(NodeImpact::of(&"worker-1".into(), &cluster));
-        analyse(&facts).offer(Remedy::DisableEviction).cloned().unwrap()
+        analyze(&facts).offer(Remedy::DisableEviction).cloned().unwrap()
     };
     let violated = offer(0, &["worker-1", "worker-2"]);
-    assert!(violated.missing().unwrap().why.contains("PDB shop/db"), "{violated:?}");
+    assert!(violated.first_unmet().unwrap().why.contains("PDB shop/db"), "{violated:?}");
     let allowed = offer(1, &["worker-1", "worker-2"]);
-    assert!(allowed.may_run() && !allowed.downtime, "{allowed:?}");
+    assert!(allowed.is_runnable() && !allowed.downtime, "{allowed:?}");
     assert!(offer(1, &["worker-1"]).effect.starts_with("DOWNTIME for shop/db"));
-    assert!(offer(0, &["worker-2"]).may_run());
+    assert!(offer(0, &["worker-2"]).is_runnable());
 
     let mut unknown = facts(MaxUnavailable(Pods(0)), 3);
     unknown.node_impact = Err("forbidden".into());
-    assert!(!analyse(&unknown).offer(Remedy::DisableEviction).unwrap().may_run());
+    assert!(!analyze(&unknown).offer(Remedy::DisableEviction).unwrap().is_runnable());
 }
 
 #[test]
 fn remedies_that_leave_no_healthy_pod_report_downtime() {
     let down = |facts: &BudgetFacts| -> Vec<Remedy> {
-        let offers = analyse(facts).offers;
+        let offers = analyze(facts).offers;
         assert!(offers.iter().all(|offer| offer.downtime == offer.effect.starts_with("DOWNTIME")));
         offers.iter().filter(|offer| offer.downtime).map(|offer| offer.remedy).collect()
     };
@@ -110,10 +110,10 @@ fn skips_are_unavailable_for_a_foreign_drain() {
         NodeRow { cordon: Some(note), ..node("worker-1", true) }
     };
     let reasons = |node: &NodeRow, is_draining: bool| {
-        let mut analysis = analyse(&facts(MinAvailable(Pods(1)), 1));
+        let mut analysis = analyze(&facts(MinAvailable(Pods(1)), 1));
         analysis.restrict_skips(Some(node), "ann@desk", is_draining);
         [Remedy::SkipPod, Remedy::SkipNode]
-            .map(|remedy| analysis.offer(remedy).unwrap().missing().map(|one| one.why.clone()))
+            .map(|remedy| analysis.offer(remedy).unwrap().first_unmet().map(|one| one.why.clone()))
     };
     let both = |why: &str| [Some(why.to_owned()), Some(why.to_owned())];
     assert_eq!(reasons(&cordoned(None, "kops"), false), both("worker-1 was cordoned by kops"));

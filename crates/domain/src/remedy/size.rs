@@ -1,55 +1,57 @@
 //! Computes the smallest surge, or the smallest PDB change, that allows one eviction.
 
-use crate::budget::{Amount, Demand};
+use crate::budget::{Amount, BudgetConstraint};
 
 /// The largest surge that is offered. Adding more pods than this is impractical during maintenance.
-pub const LARGEST_SURGE: i32 = 2;
+pub const MAX_SURGE: i32 = 2;
 
 /// Computes `desiredHealthy` for `pods` replicas as `disruption.go` does. Percentages round up for both fields.
-pub fn desired(demand: Demand, pods: i32) -> i32 {
+pub fn desired_healthy(demand: BudgetConstraint, pods: i32) -> i32 {
     match demand {
-        Demand::MinAvailable(amount) => amount.of(pods),
-        Demand::MaxUnavailable(amount) => pods.saturating_sub(amount.of(pods)).max(0),
-        Demand::Nothing => pods,
+        BudgetConstraint::MinAvailable(amount) => amount.resolve(pods),
+        BudgetConstraint::MaxUnavailable(amount) => pods.saturating_sub(amount.resolve(pods)).max(0),
+        BudgetConstraint::Nothing => pods,
     }
 }
 
 /// Returns how many extra healthy pods are needed to allow one eviction, or `None` if no number is enough.
-pub fn surge(demand: Demand, pods: i32) -> Option<i32> {
-    let enough = match demand {
-        Demand::Nothing => return None,
-        Demand::MinAvailable(Amount::Pods(count)) => count.checked_add(1)?,
+pub fn required_surge(demand: BudgetConstraint, pods: i32) -> Option<i32> {
+    let required = match demand {
+        BudgetConstraint::Nothing => return None,
+        BudgetConstraint::MinAvailable(Amount::Pods(count)) => count.checked_add(1)?,
         // n - ⌈p·n/100⌉ ≥ 1 ⇔ (100-p)·n ≥ 100
-        Demand::MinAvailable(Amount::Percent(share)) => {
-            let spare = (100 - share.max(0)).max(0);
+        BudgetConstraint::MinAvailable(Amount::Percent(percent)) => {
+            let spare = (100 - percent.max(0)).max(0);
             if spare == 0 {
                 return None;
             }
             100_i32.div_euclid(spare) + i32::from(100_i32.rem_euclid(spare) != 0)
         }
-        Demand::MaxUnavailable(Amount::Pods(count) | Amount::Percent(count)) => {
+        BudgetConstraint::MaxUnavailable(Amount::Pods(count) | Amount::Percent(count)) => {
             if count <= 0 {
                 return None;
             }
             1
         }
     };
-    Some(enough.saturating_sub(pods).max(0))
+    Some(required.saturating_sub(pods).max(0))
 }
 
 /// Returns the requirement that allows exactly one healthy pod to be evicted, or `None` if no pod is healthy.
 ///
 /// The result uses the same field as `demand`, so only one field has to be restored.
-pub fn relaxed(demand: Demand, healthy: i32, expected: i32) -> Option<Demand> {
+pub fn relaxed_demand(demand: BudgetConstraint, healthy: i32, expected: i32) -> Option<BudgetConstraint> {
     if healthy < 1 {
         return None;
     }
     Some(match demand {
         // An integer `minAvailable` does not depend on the owners' scale, so it works even if that lookup fails.
-        Demand::MinAvailable(_) | Demand::Nothing => Demand::MinAvailable(Amount::Pods(healthy - 1)),
-        Demand::MaxUnavailable(_) => {
-            Demand::MaxUnavailable(Amount::Pods(expected.saturating_sub(healthy).max(0).saturating_add(1)))
+        BudgetConstraint::MinAvailable(_) | BudgetConstraint::Nothing => {
+            BudgetConstraint::MinAvailable(Amount::Pods(healthy - 1))
         }
+        BudgetConstraint::MaxUnavailable(_) => BudgetConstraint::MaxUnavailable(Amount::Pods(
+            expected.saturating_sub(healthy).max(0).saturating_add(1),
+        )),
     })
 }
 
@@ -57,11 +59,11 @@ pub fn relaxed(demand: Demand, healthy: i32, expected: i32) -> Option<Demand> {
 mod tests {
     use super::*;
     use Amount::{Percent, Pods};
-    use Demand::{MaxUnavailable, MinAvailable, Nothing};
+    use BudgetConstraint::{MaxUnavailable, MinAvailable, Nothing};
     use proptest::prelude::*;
 
     /// Requirement, pod count, `desiredHealthy`, allowed disruptions and required surge.
-    const TABLE: &[(Demand, i32, i32, i32, Option<i32>)] = &[
+    const CASES: &[(BudgetConstraint, i32, i32, i32, Option<i32>)] = &[
         (MinAvailable(Pods(1)), 1, 1, 0, Some(1)),
         (MinAvailable(Pods(3)), 3, 3, 0, Some(1)),
         (MinAvailable(Percent(50)), 1, 1, 0, Some(1)),
@@ -81,29 +83,29 @@ mod tests {
     ];
 
     #[test]
-    fn the_table_of_surges() {
-        for &(demand, pods, wanted, allowed, delta) in TABLE {
-            assert_eq!(desired(demand, pods), wanted, "{demand} of {pods}");
-            assert_eq!((pods - desired(demand, pods)).max(0), allowed, "{demand} of {pods}");
-            assert_eq!(surge(demand, pods), delta, "{demand} of {pods}");
+    fn computes_desired_healthy_and_surge() {
+        for &(demand, pods, expected_healthy, allowed, delta) in CASES {
+            assert_eq!(desired_healthy(demand, pods), expected_healthy, "{demand} of {pods}");
+            assert_eq!((pods - desired_healthy(demand, pods)).max(0), allowed, "{demand} of {pods}");
+            assert_eq!(required_surge(demand, pods), delta, "{demand} of {pods}");
         }
-        assert_eq!(surge(Nothing, 3), None);
+        assert_eq!(required_surge(Nothing, 3), None);
     }
 
-    fn any_demand() -> impl Strategy<Value = Demand> {
+    fn any_demand() -> impl Strategy<Value = BudgetConstraint> {
         prop_oneof![
             (0..20).prop_map(|count| MinAvailable(Pods(count))),
-            (0..=100).prop_map(|share| MinAvailable(Percent(share))),
+            (0..=100).prop_map(|percent| MinAvailable(Percent(percent))),
             (0..20).prop_map(|count| MaxUnavailable(Pods(count))),
-            (0..=100).prop_map(|share| MaxUnavailable(Percent(share))),
+            (0..=100).prop_map(|percent| MaxUnavailable(Percent(percent))),
         ]
     }
 
     proptest! {
         #[test]
         fn a_surge_is_enough_and_the_smallest(demand in any_demand(), pods in 1..20) {
-            let room = |pods| pods - desired(demand, pods);
-            match surge(demand, pods) {
+            let room = |pods| pods - desired_healthy(demand, pods);
+            match required_surge(demand, pods) {
                 Some(delta) => {
                     prop_assert!(room(pods + delta) >= 1);
                     prop_assert!((0..delta).all(|less| room(pods + less) < 1));
@@ -115,13 +117,13 @@ mod tests {
         #[test]
         fn a_relaxed_budget_lets_exactly_one_go(demand in any_demand(), healthy in 1..20, missing in 0..5) {
             let expected = healthy + missing;
-            let relaxed = relaxed(demand, healthy, expected).unwrap();
-            prop_assert_eq!(healthy - desired(relaxed, expected), 1);
+            let relaxed = relaxed_demand(demand, healthy, expected).unwrap();
+            prop_assert_eq!(healthy - desired_healthy(relaxed, expected), 1);
         }
     }
 
     #[test]
-    fn nothing_lets_a_pod_go_that_is_not_healthy() {
-        assert_eq!(relaxed(MinAvailable(Pods(1)), 0, 1), None);
+    fn cannot_relax_without_healthy_pods() {
+        assert_eq!(relaxed_demand(MinAvailable(Pods(1)), 0, 1), None);
     }
 }

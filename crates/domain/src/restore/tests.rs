@@ -7,13 +7,13 @@ fn source() -> RestoreSource {
         file: "/srv/snaps/etcd-ab-1.db".into(),
         name: "etcd-ab-1.db".into(),
         sha256: "00ff".into(),
-        sealed: None,
+        encrypted: None,
         cluster_id: "ab".into(),
         revision: 77,
         version: "3.5.21".into(),
         has_quorum: true,
         stamp: "20260921T141320Z".into(),
-        newer: None,
+        newer_member: None,
     }
 }
 
@@ -30,28 +30,28 @@ fn peers() -> Vec<Peer> {
     vec![peer(1), peer(2), unstarted]
 }
 
-fn text(recipe: &Recipe) -> String {
-    let parts = recipe.parts.iter().flat_map(|part| &part.lines);
-    recipe.notes.iter().chain(parts).map(|line| format!("{line}\n")).collect()
+fn render(guide: &RestoreGuide) -> String {
+    let parts = guide.parts.iter().flat_map(|part| &part.lines);
+    guide.notes.iter().chain(parts).map(|line| format!("{line}\n")).collect()
 }
 
 #[test]
-fn a_sealed_snapshot_is_opened_before_it_is_used() {
-    let sealed = Some(("/srv/snaps/etcd-ab-1.db.age".to_owned(), "11ee".to_owned()));
-    let text = text(&recipe(&RestoreSource { sealed, ..source() }, &peers(), None));
-    let place = |line: &str| text.find(line).unwrap_or_else(|| panic!("{line}: {text}"));
-    let order = [
-        place("echo '11ee  /srv/snaps/etcd-ab-1.db.age' | sha256sum -c"),
-        place("age --decrypt -i KEY -o /srv/snaps/etcd-ab-1.db /srv/snaps/etcd-ab-1.db.age"),
-        place("echo '00ff  /srv/snaps/etcd-ab-1.db' | sha256sum -c"),
-        place("scp /srv/snaps/etcd-ab-1.db cp-1:/var/tmp/"),
+fn decrypts_encrypted_snapshot_before_use() {
+    let encrypted = Some(("/srv/snaps/etcd-ab-1.db.age".to_owned(), "11ee".to_owned()));
+    let text = render(&restore_guide(&RestoreSource { encrypted, ..source() }, &peers(), None));
+    let position = |line: &str| text.find(line).unwrap_or_else(|| panic!("{line}: {text}"));
+    let positions = [
+        position("echo '11ee  /srv/snaps/etcd-ab-1.db.age' | sha256sum -c"),
+        position("age --decrypt -i KEY -o /srv/snaps/etcd-ab-1.db /srv/snaps/etcd-ab-1.db.age"),
+        position("echo '00ff  /srv/snaps/etcd-ab-1.db' | sha256sum -c"),
+        position("scp /srv/snaps/etcd-ab-1.db cp-1:/var/tmp/"),
     ];
-    assert!(order.is_sorted(), "{text}");
+    assert!(positions.is_sorted(), "{text}");
 }
 
 #[test]
-fn every_member_is_restored_with_its_own_name_and_the_same_cluster() {
-    let text = text(&recipe(&source(), &peers(), None));
+fn restores_each_member_with_own_name_and_shared_cluster() {
+    let text = render(&restore_guide(&source(), &peers(), None));
     let cluster = "--initial-cluster cp-1=https://10.0.0.1:2380,cp-2=https://10.0.0.2:2380";
     let stamp = "20260921T141320Z";
     let dir = format!("/var/lib/etcd/new-{stamp}");
@@ -75,26 +75,26 @@ fn every_member_is_restored_with_its_own_name_and_the_same_cluster() {
 }
 
 #[test]
-fn revisions_are_bumped_where_the_tool_can() {
-    for (version, may) in
+fn bumps_revision_if_supported() {
+    for (version, expected) in
         [("3.5.9", false), ("3.5.10", true), ("3.4.26", false), ("3.4.27", true), ("3.6.0", true)]
     {
-        assert_eq!(may_bump(version), may, "{version}");
+        assert_eq!(supports_bump_revision(version), expected, "{version}");
     }
     assert!(
-        tool("3.4.34", "").ends_with("etcdctl")
-            && tool("3.5.0", "") == "etcdutl"
-            && tool("", "/x/") == "/x/etcdutl"
+        restore_tool("3.4.34", "").ends_with("etcdctl")
+            && restore_tool("3.5.0", "") == "etcdutl"
+            && restore_tool("", "/x/") == "/x/etcdutl"
     );
     let old = RestoreSource { version: "3.5.1".into(), has_quorum: false, ..source() };
-    let text = text(&recipe(&old, &peers(), None));
+    let text = render(&restore_guide(&old, &peers(), None));
     assert!(text.contains("# an etcdutl of 3.5.10 or newer") && text.contains("without a quorum"), "{text}");
 }
 
 #[test]
-fn each_distribution_has_its_way() {
-    let of = |distribution| {
-        let place = EtcdLocation {
+fn generates_commands_per_distribution() {
+    let render_for = |distribution| {
+        let location = EtcdLocation {
             distribution,
             port: 2379,
             nodes: Vec::new(),
@@ -107,9 +107,9 @@ fn each_distribution_has_its_way() {
             health_port: None,
             others: Vec::new(),
         };
-        text(&recipe(&source(), &peers(), Some(&place)))
+        render(&restore_guide(&source(), &peers(), Some(&location)))
     };
-    let rke2 = of(Distribution::Rke2);
+    let rke2 = render_for(Distribution::Rke2);
     assert!(
         rke2.contains("sudo rke2 server --cluster-reset --cluster-reset-restore-path=/var/tmp/etcd-ab-1.db"),
         "{rke2}"
@@ -118,46 +118,46 @@ fn each_distribution_has_its_way() {
         rke2.contains("sudo mv /data/etcd/member /data/etcd/name /data/etcd/before-20260921T141320Z/'"),
         "{rke2}"
     );
-    assert!(of(Distribution::Service).contains("sudo systemctl stop etcd"));
-    assert!(of(Distribution::OpenShift).contains("cluster-restore.sh"));
-    assert!(of(Distribution::Kops).contains("etcd-manager-ctl"));
+    assert!(render_for(Distribution::Service).contains("sudo systemctl stop etcd"));
+    assert!(render_for(Distribution::OpenShift).contains("cluster-restore.sh"));
+    assert!(render_for(Distribution::Kops).contains("etcd-manager-ctl"));
 }
 
 #[test]
-fn the_lost_are_left_alone_until_one_member_serves_again() {
+fn lost_members_rejoin_after_restore() {
     let mut peers = peers();
     peers[1].is_lost = true;
-    let recipe = recipe(&source(), &peers, None);
-    let text = text(&recipe);
+    let guide = restore_guide(&source(), &peers, None);
+    let text = render(&guide);
     assert!(text.contains("--initial-cluster cp-1=https://10.0.0.1:2380 --initial-cluster-token"), "{text}");
     assert!(text.contains("cp-2 must not start again with the old data"), "{text}");
-    let (last, before) = recipe.parts.split_last().expect("parts");
+    let (last, before) = guide.parts.split_last().expect("parts");
     let touched = before.iter().flat_map(|part| &part.lines).filter(|line| line.contains("cp-2"));
     assert_eq!(touched.count(), 0, "{text}");
-    let place = |line: &str| last.lines.iter().position(|text| text.contains(line));
-    let order = [
+    let position = |line: &str| last.lines.iter().position(|text| text.contains(line));
+    let positions = [
         "one machine at a time",
         "token create",
         "kubeadm reset --force && sudo rm -rf /var/lib/etcd/member",
         "delete node cp-2",
         "ssh-keygen -R cp-2",
     ];
-    assert!(order.map(place).is_sorted() && place(order[0]).is_some(), "{last:?}");
+    assert!(positions.map(position).is_sorted() && position(positions[0]).is_some(), "{last:?}");
     let health =
         "--cacert=/etc/kubernetes/pki/etcd/ca.crt --cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt";
     assert!(text.contains(health), "{text}");
 
     peers[0].is_lost = true;
-    let all = super::recipe(&source(), &peers, None);
-    assert!(self::text(&all).contains("cp-1=https://10.0.0.1:2380,cp-2="), "nobody is left: all");
+    let all = super::restore_guide(&source(), &peers, None);
+    assert!(self::render(&all).contains("cp-1=https://10.0.0.1:2380,cp-2="), "nobody is left: all");
 }
 
 #[test]
-fn a_member_that_knows_more_is_saved_first() {
+fn snapshots_newer_member_first() {
     let newer = Some(("cp-1".to_owned(), 99));
-    let recipe = recipe(&RestoreSource { newer, ..source() }, &peers(), None);
-    assert!(recipe.notes[0].contains("at revision 99"), "{recipe:?}");
-    assert_eq!(recipe.parts[0].lines[0], "pitstop snapshot && pitstop plan restore");
+    let guide = restore_guide(&RestoreSource { newer_member: newer, ..source() }, &peers(), None);
+    assert!(guide.notes[0].contains("at revision 99"), "{guide:?}");
+    assert_eq!(guide.parts[0].lines[0], "pitstop snapshot && pitstop plan restore");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn hostile_snapshot_metadata_runs_nothing() {
     peers[1] = Peer { is_lost: true, ..peers[0].clone() };
     let stubs = "sudo() { :; }; scp() { :; }; kubectl() { :; }; pitstop() { :; }; sha256sum() { :; }
         pgrep() { false; }; mountpoint() { false; }; ssh() { shift; eval \"$*\"; }";
-    let lines = recipe(&source, &peers, None).parts.into_iter().flat_map(|part| part.lines);
+    let lines = restore_guide(&source, &peers, None).parts.into_iter().flat_map(|part| part.lines);
     let script =
         lines.fold(stubs.to_owned(), |script, line| format!("{script}\n{line}")).replace("ssh-keygen", ":");
     let output = std::process::Command::new("sh").args(["-c", &script]).output().expect("sh runs");

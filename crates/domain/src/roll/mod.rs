@@ -4,21 +4,21 @@
 //! follows, then the remaining workers, spread across zones. A node counts as unavailable from the start of its run
 //! until the end of the pause that follows it.
 
-mod alone;
-mod room;
+mod excluded;
+mod quota;
 mod skipped;
 mod view;
 
-pub use alone::{LeftAlone, cordoned, left_alone};
-pub use room::{QuotaRoom, Unavailable, room, unavailable};
+pub use excluded::{ExcludedNode, excluded_nodes, manual_cordon_reason};
+pub use quota::{QuotaDecision, Unavailable, next_worker, unavailable_workers};
 pub use skipped::{order, up_to_date};
-pub use view::{RollView, TurnView};
+pub use view::{NodeRunView, RollView};
 
 use super::cluster::ClusterState;
 use super::etcd::EtcdView;
 use super::ids::NodeName;
 use super::node::NodeRow;
-use super::text::count;
+use super::text::pluralize;
 use super::upgrade::Upgrade;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,9 +27,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// The well-known label that holds a node's zone.
-pub const ZONE: &str = "topology.kubernetes.io/zone";
+pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The zone label used before Kubernetes 1.17.
-const OLD_ZONE: &str = "failure-domain.beta.kubernetes.io/zone";
+const LEGACY_ZONE_LABEL: &str = "failure-domain.beta.kubernetes.io/zone";
 
 /// The action that a roll applies to each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,8 +62,8 @@ impl FromStr for RollAction {
             None if text == "reboot" => Ok(Self::Reboot),
             None if text == "drain-only" => Ok(Self::DrainOnly),
             Some(("command", name)) if !name.is_empty() => Ok(Self::Command(name.to_owned())),
-            Some((what @ ("upgrade" | "upgrade-reboot"), to)) => {
-                Ok(Self::Upgrade(Upgrade { to: to.parse()?, reboots: what == "upgrade-reboot" }))
+            Some((action @ ("upgrade" | "upgrade-reboot"), to)) => {
+                Ok(Self::Upgrade(Upgrade { to: to.parse()?, reboots: action == "upgrade-reboot" }))
             }
             _ => Err("the actions are reboot, drain-only and command:NAME".to_owned()),
         }
@@ -73,21 +73,21 @@ impl FromStr for RollAction {
 /// The maximum number of workers that may be unavailable at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub enum Quota {
+pub enum MaxUnavailable {
     Nodes(usize),
     /// A percentage of the roll's workers, rounded down to no less than one.
     Percent(usize),
 }
 
-impl Default for Quota {
+impl Default for MaxUnavailable {
     fn default() -> Self {
         Self::Nodes(1)
     }
 }
 
-impl Quota {
+impl MaxUnavailable {
     /// Returns the limit as a node count for a roll of `workers` workers. The result is at least 1.
-    pub fn of(self, workers: usize) -> usize {
+    pub fn resolve(self, workers: usize) -> usize {
         match self {
             Self::Nodes(count) => count.max(1),
             Self::Percent(percent) => (workers * percent / 100).max(1),
@@ -95,7 +95,7 @@ impl Quota {
     }
 }
 
-impl fmt::Display for Quota {
+impl fmt::Display for MaxUnavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nodes(count) => write!(f, "{count}"),
@@ -104,15 +104,15 @@ impl fmt::Display for Quota {
     }
 }
 
-impl FromStr for Quota {
+impl FromStr for MaxUnavailable {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is neither a number from 1 nor a percentage from 1% to 100%");
+        let invalid = || format!("{text:?} is neither a number from 1 nor a percentage from 1% to 100%");
         let (digits, is_percent) = text.strip_suffix('%').map_or((text, false), |digits| (digits, true));
-        match digits.parse::<usize>().map_err(|_| wrong())? {
-            0 => Err(wrong()),
-            101.. if is_percent => Err(wrong()),
+        match digits.parse::<usize>().map_err(|_| invalid())? {
+            0 => Err(invalid()),
+            101.. if is_percent => Err(invalid()),
             percent if is_percent => Ok(Self::Percent(percent)),
             count => Ok(Self::Nodes(count)),
         }
@@ -137,7 +137,7 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(RollAction, Quota);
+as_text!(RollAction, MaxUnavailable);
 
 /// The node roles for which the pause between nodes is configured separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -157,7 +157,7 @@ impl fmt::Display for PauseRole {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollOptions {
     pub action: RollAction,
-    pub max_unavailable: Quota,
+    pub max_unavailable: MaxUnavailable,
     #[serde(rename = "control_plane_interval_seconds", with = "super::time::seconds")]
     pub control_plane_interval: Duration,
     #[serde(rename = "node_interval_seconds", with = "super::time::seconds")]
@@ -173,7 +173,7 @@ impl Default for RollOptions {
     fn default() -> Self {
         Self {
             action: RollAction::Reboot,
-            max_unavailable: Quota::default(),
+            max_unavailable: MaxUnavailable::default(),
             control_plane_interval: Duration::from_secs(15),
             node_interval: Duration::from_secs(15),
             canary: true,
@@ -193,10 +193,10 @@ impl RollOptions {
     }
 
     /// Sets the pause after each node of `role`.
-    pub fn set_interval(&mut self, role: PauseRole, quiet: Duration) {
+    pub fn set_interval(&mut self, role: PauseRole, interval: Duration) {
         match role {
-            PauseRole::ControlPlane => self.control_plane_interval = quiet,
-            PauseRole::Worker => self.node_interval = quiet,
+            PauseRole::ControlPlane => self.control_plane_interval = interval,
+            PauseRole::Worker => self.node_interval = interval,
         }
     }
 }
@@ -229,7 +229,7 @@ impl RollGroup {
 
 /// A node scheduled in a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Turn {
+pub struct RollNode {
     pub node: NodeName,
     pub group: RollGroup,
     pub zone: Option<String>,
@@ -240,9 +240,10 @@ pub struct Turn {
 pub struct Roll {
     pub options: RollOptions,
     /// The nodes in execution order, one for each node step of the plan.
-    pub turns: Vec<Turn>,
+    #[serde(rename = "turns")]
+    pub nodes: Vec<RollNode>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub left_alone: Vec<LeftAlone>,
+    pub left_alone: Vec<ExcludedNode>,
     /// The node's position in the roll. Set only in the plan of a node run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<RollPosition>,
@@ -261,49 +262,52 @@ pub struct RollPosition {
 
 impl RollPosition {
     /// Replaces `{role}`, `{turn}` and `{first}` in each argument.
-    pub fn fill(&self, argv: &[String]) -> Vec<String> {
-        let (turn, first) = (self.turn.to_string(), self.is_first.to_string());
-        let fill = |word: &String| {
-            word.replace("{role}", &self.role).replace("{turn}", &turn).replace("{first}", &first)
+    pub fn expand_placeholders(&self, argv: &[String]) -> Vec<String> {
+        let (position, first) = (self.turn.to_string(), self.is_first.to_string());
+        let expand = |arg: &String| {
+            arg.replace("{role}", &self.role).replace("{turn}", &position).replace("{first}", &first)
         };
-        argv.iter().map(fill).collect()
+        argv.iter().map(expand).collect()
     }
 }
 
 impl Roll {
     /// Returns the position of `node`, or `None` if it is not part of the roll.
-    pub fn place_of(&self, node: &NodeName) -> Option<RollPosition> {
-        let at = self.turns.iter().position(|turn| turn.node == *node)?;
-        let is_master = |turn: &Turn| turn.group == RollGroup::ControlPlane;
-        let own = is_master(&self.turns[at]);
+    pub fn position_of(&self, node: &NodeName) -> Option<RollPosition> {
+        let index = self.nodes.iter().position(|entry| entry.node == *node)?;
+        let is_control_plane = |entry: &RollNode| entry.group == RollGroup::ControlPlane;
+        let on_control_plane = is_control_plane(&self.nodes[index]);
         Some(RollPosition {
-            role: if own { "control-plane" } else { "worker" }.to_owned(),
-            turn: at + 1,
-            is_first: !self.turns[..at].iter().any(|turn| is_master(turn) == own),
+            role: if on_control_plane { "control-plane" } else { "worker" }.to_owned(),
+            turn: index + 1,
+            is_first: !self.nodes[..index].iter().any(|entry| is_control_plane(entry) == on_control_plane),
         })
     }
 
     /// Formats the node counts, such as `3 control-plane nodes and 47 workers`.
-    pub fn counted(&self) -> String {
-        let masters = self.turns.iter().filter(|turn| turn.group == RollGroup::ControlPlane).count();
-        let parts = [(masters, "control-plane node"), (self.turns.len() - masters, "worker")];
-        let words: Vec<String> =
-            parts.iter().filter(|(many, _)| *many > 0).map(|(many, what)| count(*many, what)).collect();
-        words.join(" and ")
+    pub fn describe_node_counts(&self) -> String {
+        let control_plane = self.nodes.iter().filter(|entry| entry.group == RollGroup::ControlPlane).count();
+        let parts = [(control_plane, "control-plane node"), (self.nodes.len() - control_plane, "worker")];
+        let labels: Vec<String> = parts
+            .iter()
+            .filter(|(number, _)| *number > 0)
+            .map(|(number, noun)| pluralize(*number, noun))
+            .collect();
+        labels.join(" and ")
     }
 }
 
 /// Returns the node's zone, or `None` if it has no zone label.
 pub fn zone(row: &NodeRow) -> Option<String> {
-    row.labels.get(ZONE).or_else(|| row.labels.get(OLD_ZONE)).cloned()
+    row.labels.get(ZONE_LABEL).or_else(|| row.labels.get(LEGACY_ZONE_LABEL)).cloned()
 }
 
 /// Returns a key that sorts embedded numbers by value, so that `worker-2` precedes `worker-10`.
-fn natural(name: &str) -> Vec<(String, u64)> {
+fn natural_sort_key(name: &str) -> Vec<(String, u64)> {
     let mut parts: Vec<(String, u64)> = vec![(String::new(), 0)];
     let mut was_digit = false;
-    for letter in name.chars() {
-        if let (Some(digit), Some((_, number))) = (letter.to_digit(10), parts.last_mut()) {
+    for ch in name.chars() {
+        if let (Some(digit), Some((_, number))) = (ch.to_digit(10), parts.last_mut()) {
             *number = number.saturating_mul(10).saturating_add(u64::from(digit));
             was_digit = true;
             continue;
@@ -313,7 +317,7 @@ fn natural(name: &str) -> Vec<(String, u64)> {
             was_digit = false;
         }
         if let Some((text, _)) = parts.last_mut() {
-            text.push(letter);
+            text.push(ch);
         }
     }
     parts
@@ -321,13 +325,13 @@ fn natural(name: &str) -> Vec<(String, u64)> {
 
 /// Orders the nodes for a roll: control-plane and etcd nodes with the etcd leader last, then the workers round-robin
 /// across zones.
-pub fn sequence(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec<Turn> {
+pub fn order_nodes(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec<RollNode> {
     let zone_of = |node: &NodeName| cluster.nodes.get(node).and_then(zone);
     let leader = cluster.etcd.as_ref().and_then(EtcdView::leader).and_then(|member| member.node.clone());
-    let (mut masters, mut workers): (Vec<&NodeName>, Vec<&NodeName>) =
+    let (mut control_plane, mut workers): (Vec<&NodeName>, Vec<&NodeName>) =
         nodes.iter().partition(|node| cluster.hosts_control_plane_or_etcd(node));
-    masters.sort_by_key(|node| (Some(*node) == leader.as_ref(), natural(node.as_str())));
-    workers.sort_by_key(|node| natural(node.as_str()));
+    control_plane.sort_by_key(|node| (Some(*node) == leader.as_ref(), natural_sort_key(node.as_str())));
+    workers.sort_by_key(|node| natural_sort_key(node.as_str()));
     // Take the first node of each zone, then the second of each, and so on.
     let mut seen: BTreeMap<Option<String>, usize> = BTreeMap::new();
     let mut ranked: Vec<(usize, &NodeName)> = Vec::new();
@@ -337,12 +341,14 @@ pub fn sequence(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec
         *rank += 1;
     }
     ranked.sort_by_key(|(rank, _)| *rank);
-    let turn = |node: &NodeName, group| Turn { node: node.clone(), group, zone: zone_of(node) };
-    let mut turns: Vec<Turn> = masters.into_iter().map(|node| turn(node, RollGroup::ControlPlane)).collect();
-    for (at, (_, node)) in ranked.into_iter().enumerate() {
-        turns.push(turn(node, if canary && at == 0 { RollGroup::Canary } else { RollGroup::Workers }));
+    let roll_node = |node: &NodeName, group| RollNode { node: node.clone(), group, zone: zone_of(node) };
+    let mut ordered: Vec<RollNode> =
+        control_plane.into_iter().map(|node| roll_node(node, RollGroup::ControlPlane)).collect();
+    for (index, (_, node)) in ranked.into_iter().enumerate() {
+        ordered
+            .push(roll_node(node, if canary && index == 0 { RollGroup::Canary } else { RollGroup::Workers }));
     }
-    turns
+    ordered
 }
 
 #[cfg(test)]

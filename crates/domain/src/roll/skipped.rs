@@ -1,6 +1,6 @@
 //! Nodes that an upgrade skips because they already run the target version.
 
-use super::{RollAction, RollOptions, Turn, sequence};
+use super::{RollAction, RollNode, RollOptions, order_nodes};
 use crate::cluster::ClusterState;
 use crate::ids::NodeName;
 use crate::upgrade::Upgrade;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> BTreeSet<NodeName> {
     let RollAction::Upgrade(Upgrade { to, reboots: false }) = action else { return BTreeSet::new() };
     let rows = || nodes.iter().filter_map(|node| cluster.nodes.get(node));
-    let current = || rows().filter(|row| Version::read(&row.version) == Some(*to));
+    let current = || rows().filter(|row| Version::parse_lenient(&row.version) == Some(*to));
     if current().count() == rows().count() {
         return BTreeSet::new();
     }
@@ -22,13 +22,13 @@ pub fn up_to_date(action: &RollAction, nodes: &[NodeName], cluster: &ClusterStat
 }
 
 /// Orders the nodes of a roll like [`sequence`], with up-to-date workers last so that none of them becomes the canary.
-pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<Turn> {
+pub fn order(options: &RollOptions, nodes: &[NodeName], cluster: &ClusterState) -> Vec<RollNode> {
     let current = up_to_date(&options.action, nodes, cluster);
     let (skipped, pending): (Vec<NodeName>, Vec<NodeName>) = nodes
         .iter()
         .cloned()
         .partition(|node| current.contains(node) && !cluster.hosts_control_plane_or_etcd(node));
-    let mut turns = sequence(&pending, cluster, options.canary);
-    turns.extend(sequence(&skipped, cluster, false));
+    let mut turns = order_nodes(&pending, cluster, options.canary);
+    turns.extend(order_nodes(&skipped, cluster, false));
     turns
 }

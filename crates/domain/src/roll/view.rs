@@ -1,6 +1,6 @@
 //! The state of a roll, built from its events: which nodes are done, running, queued or stuck.
 
-use super::{LeftAlone, RollGroup, RollOptions};
+use super::{ExcludedNode, RollGroup, RollOptions};
 use crate::change::PatchState;
 use crate::ids::{NodeName, RunId};
 use crate::plan::{Kind, Plan, StepKind};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// The state of one node's run within a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TurnView {
+pub struct NodeRunView {
     /// The index of the node's step in the roll's plan.
     pub step: usize,
     pub node: NodeName,
@@ -33,16 +33,16 @@ pub struct TurnView {
     pub patch: Option<PatchState>,
 }
 
-impl TurnView {
+impl NodeRunView {
     /// Returns whether the node's step has ended and its run needs no further attention.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.ended.is_some() && self.child.is_none()
     }
 
     /// Returns whether the node's run succeeded or was not needed.
     fn is_done(&self, run: &RunView) -> bool {
         let state = run.steps.get(self.step).map(|step| &step.state);
-        state.is_some_and(|state| state.is_done() || state.has_passed() && !self.left_out)
+        state.is_some_and(|state| state.is_done() || state.is_done_or_skipped() && !self.left_out)
     }
 
     /// Returns whether the node's run is still open but has failed, is paused or awaits confirmation.
@@ -54,16 +54,17 @@ impl TurnView {
     }
 }
 
-const NAMED: usize = 5;
+const MAX_LISTED_NODES: usize = 5;
 
 /// The progress of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollView {
     pub options: RollOptions,
     /// The run of each node, in planned order.
-    pub turns: Vec<TurnView>,
+    #[serde(rename = "turns")]
+    pub node_runs: Vec<NodeRunView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub left_alone: Vec<LeftAlone>,
+    pub left_alone: Vec<ExcludedNode>,
     /// The step indices of the queued nodes, next first.
     pub queue: Vec<usize>,
     /// What the roll is waiting for before the next node. Empty if it only waits for running nodes.
@@ -76,16 +77,16 @@ pub struct RollView {
 
 impl RollView {
     /// Creates the initial view, or returns `None` if `plan` is not a roll.
-    pub fn of(plan: &Plan) -> Option<Self> {
+    pub fn from_plan(plan: &Plan) -> Option<Self> {
         let roll = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll)?;
-        let steps = plan.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::Turn);
-        let turns: Vec<TurnView> = steps
-            .zip(&roll.turns)
-            .map(|((step, _), turn)| TurnView {
+        let steps = plan.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::NodeRun);
+        let node_runs: Vec<NodeRunView> = steps
+            .zip(&roll.nodes)
+            .map(|((step, _), entry)| NodeRunView {
                 step,
-                node: turn.node.clone(),
-                group: turn.group,
-                zone: turn.zone.clone(),
+                node: entry.node.clone(),
+                group: entry.group,
+                zone: entry.zone.clone(),
                 run: None,
                 child: None,
                 postponed: 0,
@@ -98,8 +99,8 @@ impl RollView {
             .collect();
         Some(Self {
             options: roll.options.clone(),
-            queue: turns.iter().map(|turn| turn.step).collect(),
-            turns,
+            queue: node_runs.iter().map(|entry| entry.step).collect(),
+            node_runs,
             left_alone: roll.left_alone.clone(),
             paced: String::new(),
             until: None,
@@ -108,51 +109,59 @@ impl RollView {
     }
 
     /// Returns the node run at the given step index.
-    pub fn turn(&self, step: usize) -> Option<&TurnView> {
-        self.turns.iter().find(|turn| turn.step == step)
+    pub fn node_run(&self, step: usize) -> Option<&NodeRunView> {
+        self.node_runs.iter().find(|node_run| node_run.step == step)
     }
 
-    fn turn_mut(&mut self, step: usize) -> Option<&mut TurnView> {
-        self.turns.iter_mut().find(|turn| turn.step == step)
+    fn node_run_mut(&mut self, step: usize) -> Option<&mut NodeRunView> {
+        self.node_runs.iter_mut().find(|node_run| node_run.step == step)
     }
 
     /// Returns the node runs that are in progress.
-    pub fn under_way<'r>(&'r self, run: &'r RunView) -> impl Iterator<Item = &'r TurnView> {
-        self.turns.iter().filter(|turn| {
-            run.steps.get(turn.step).is_some_and(|view| matches!(view.state, StepState::Running(_)))
+    pub fn running<'r>(&'r self, run: &'r RunView) -> impl Iterator<Item = &'r NodeRunView> {
+        self.node_runs.iter().filter(|node_run| {
+            run.steps.get(node_run.step).is_some_and(|view| matches!(view.state, StepState::Running(_)))
         })
     }
 
     /// Returns the numbers of completed and total nodes in `group`, or in all groups if it is `None`.
-    pub fn done(&self, run: &RunView, group: Option<RollGroup>) -> (usize, usize) {
-        let of = |turn: &&TurnView| group.is_none_or(|group| turn.group == group);
-        let is_done = |turn: &&TurnView| turn.is_done(run);
-        let all = self.turns.iter().filter(of);
+    pub fn progress(&self, run: &RunView, group: Option<RollGroup>) -> (usize, usize) {
+        let in_group = |node_run: &&NodeRunView| group.is_none_or(|group| node_run.group == group);
+        let is_done = |node_run: &&NodeRunView| node_run.is_done(run);
+        let all = self.node_runs.iter().filter(in_group);
         (all.clone().filter(is_done).count(), all.count())
     }
 
     /// Summarizes the progress by role, listing unfinished and untouched nodes.
-    pub fn standing(&self, run: &RunView) -> String {
-        let named = |group: bool, word: &str, is_so: &dyn Fn(&TurnView) -> bool| {
-            let all = self.turns.iter().filter(|turn| (turn.group == RollGroup::ControlPlane) == group);
-            let names: Vec<&str> = all.filter(|turn| is_so(turn)).map(|turn| turn.node.as_str()).collect();
+    pub fn progress_summary(&self, run: &RunView) -> String {
+        let list_nodes = |group: bool, label: &str, predicate: &dyn Fn(&NodeRunView) -> bool| {
+            let all =
+                self.node_runs.iter().filter(|node_run| (node_run.group == RollGroup::ControlPlane) == group);
+            let names: Vec<&str> =
+                all.filter(|node_run| predicate(node_run)).map(|node_run| node_run.node.as_str()).collect();
             match names.len() {
                 0 => None,
-                many if many > NAMED => Some(format!("{many} {word}")),
-                _ => Some(format!("{} {word}", names.join(", "))),
+                number if number > MAX_LISTED_NODES => Some(format!("{number} {label}")),
+                _ => Some(format!("{} {label}", names.join(", "))),
             }
         };
-        let is_done = |turn: &TurnView| turn.is_done(run);
-        let is_untouched = |turn: &TurnView| turn.began.is_none() && !is_done(turn);
-        let is_open = |turn: &TurnView| turn.began.is_some() && !is_done(turn);
+        let is_done = |node_run: &NodeRunView| node_run.is_done(run);
+        let is_untouched = |node_run: &NodeRunView| node_run.began.is_none() && !is_done(node_run);
+        let is_open = |node_run: &NodeRunView| node_run.began.is_some() && !is_done(node_run);
         let group = |group: bool, title: &str| {
-            let all = || self.turns.iter().filter(|turn| (turn.group == RollGroup::ControlPlane) == group);
-            let counted =
-                format!("{title}: {} of {} done", all().filter(|turn| is_done(turn)).count(), all().count());
-            let parts = [named(group, "not finished", &is_open), named(group, "untouched", &is_untouched)];
-            let words =
+            let all = || {
+                self.node_runs.iter().filter(|node_run| (node_run.group == RollGroup::ControlPlane) == group)
+            };
+            let counted = format!(
+                "{title}: {} of {} done",
+                all().filter(|node_run| is_done(node_run)).count(),
+                all().count()
+            );
+            let parts =
+                [list_nodes(group, "not finished", &is_open), list_nodes(group, "untouched", &is_untouched)];
+            let summary =
                 std::iter::once(counted).chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ");
-            all().next().map(|_| words)
+            all().next().map(|_| summary)
         };
         [group(true, "control plane"), group(false, "workers")]
             .into_iter()
@@ -167,22 +176,23 @@ impl RollView {
         if run.steps.iter().any(|view| view.is_undo) {
             return None;
         }
-        if let Some(stuck) = self.under_way(run).find(|turn| turn.is_stuck()) {
+        if let Some(stuck) = self.running(run).find(|node_run| node_run.is_stuck()) {
             return Some(stuck.step);
         }
-        let waits = matches!(run.state, RunState::Waiting | RunState::Paused);
-        self.next.filter(|_| waits)
+        let is_waiting = matches!(run.state, RunState::Waiting | RunState::Paused);
+        self.next.filter(|_| is_waiting)
     }
 
     /// Makes the next worker the canary after the previous one was postponed or skipped.
-    fn name_canary(&mut self, was: usize) {
+    fn reassign_canary(&mut self, previous: usize) {
         let next = self.queue.iter().find(|step| {
-            **step != was && self.turn(**step).is_some_and(|turn| turn.group == RollGroup::Workers)
+            **step != previous
+                && self.node_run(**step).is_some_and(|node_run| node_run.group == RollGroup::Workers)
         });
         let Some(next) = next.copied() else { return };
-        for (step, group) in [(next, RollGroup::Canary), (was, RollGroup::Workers)] {
-            if let Some(turn) = self.turn_mut(step) {
-                turn.group = group;
+        for (step, group) in [(next, RollGroup::Canary), (previous, RollGroup::Workers)] {
+            if let Some(node_run) = self.node_run_mut(step) {
+                node_run.group = group;
             }
         }
     }
@@ -192,36 +202,37 @@ impl RollView {
     /// Nodes that were dequeued but not completed return to the front of the queue in planned order. This includes
     /// failed nodes and nodes whose run had not started.
     pub(crate) fn reopen(&mut self, steps: &[StepView]) {
-        let is_open = |turn: &&TurnView| {
-            let is_over = steps.get(turn.step).is_some_and(|view| view.state.has_passed());
-            !is_over && !self.queue.contains(&turn.step)
+        let is_open = |node_run: &&NodeRunView| {
+            let is_complete = steps.get(node_run.step).is_some_and(|view| view.state.is_done_or_skipped());
+            !is_complete && !self.queue.contains(&node_run.step)
         };
-        let mut queue: Vec<usize> = self.turns.iter().filter(is_open).map(|turn| turn.step).collect();
+        let mut queue: Vec<usize> =
+            self.node_runs.iter().filter(is_open).map(|node_run| node_run.step).collect();
         queue.append(&mut self.queue);
         self.queue = queue;
         self.paced.clear();
         (self.until, self.next) = (None, None);
     }
 
-    fn decided(&mut self, step: usize, order: &RunCommand) {
-        let leaves_out = match order {
+    fn apply_command(&mut self, step: usize, command: &RunCommand) {
+        let skips_node = match command {
             RunCommand::Skip => true,
-            RunCommand::Turn { order, .. } => **order == RunCommand::Abort,
+            RunCommand::ForNode { command, .. } => **command == RunCommand::Abort,
             _ => false,
         };
-        if let (true, Some(turn)) = (leaves_out, self.turn_mut(step)) {
-            turn.left_out = true;
+        if let (true, Some(node_run)) = (skips_node, self.node_run_mut(step)) {
+            node_run.left_out = true;
         }
     }
 
-    fn ended(&mut self, step: usize, outcome: &Outcome, at: Stamp) {
+    fn end_step(&mut self, step: usize, outcome: &Outcome, at: Stamp) {
         self.queue.retain(|queued| *queued != step);
-        let Some(turn) = self.turn_mut(step) else { return };
-        turn.ended = Some(at);
-        let is_well = matches!(outcome, Outcome::Done(_) | Outcome::Warned(_) | Outcome::Skipped(_));
-        turn.child.take_if(|child| is_well && child.left.is_empty());
-        if matches!(outcome, Outcome::Skipped(_)) && turn.group == RollGroup::Canary {
-            self.name_canary(step);
+        let Some(node_run) = self.node_run_mut(step) else { return };
+        node_run.ended = Some(at);
+        let succeeded = matches!(outcome, Outcome::Done(_) | Outcome::Warned(_) | Outcome::Skipped(_));
+        node_run.child.take_if(|child| succeeded && child.left.is_empty());
+        if matches!(outcome, Outcome::Skipped(_)) && node_run.group == RollGroup::Canary {
+            self.reassign_canary(step);
         }
     }
 
@@ -229,44 +240,44 @@ impl RollView {
     pub(crate) fn apply(&mut self, event: &RunEvent) {
         match &event.change {
             RunChange::StepStarted { step, .. } => {
-                if let Some(turn) = self.turn_mut(*step) {
-                    turn.began = Some(event.at);
-                    turn.ended = None;
+                if let Some(node_run) = self.node_run_mut(*step) {
+                    node_run.began = Some(event.at);
+                    node_run.ended = None;
                 }
                 self.queue.retain(|queued| queued != step);
             }
-            RunChange::StepEnded { step, outcome, .. } => self.ended(*step, outcome, event.at),
-            RunChange::Decided { step, order, .. } => self.decided(*step, order),
-            RunChange::TurnBegan { step, run } => {
-                if let Some(turn) = self.turn_mut(*step) {
-                    turn.child.take_if(|child| child.id != *run);
-                    turn.run = Some(run.clone());
+            RunChange::StepEnded { step, outcome, .. } => self.end_step(*step, outcome, event.at),
+            RunChange::Decided { step, command, .. } => self.apply_command(*step, command),
+            RunChange::NodeRunStarted { step, run } => {
+                if let Some(node_run) = self.node_run_mut(*step) {
+                    node_run.child.take_if(|child| child.id != *run);
+                    node_run.run = Some(run.clone());
                 }
             }
             RunChange::Child { step, child } => {
-                let Some(turn) = self.turn_mut(*step) else { return };
-                match &mut turn.child {
-                    Some(view) if view.id == child.run => match RunView::begin(child) {
-                        Some(anew) => **view = anew,
+                let Some(node_run) = self.node_run_mut(*step) else { return };
+                match &mut node_run.child {
+                    Some(view) if view.id == child.run => match RunView::from_first_event(child) {
+                        Some(restarted) => **view = restarted,
                         None => view.apply(child),
                     },
-                    _ => turn.child = RunView::begin(child).map(Box::new),
+                    _ => node_run.child = RunView::from_first_event(child).map(Box::new),
                 }
-                turn.patch = turn.child.as_deref().and_then(RunView::patch_state);
+                node_run.patch = node_run.child.as_deref().and_then(RunView::patch_state);
             }
             RunChange::Queued { queue, postponed, .. } => {
                 self.queue.clone_from(queue);
-                if let Some(turn) = postponed.and_then(|step| self.turn_mut(step)) {
-                    turn.postponed += 1;
+                if let Some(node_run) = postponed.and_then(|step| self.node_run_mut(step)) {
+                    node_run.postponed += 1;
                     // A node that had not started was only reordered.
-                    turn.put_off = turn.began.map(|_| event.at);
-                    turn.run = None;
-                    turn.child = None;
-                    turn.began = None;
-                    turn.ended = None;
-                    if turn.group == RollGroup::Canary {
-                        let step = turn.step;
-                        self.name_canary(step);
+                    node_run.put_off = node_run.began.map(|_| event.at);
+                    node_run.run = None;
+                    node_run.child = None;
+                    node_run.began = None;
+                    node_run.ended = None;
+                    if node_run.group == RollGroup::Canary {
+                        let step = node_run.step;
+                        self.reassign_canary(step);
                     }
                 }
             }

@@ -5,32 +5,32 @@
 //! excluded because future blocks cannot be predicted. A role without samples uses those of the other roles, and the
 //! estimate notes this.
 
-use super::phase::{Role, TurnPhase};
-use super::{RollingUpdate, Track};
+use super::phase::{NodePhase, Role};
+use super::{NodeTracker, RollingUpdate};
 use crate::ids::NodeName;
-use crate::text::count;
-use crate::time::{Stamp, brief};
+use crate::text::pluralize;
+use crate::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The number of samples required for an estimate.
-pub(super) const LEAST: usize = 2;
+pub(super) const MIN_SAMPLES: usize = 2;
 
 /// The measured timings of one node update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TurnSample {
+pub struct UpdateSample {
     pub node: NodeName,
     pub role: Role,
     pub entered: Stamp,
     pub took: Duration,
     pub blocked: Duration,
-    pub spent: BTreeMap<TurnPhase, Duration>,
+    pub spent: BTreeMap<NodePhase, Duration>,
 }
 
-impl TurnSample {
+impl UpdateSample {
     /// Returns the duration without the time blocked by a PDB.
-    pub fn net(&self) -> Duration {
+    pub fn unblocked_duration(&self) -> Duration {
         self.took.saturating_sub(self.blocked)
     }
 }
@@ -49,57 +49,63 @@ pub struct Estimate {
 }
 
 /// Returns the median and the 90th percentile (nearest rank), or `None` if `values` is empty.
-fn spread(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
+fn median_and_p90(mut values: Vec<Duration>) -> Option<(Duration, Duration)> {
     values.sort();
     let last = values.len().checked_sub(1)?;
-    let middle = (values[last / 2] + values[values.len() / 2]) / 2;
-    let slow = (values.len() * 9).div_ceil(10).saturating_sub(1);
-    Some((middle, values[slow.min(last)]))
+    let median = (values[last / 2] + values[values.len() / 2]) / 2;
+    let p90 = (values.len() * 9).div_ceil(10).saturating_sub(1);
+    Some((median, values[p90.min(last)]))
 }
 
 impl RollingUpdate {
     /// Returns the median and 90th percentile of the update time for `role`. If the role has no samples, uses all
     /// samples and sets the flag.
-    fn turn(&self, role: Role) -> Option<(Duration, Duration, bool)> {
-        let of = |only: Option<Role>| {
-            spread(
+    fn update_duration_for(&self, role: Role) -> Option<(Duration, Duration, bool)> {
+        let stats = |filter: Option<Role>| {
+            median_and_p90(
                 self.samples
                     .iter()
-                    .filter(|one| only.is_none_or(|role| one.role == role))
-                    .map(TurnSample::net)
+                    .filter(|sample| filter.is_none_or(|role| sample.role == role))
+                    .map(UpdateSample::unblocked_duration)
                     .collect(),
             )
         };
-        of(Some(role))
-            .map(|(median, slow)| (median, slow, false))
-            .or_else(|| of(None).map(|(median, slow)| (median, slow, true)))
+        stats(Some(role))
+            .map(|(median, p90)| (median, p90, false))
+            .or_else(|| stats(None).map(|(median, p90)| (median, p90, true)))
     }
 
     /// Returns the median and 90th percentile of the update time across all roles.
-    pub(super) fn usual_turn(&self) -> Option<(Duration, Duration)> {
-        spread(self.samples.iter().map(TurnSample::net).collect())
+    pub(super) fn update_duration(&self) -> Option<(Duration, Duration)> {
+        median_and_p90(self.samples.iter().map(UpdateSample::unblocked_duration).collect())
     }
 
     /// Returns the median and 90th percentile of the interval after a node of `role`. Falls back to the intervals of
     /// all roles.
     pub fn interval(&self, role: Option<Role>) -> Option<(Duration, Duration)> {
-        let of = |only: Option<Role>| {
-            let kept = self.intervals.iter().filter(|(of, _)| only.is_none_or(|role| *of == role));
-            spread(kept.map(|(_, span)| *span).collect())
+        let of = |filter: Option<Role>| {
+            let matching = self.intervals.iter().filter(|(of, _)| filter.is_none_or(|role| *of == role));
+            median_and_p90(matching.map(|(_, span)| *span).collect())
         };
         role.and_then(|role| of(Some(role))).or_else(|| of(None))
     }
 
     /// Returns the median and 90th percentile of the time spent in `phase`, or `None` with fewer than two samples.
-    pub fn usual(&self, phase: TurnPhase) -> Option<(Duration, Duration)> {
+    pub fn phase_duration(&self, phase: NodePhase) -> Option<(Duration, Duration)> {
         let values: Vec<Duration> =
             self.samples.iter().filter_map(|sample| sample.spent.get(&phase).copied()).collect();
-        if values.len() < LEAST { None } else { spread(values) }
+        if values.len() < MIN_SAMPLES { None } else { median_and_p90(values) }
     }
 
     /// Returns the highest concurrency among the last five node updates of `role`.
-    fn at_once(&self, role: Role) -> usize {
-        let last = self.together.iter().rev().filter(|(of, _)| *of == role).take(5).map(|(_, busy)| *busy);
+    fn concurrency(&self, role: Role) -> usize {
+        let last = self
+            .together
+            .iter()
+            .rev()
+            .filter(|(sample_role, _)| *sample_role == role)
+            .take(5)
+            .map(|(_, busy)| *busy);
         last.max().unwrap_or(1).max(1)
     }
 
@@ -109,91 +115,95 @@ impl RollingUpdate {
             return Err("no rolling update is under way".to_owned());
         }
         let measured = self.samples.len();
-        if measured < LEAST {
-            return self.by_stamps(now).ok_or_else(|| match measured {
+        if measured < MIN_SAMPLES {
+            return self.estimate_from_timestamps(now).ok_or_else(|| match measured {
                 0 => "no estimate yet: no node measured".to_owned(),
-                _ => format!("no estimate yet: {} measured", count(measured, "node")),
+                _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
             });
         }
         let mut likely = Duration::ZERO;
         let mut late = Duration::ZERO;
-        let mut is_borrowed = false;
-        let busy: Vec<&Track> = self.at_work();
-        let rest = |track: &&Track, whole: Duration| {
-            let spent = track.turn_span(now).unwrap_or_default().saturating_sub(track.blocked_span(now));
-            whole.saturating_sub(spent)
+        let mut uses_fallback = false;
+        let busy: Vec<&NodeTracker> = self.active_nodes();
+        let time_remaining = |track: &&NodeTracker, total: Duration| {
+            let spent =
+                track.update_duration(now).unwrap_or_default().saturating_sub(track.blocked_duration(now));
+            total.saturating_sub(spent)
         };
         for track in &busy {
-            let Some((median, slow, _)) = self.turn(track.role) else { continue };
-            likely = likely.max(rest(track, median));
-            late = late.max(rest(track, slow));
+            let Some((median, p90, _)) = self.update_duration_for(track.role) else { continue };
+            likely = likely.max(time_remaining(track, median));
+            late = late.max(time_remaining(track, p90));
         }
         let mut is_first = busy.is_empty();
         for role in Role::ALL {
-            let left = self.counted_nodes().filter(|one| one.role == role && is_to_come(one)).count();
-            if left == 0 {
+            let pending = self.counted_nodes().filter(|one| one.role == role && is_pending(one)).count();
+            if pending == 0 {
                 continue;
             }
-            let Some((median, slow, borrowed)) = self.turn(role) else { continue };
-            is_borrowed |= borrowed;
-            let (pause, long) = self.interval(Some(role)).unwrap_or_default();
-            let waves = u32::try_from(left.div_ceil(self.at_once(role))).unwrap_or(u32::MAX);
+            let Some((median, p90, is_fallback)) = self.update_duration_for(role) else { continue };
+            uses_fallback |= is_fallback;
+            let (pause, pause_p90) = self.interval(Some(role)).unwrap_or_default();
+            let waves = u32::try_from(pending.div_ceil(self.concurrency(role))).unwrap_or(u32::MAX);
             likely += (median + pause) * waves;
-            late += (slow + long) * waves;
+            late += (p90 + pause_p90) * waves;
             if std::mem::take(&mut is_first) {
                 // Part of the first interval has already elapsed.
-                let rested = self.last_done().map_or(Duration::ZERO, |done| now.since(done));
-                likely = likely.saturating_sub(rested.min(pause));
-                late = late.saturating_sub(rested.min(long));
+                let idle = self.last_completion().map_or(Duration::ZERO, |done| now.since(done));
+                likely = likely.saturating_sub(idle.min(pause));
+                late = late.saturating_sub(idle.min(pause_p90));
             }
         }
-        let note = if is_borrowed { "; one role is not measured yet" } else { "" };
-        let basis = format!("{} measured{}{note}", count(measured, "turn"), self.pace_words());
+        let note = if uses_fallback { "; one role is not measured yet" } else { "" };
+        let basis = format!("{} measured{}{note}", pluralize(measured, "turn"), self.describe_pace());
         Ok(Estimate { ends: now.plus(likely), late: now.plus(late.max(likely)), measured, basis })
     }
 
     /// Formats the pace as a suffix, such as `, 3m12s each + 1m between`.
-    fn pace_words(&self) -> String {
-        let each =
-            self.usual_turn().map(|(median, _)| format!(", {} each", brief(median))).unwrap_or_default();
+    fn describe_pace(&self) -> String {
+        let each = self
+            .update_duration()
+            .map(|(median, _)| format!(", {} each", format_duration(median)))
+            .unwrap_or_default();
         let pause = self.interval(None).map(|(median, _)| median).filter(|pause| pause.as_secs() > 0);
-        let pause = pause.map(|pause| format!(" + {} between", brief(pause))).unwrap_or_default();
-        let most = Role::ALL.into_iter().map(|role| self.at_once(role)).max().unwrap_or(1);
-        let together = if most > 1 { format!(", {most} at once") } else { String::new() };
-        format!("{each}{pause}{together}")
+        let pause = pause.map(|pause| format!(" + {} between", format_duration(pause))).unwrap_or_default();
+        let max_concurrency = Role::ALL.into_iter().map(|role| self.concurrency(role)).max().unwrap_or(1);
+        let concurrency =
+            if max_concurrency > 1 { format!(", {max_concurrency} at once") } else { String::new() };
+        format!("{each}{pause}{concurrency}")
     }
 
-    fn last_done(&self) -> Option<Stamp> {
-        self.counted_nodes().filter(|track| track.turns > 0).filter_map(|track| track.done_at).max()
+    fn last_completion(&self) -> Option<Stamp> {
+        self.counted_nodes().filter(|track| track.updates > 0).filter_map(|track| track.done_at).max()
     }
 
     /// Estimates the end without samples, from the times at which the completed nodes became Ready.
-    fn by_stamps(&self, now: Stamp) -> Option<Estimate> {
+    fn estimate_from_timestamps(&self, now: Stamp) -> Option<Estimate> {
         const RECENT: Duration = Duration::from_hours(24);
-        if !self.aim.names_the_rest() && self.args.since.is_none() {
+        if !self.aim.identifies_pending_nodes() && self.args.since.is_none() {
             return None;
         }
         let members = self.members();
-        let done = members.iter().filter(|track| track.phase == TurnPhase::Done);
+        let done = members.iter().filter(|track| track.phase == NodePhase::Done);
         let mut stamps: Vec<Stamp> =
             done.filter_map(|track| track.done_at).filter(|at| now.since(*at) < RECENT).collect();
         stamps.sort();
-        let apart: Vec<Duration> = stamps.windows(2).map(|pair| pair[1].since(pair[0])).collect();
+        let gaps: Vec<Duration> = stamps.windows(2).map(|pair| pair[1].since(pair[0])).collect();
         let measured = stamps.len();
-        let (median, slow) = spread(apart).filter(|_| measured > LEAST)?;
+        let (median, p90) = median_and_p90(gaps).filter(|_| measured > MIN_SAMPLES)?;
         let last = stamps.last().copied()?;
-        let left = members.iter().filter(|track| is_to_come(track) || track.phase.is_at_work()).count();
-        let left = u32::try_from(left).ok()?;
-        let rested = now.since(last);
-        let ends = now.plus((median * left).saturating_sub(rested.min(median)));
-        let late = now.plus((slow * left).saturating_sub(rested.min(slow)));
-        let basis = format!("from the last {measured} nodes: one every {}", brief(median));
+        let pending = members.iter().filter(|track| is_pending(track) || track.phase.is_active()).count();
+        let pending = u32::try_from(pending).ok()?;
+        let idle = now.since(last);
+        let ends = now.plus((median * pending).saturating_sub(idle.min(median)));
+        let late = now.plus((p90 * pending).saturating_sub(idle.min(p90)));
+        let basis = format!("from the last {measured} nodes: one every {}", format_duration(median));
         Some(Estimate { ends, late: late.max(ends), measured: 0, basis })
     }
 }
 
-fn is_to_come(track: &Track) -> bool {
-    track.phase == TurnPhase::Waiting && !track.was_ill
+fn is_pending(track: &NodeTracker) -> bool {
+    track.phase == NodePhase::Waiting && !track.was_ill
 }
 
 #[cfg(test)]
@@ -201,12 +211,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_and_the_slow_tenth() {
+    fn computes_median_and_p90() {
         let secs = |list: &[u64]| list.iter().map(|&secs| Duration::from_secs(secs)).collect::<Vec<_>>();
-        assert_eq!(spread(Vec::new()), None);
-        let two = spread(secs(&[10, 20])).unwrap();
+        assert_eq!(median_and_p90(Vec::new()), None);
+        let two = median_and_p90(secs(&[10, 20])).unwrap();
         assert_eq!(two, (Duration::from_secs(15), Duration::from_secs(20)));
-        let many = spread(secs(&[1, 2, 3, 4, 5, 6, 7, 8, 90, 100])).unwrap();
+        let many = median_and_p90(secs(&[1, 2, 3, 4, 5, 6, 7, 8, 90, 100])).unwrap();
         assert_eq!(many, (Duration::from_millis(5500), Duration::from_secs(90)), "one in ten may be slower");
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// The properties of a node that an update can change. An empty string means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// `metadata.uid` of the Node object.
     pub uid: String,
     pub boot_id: String,
@@ -25,9 +25,9 @@ pub enum IdentityChange {
     Boot,
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Reads the identity of a node.
-    pub fn of(row: &NodeRow) -> Self {
+    pub fn from_row(row: &NodeRow) -> Self {
         Self {
             uid: row.uid.clone(),
             boot_id: row.boot_id.clone(),
@@ -53,25 +53,25 @@ impl Identity {
     }
 
     /// Returns whether any known property differs in `later`.
-    pub fn is_anew(&self, later: &Self) -> bool {
+    pub fn differs_from(&self, later: &Self) -> bool {
         !self.changes(later).is_empty()
     }
 
     /// Describes the differences, such as `v1.34.2 → v1.35.1, a new Node object`.
-    pub fn words(&self, later: &Self) -> String {
+    pub fn describe_changes(&self, later: &Self) -> String {
         let mut changes = self.changes(later);
         // Any other change makes the reboot not worth mentioning.
         if changes.len() > 1 {
             changes.retain(|change| *change != IdentityChange::Boot);
         }
-        let words = changes.into_iter().map(|change| match change {
+        let descriptions = changes.into_iter().map(|change| match change {
             IdentityChange::Version => format!("{} → {}", self.version, later.version),
             IdentityChange::Image => format!("{} → {}", self.os_image, later.os_image),
             IdentityChange::Kernel => format!("kernel {} → {}", self.kernel, later.kernel),
             IdentityChange::Node => "a new Node object".to_owned(),
             IdentityChange::Boot => "a new boot".to_owned(),
         });
-        words.collect::<Vec<_>>().join(", ")
+        descriptions.collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -80,17 +80,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_no_change() {
-        let before =
-            Identity { uid: "a".into(), boot_id: "1".into(), version: "v1".into(), ..Identity::default() };
-        let after = Identity { version: String::new(), boot_id: "2".into(), ..before.clone() };
+    fn unknown_values_are_not_changes() {
+        let before = NodeIdentity {
+            uid: "a".into(),
+            boot_id: "1".into(),
+            version: "v1".into(),
+            ..NodeIdentity::default()
+        };
+        let after = NodeIdentity { version: String::new(), boot_id: "2".into(), ..before.clone() };
         assert_eq!(before.changes(&after), [IdentityChange::Boot]);
-        assert_eq!(before.words(&after), "a new boot");
-        let replaced = Identity { uid: "b".into(), version: "v2".into(), ..after };
+        assert_eq!(before.describe_changes(&after), "a new boot");
+        let replaced = NodeIdentity { uid: "b".into(), version: "v2".into(), ..after };
         assert_eq!(
             before.changes(&replaced),
             [IdentityChange::Version, IdentityChange::Node, IdentityChange::Boot]
         );
-        assert_eq!(before.words(&replaced), "v1 → v2, a new Node object");
+        assert_eq!(before.describe_changes(&replaced), "v1 → v2, a new Node object");
     }
 }

@@ -12,39 +12,39 @@
 //! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only some nodes
 //! are rebooted, it ends after a period of inactivity.
 
-mod account;
-mod aim;
+mod describe;
+mod drain;
 mod driver;
 mod estimate;
-mod fold;
+mod gaps;
 mod identity;
-mod load;
-mod marks;
+mod markers;
+mod observe;
 mod pace;
 mod phase;
-mod sight;
-mod tally;
+mod pod_counts;
+mod report;
+mod target;
 mod timeline;
-mod track;
-mod words;
+mod tracker;
 
-pub use account::{NodeAccount, RoleCount, RollingReport, RollingStatus};
-pub use aim::{Aim, WatchArgs};
-pub use estimate::{Estimate, TurnSample};
-pub use identity::{Identity, IdentityChange};
-pub use load::{BlockingBudget, DrainLoad};
-pub use marks::Marks;
+pub use describe::format_hour_minute;
+pub use drain::{BlockingBudget, DrainProgress};
+pub use estimate::{Estimate, UpdateSample};
+pub use identity::{IdentityChange, NodeIdentity};
+pub use markers::UpdateMarkers;
 pub use pace::{RollPace, Stall};
-pub use phase::{Role, TurnPhase};
-pub use tally::PodTally;
-pub use timeline::{Event, Timeline, TimelineEntry};
-pub use track::Track;
-pub use words::hour;
+pub use phase::{NodePhase, Role};
+pub use pod_counts::PodCounts;
+pub use report::{NodeReport, RoleCount, RollingReport, RollingStatus};
+pub use target::{UpdateTarget, WatchArgs};
+pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
+pub use tracker::NodeTracker;
 
 use super::ids::NodeName;
 use super::node::NodeRow;
 use super::table::Table;
-use super::text::natural;
+use super::text::natural_cmp;
 use super::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,12 +79,12 @@ pub enum RollStage {
 
 /// The update-wide state that decides a node's next phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Limits<'a> {
+pub(crate) struct ObserveContext<'a> {
     is_rolling: bool,
     /// How long a node may be down before it counts as failed.
-    gone: Duration,
+    down_timeout: Duration,
     is_live: bool,
-    sight: &'a sight::BlindSpans,
+    gaps: &'a gaps::ObservationGaps,
 }
 
 /// The observed state of a rolling update and of each node in it.
@@ -93,19 +93,19 @@ pub struct RollingUpdate {
     #[serde(rename = "wish")]
     pub args: WatchArgs,
     pub stage: RollStage,
-    pub aim: Aim,
+    pub aim: UpdateTarget,
     /// The tool or user that drives the update, if known.
     pub driver: Option<String>,
     /// The pod counts at the start of the update.
-    pub before: Option<PodTally>,
+    pub before: Option<PodCounts>,
     /// The current pod counts.
-    pub pods: Option<PodTally>,
+    pub pods: Option<PodCounts>,
     /// Unready system-critical pods on nodes that are not being updated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unwell: Vec<String>,
     pub timeline: Timeline,
-    tracks: BTreeMap<NodeName, Track>,
-    samples: Vec<TurnSample>,
+    tracks: BTreeMap<NodeName, NodeTracker>,
+    samples: Vec<UpdateSample>,
     /// The idle times between node updates, each with the role of the preceding node.
     intervals: Vec<(Role, Duration)>,
     /// The role of each started node and the number of nodes in progress at that time.
@@ -116,7 +116,7 @@ pub struct RollingUpdate {
     live: Option<Stamp>,
     is_live: bool,
     #[serde(default)]
-    sight: sight::BlindSpans,
+    sight: gaps::ObservationGaps,
     /// When the pods were last counted.
     tallied: Option<Stamp>,
     /// Whether a pitstop roll holds the maintenance lock.
@@ -127,7 +127,8 @@ pub struct RollingUpdate {
     is_listed: bool,
     was_mixed: bool,
     /// The stall that was last reported in the timeline.
-    told: Option<pace::Topic>,
+    #[serde(rename = "told")]
+    reported_stall: Option<pace::StallKey>,
     /// When the first observation started to wait for the pod list.
     #[serde(default)]
     awaits_pods: Option<Stamp>,
@@ -140,20 +141,19 @@ impl RollingUpdate {
 
     /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes and, if the driver
     /// marked its nodes, all others.
-    pub fn members(&self) -> Vec<&Track> {
-        let mut all: Vec<&Track> = self.counted_nodes().collect();
-        all.sort_by(|one, other| {
-            one.role.cmp(&other.role).then_with(|| natural(one.name.as_str(), other.name.as_str()))
-        });
+    pub fn members(&self) -> Vec<&NodeTracker> {
+        let mut all: Vec<&NodeTracker> = self.counted_nodes().collect();
+        all.sort_by(|a, b| a.role.cmp(&b.role).then_with(|| natural_cmp(a.name.as_str(), b.name.as_str())));
         all
     }
 
     /// Returns the nodes that are part of the update, in no particular order.
-    fn counted_nodes(&self) -> impl Iterator<Item = &Track> {
-        let is_of = |track: &Track| track.was_listed || track.turns > 0 || track.phase.is_in_turn();
+    fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        let is_included =
+            |track: &NodeTracker| track.was_listed || track.updates > 0 || track.phase.is_unfinished();
         let first = self.first_role();
-        let counts = move |track: &&Track| !track.is_extra && track.role >= first;
-        self.tracks.values().filter(counts).filter(move |track| !self.is_listed || is_of(track))
+        let is_counted = move |track: &&NodeTracker| !track.is_extra && track.role >= first;
+        self.tracks.values().filter(is_counted).filter(move |track| !self.is_listed || is_included(track))
     }
 
     /// Returns the first role that the update includes.
@@ -161,13 +161,13 @@ impl RollingUpdate {
     /// Tools process roles in order, so an earlier role whose nodes are all still waiting was skipped. kured is an
     /// exception because it reboots any node that needs it.
     fn first_role(&self) -> Role {
-        let is_part = |track: &&Track| {
-            track.phase != TurnPhase::Waiting || track.turns > 0 || track.marks.to_come.is_some()
+        let is_involved = |track: &&NodeTracker| {
+            track.phase != NodePhase::Waiting || track.updates > 0 || track.marks.to_come.is_some()
         };
-        let is_meant = self.args != WatchArgs::default() || self.is_driven_by("kured");
-        let parts = self.tracks.values().filter(|track| !track.is_extra).filter(is_part);
-        let first = parts.map(|track| track.role).min();
-        first.filter(|_| !is_meant).unwrap_or(Role::ControlPlane)
+        let includes_all_roles = self.args != WatchArgs::default() || self.is_driven_by("kured");
+        let involved = self.tracks.values().filter(|track| !track.is_extra).filter(is_involved);
+        let first = involved.map(|track| track.role).min();
+        first.filter(|_| !includes_all_roles).unwrap_or(Role::ControlPlane)
     }
 
     fn is_driven_by(&self, tool: &str) -> bool {
@@ -175,12 +175,12 @@ impl RollingUpdate {
     }
 
     /// Returns the added nodes that have not replaced a node yet.
-    pub fn extras(&self) -> impl Iterator<Item = &Track> {
+    pub fn surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
         self.tracks.values().filter(|track| track.is_extra)
     }
 
     /// Returns the tracked state of `node`.
-    pub fn track(&self, node: &NodeName) -> Option<&Track> {
+    pub fn track(&self, node: &NodeName) -> Option<&NodeTracker> {
         self.tracks.get(node)
     }
 
@@ -191,22 +191,22 @@ impl RollingUpdate {
         }
         let members = || self.counted_nodes();
         // Single-node pitstop runs and crashes do not count, however many there are.
-        let turns = self.turned().filter(|track| !track.is_single && !track.has_crashed()).count();
-        let is_named = self.args != WatchArgs::default();
+        let updated = self.touched_nodes().filter(|track| !track.is_single && !track.has_crashed()).count();
+        let is_explicit = self.args != WatchArgs::default();
         let is_marked = members().any(|track| track.marks.to_come.is_some());
-        turns > 1 || is_named || is_marked || self.has_actor || (self.was_mixed && turns > 0)
+        updated > 1 || is_explicit || is_marked || self.has_actor || (self.was_mixed && updated > 0)
     }
 
     /// Returns the nodes that have been updated or are being updated.
-    pub fn turned(&self) -> impl Iterator<Item = &Track> {
-        self.counted_nodes().filter(|track| track.turns > 0 || track.phase.is_in_turn())
+    pub fn touched_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.counted_nodes().filter(|track| track.updates > 0 || track.phase.is_unfinished())
     }
 
     /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and nothing
     /// indicates that more follow.
-    pub fn is_guess(&self) -> bool {
-        let is_named = self.args != WatchArgs::default() || self.has_actor || self.names_the_rest();
-        !is_named && self.at_work().is_empty() && self.turned().count() < 3
+    pub fn is_tentative(&self) -> bool {
+        let is_explicit = self.args != WatchArgs::default() || self.has_actor || self.knows_pending_nodes();
+        !is_explicit && self.active_nodes().is_empty() && self.touched_nodes().count() < 3
     }
 
     /// Returns whether the update has started and not yet ended.
@@ -224,12 +224,12 @@ impl RollingUpdate {
 
     /// Returns the completed and total node counts for each role that has nodes.
     pub fn counts(&self) -> Vec<RoleCount> {
-        let of = |role: Role| {
+        let count_role = |role: Role| {
             let all = || self.counted_nodes().filter(|track| track.role == role);
-            let done = all().filter(|track| track.phase == TurnPhase::Done).count();
+            let done = all().filter(|track| track.phase == NodePhase::Done).count();
             RoleCount { role, done, total: all().count() }
         };
-        Role::ALL.into_iter().map(of).filter(|count| count.total > 0).collect()
+        Role::ALL.into_iter().map(count_role).filter(|count| count.total > 0).collect()
     }
 
     /// Returns the numbers of completed and total nodes.
@@ -238,29 +238,30 @@ impl RollingUpdate {
     }
 
     /// Returns the nodes in `phase`, sorted by role and name.
-    pub fn in_phase(&self, phase: TurnPhase) -> Vec<&Track> {
+    pub fn in_phase(&self, phase: NodePhase) -> Vec<&NodeTracker> {
         self.members().into_iter().filter(|track| track.phase == phase).collect()
     }
 
     /// Returns the nodes being updated, longest-running first.
-    pub fn at_work(&self) -> Vec<&Track> {
-        let mut all: Vec<&Track> = self.counted_nodes().filter(|track| track.phase.is_at_work()).collect();
+    pub fn active_nodes(&self) -> Vec<&NodeTracker> {
+        let mut all: Vec<&NodeTracker> =
+            self.counted_nodes().filter(|track| track.phase.is_active()).collect();
         all.sort_by_key(|track| track.entered);
         all
     }
 
     /// Returns the timings of the completed node updates.
-    pub fn samples(&self) -> &[TurnSample] {
+    pub fn samples(&self) -> &[UpdateSample] {
         &self.samples
     }
 
     /// Returns the time of the last observation.
-    pub fn seen(&self) -> Option<Stamp> {
+    pub fn last_observed(&self) -> Option<Stamp> {
         self.seen
     }
 
     /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object matches.
-    pub fn is_of(&self, nodes: &Table<NodeRow>) -> bool {
+    pub fn is_same_cluster(&self, nodes: &Table<NodeRow>) -> bool {
         let is_same = |row: &NodeRow| {
             self.tracks
                 .get(&row.name)

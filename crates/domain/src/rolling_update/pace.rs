@@ -1,27 +1,27 @@
 //! Determines whether a rolling update is progressing, quiet or stuck, and why.
 
-use super::estimate::LEAST;
-use super::phase::TurnPhase;
-use super::timeline::{Event, TimelineEntry};
-use super::words::restless;
-use super::{RollingUpdate, Track};
+use super::describe::describe_flapping;
+use super::estimate::MIN_SAMPLES;
+use super::phase::NodePhase;
+use super::timeline::{TimelineEntry, TimelineEvent};
+use super::{NodeTracker, RollingUpdate};
 use crate::ids::{BudgetKey, NodeName};
-use crate::text::count;
-use crate::time::{Stamp, brief};
+use crate::text::pluralize;
+use crate::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How long a PDB that may recover can block before the update counts as stuck. A permanent block counts immediately.
-const BLOCKED: Duration = Duration::from_mins(1);
+const BLOCK_STALL_AFTER: Duration = Duration::from_mins(1);
 /// How long a block lasts before it appears in the timeline. Shorter blocks are normal during a drain.
-const BLOCK_NEWS: Duration = Duration::from_secs(10);
-const LINGERS: Duration = Duration::from_mins(1);
-const FRESH: Duration = Duration::from_secs(30);
-const LATE: u32 = 3;
-const LATE_LEAST: Duration = Duration::from_mins(1);
+const BLOCK_REPORT_AFTER: Duration = Duration::from_secs(10);
+const TERMINATION_STALL_AFTER: Duration = Duration::from_mins(1);
+const QUIET_AFTER: Duration = Duration::from_secs(30);
+const STALL_FACTOR: u32 = 3;
+const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise look like
 /// progress.
-const RESTLESS: u32 = 3;
+const FLAP_THRESHOLD: u32 = 3;
 
 /// A condition that keeps a rolling update from progressing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,18 +37,18 @@ pub struct Stall {
 
 impl Stall {
     /// Formats the duration and cause of the stall.
-    pub fn words(&self, now: Stamp) -> String {
-        format!("stuck for {}: {}", brief(now.since(self.since)), self.why)
+    pub fn describe(&self, now: Stamp) -> String {
+        format!("stuck for {}: {}", format_duration(now.since(self.since)), self.why)
     }
 
-    fn topic(&self) -> Topic {
-        Topic { node: self.node.clone(), budget: self.budget.clone() }
+    fn key(&self) -> StallKey {
+        StallKey { node: self.node.clone(), budget: self.budget.clone() }
     }
 }
 
 /// Identifies a stall so that it is reported only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Topic {
+pub(super) struct StallKey {
     node: Option<NodeName>,
     budget: Option<BudgetKey>,
 }
@@ -78,36 +78,36 @@ impl RollingUpdate {
         if let Some(stall) = self.stalls(now).into_iter().next() {
             return RollPace::Stuck(stall);
         }
-        let busy = self.at_work();
+        let busy = self.active_nodes();
         let moved = self.counted_nodes().map(|track| track.moved).max().unwrap_or_default();
         let quiet = now.since(moved);
-        if quiet < FRESH {
+        if quiet < QUIET_AFTER {
             return RollPace::Moving;
         }
-        let what = busy.first().map_or_else(
+        let activity = busy.first().map_or_else(
             || {
-                let usual = self.interval(None);
-                let usual = usual.map(|(median, _)| format!(" (usually {})", brief(median)));
-                format!("between two nodes{}{}", usual.unwrap_or_default(), self.held_by())
+                let typical = self.interval(None);
+                let typical = typical.map(|(median, _)| format!(" (usually {})", format_duration(median)));
+                format!("between two nodes{}{}", typical.unwrap_or_default(), self.delay_suffix())
             },
             |track| {
-                let usual = self.usual(track.phase);
-                let usual = usual.map(|(median, _)| format!(" (usually {})", brief(median)));
-                let span = brief(track.in_phase(now));
-                format!("{} is {} for {span}{}", track.name, track.phase, usual.unwrap_or_default())
+                let typical = self.phase_duration(track.phase);
+                let typical = typical.map(|(median, _)| format!(" (usually {})", format_duration(median)));
+                let span = format_duration(track.time_in_phase(now));
+                format!("{} is {} for {span}{}", track.name, track.phase, typical.unwrap_or_default())
             },
         );
-        let is_held = busy.is_empty() && !self.unwell.is_empty();
-        let quiet = brief(quiet);
-        RollPace::Quiet(if is_held {
-            format!("nothing has moved for {quiet}: {what}")
+        let is_delayed = busy.is_empty() && !self.unwell.is_empty();
+        let quiet = format_duration(quiet);
+        RollPace::Quiet(if is_delayed {
+            format!("nothing has moved for {quiet}: {activity}")
         } else {
-            format!("no progress seen for {quiet}: {what}")
+            format!("no progress seen for {quiet}: {activity}")
         })
     }
 
     /// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.
-    pub fn held_by(&self) -> String {
+    pub fn delay_suffix(&self) -> String {
         match self.unwell.as_slice() {
             [] => String::new(),
             pods => format!("; the next may wait for {}", pods.join(", ")),
@@ -120,134 +120,147 @@ impl RollingUpdate {
             return Vec::new();
         }
         let mut all: Vec<Stall> =
-            self.counted_nodes().filter_map(|track| self.stall_of(track, now)).collect();
-        all.extend(self.nobody(now));
+            self.counted_nodes().filter_map(|track| self.node_stall(track, now)).collect();
+        all.extend(self.idle_stall(now));
         all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
         all
     }
 
-    fn stall_of(&self, track: &Track, now: Stamp) -> Option<Stall> {
-        let doing = match track.phase {
-            TurnPhase::Draining => "drains",
-            TurnPhase::Failed => "failed",
-            phase if phase.is_at_work() => "is",
+    fn node_stall(&self, track: &NodeTracker, now: Stamp) -> Option<Stall> {
+        let verb = match track.phase {
+            NodePhase::Draining => "drains",
+            NodePhase::Failed => "failed",
+            phase if phase.is_active() => "is",
             _ => return None,
         };
         let name = &track.name;
-        let stall = |since: Stamp, why: String| Stall {
+        let stall = |since: Stamp, reason: String| Stall {
             since,
             node: Some(name.clone()),
             budget: None,
-            why,
+            why: reason,
             never: None,
         };
-        if track.phase == TurnPhase::Failed {
-            return Some(stall(track.since, format!("{name} failed: {}", self.waits_for(track, now))));
+        if track.phase == NodePhase::Failed {
+            return Some(stall(track.since, format!("{name} failed: {}", self.status_detail(track, now))));
         }
-        let may_drain = matches!(track.phase, TurnPhase::Cordoned | TurnPhase::Draining);
+        let may_drain = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
         if let Some(block) = track.load.blocking().filter(|_| may_drain)
-            && (block.never.is_some() || now.since(block.since) > BLOCKED)
+            && (block.never.is_some() || now.since(block.since) > BLOCK_STALL_AFTER)
         {
-            let doing = if track.phase == TurnPhase::Draining { "drains" } else { "is cordoned" };
+            let verb = if track.phase == NodePhase::Draining { "drains" } else { "is cordoned" };
             return Some(Stall {
                 budget: Some(block.budget.clone()),
                 never: block.never.clone(),
-                ..stall(block.since, format!("{name} {doing}, {}", block.words()))
+                ..stall(block.since, format!("{name} {verb}, {}", block.describe()))
             });
         }
-        if let Some((pod, end)) = &track.load.lingering
+        if let Some((pod, deadline)) = &track.load.lingering
             && may_drain
-            && now.since(*end) > LINGERS
+            && now.since(*deadline) > TERMINATION_STALL_AFTER
         {
-            let why =
-                format!("{name} drains, {pod} does not go: its grace ended {} ago", brief(now.since(*end)));
-            return Some(stall(*end, why));
+            let reason = format!(
+                "{name} drains, {pod} does not go: its grace ended {} ago",
+                format_duration(now.since(*deadline))
+            );
+            return Some(stall(*deadline, reason));
         }
-        if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= RESTLESS) {
-            return Some(stall(lapsed, format!("{name} is unstable: {}", restless(track))));
+        if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
+            return Some(stall(lapsed, format!("{name} is unstable: {}", describe_flapping(track))));
         }
         let since = if may_drain { track.moved } else { track.since };
-        if self.sight.seen(since, now) <= self.late_after(track.phase) {
+        if self.sight.observed_time(since, now) <= self.stall_timeout(track.phase) {
             return None;
         }
-        let what = self.waits_for(track, now);
-        let why = match track.phase {
-            TurnPhase::Draining => format!("{name} {doing}, and no pod has left since: {what}"),
-            phase => format!("{name} {doing} {phase}: {what}"),
+        let activity = self.status_detail(track, now);
+        let reason = match track.phase {
+            NodePhase::Draining => format!("{name} {verb}, and no pod has left since: {activity}"),
+            phase => format!("{name} {verb} {phase}: {activity}"),
         };
-        Some(stall(since, why))
+        Some(stall(since, reason))
     }
 
     /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few samples.
-    fn late_after(&self, phase: TurnPhase) -> Duration {
+    fn stall_timeout(&self, phase: NodePhase) -> Duration {
         let default = match phase {
-            TurnPhase::Away | TurnPhase::Ready => Duration::from_mins(10),
+            NodePhase::Down | NodePhase::Ready => Duration::from_mins(10),
             _ => Duration::from_mins(5),
         };
-        self.usual(phase).map_or(default, |(_, slow)| (slow * LATE).max(LATE_LEAST))
+        self.phase_duration(phase).map_or(default, |(_, p90)| (p90 * STALL_FACTOR).max(MIN_STALL_TIMEOUT))
     }
 
     /// Returns a stall if nodes are pending but none has been updated for too long.
-    fn nobody(&self, now: Stamp) -> Option<Stall> {
-        const DEFAULT: Duration = Duration::from_mins(30);
-        const LEAST_WAIT: Duration = Duration::from_mins(2);
+    fn idle_stall(&self, now: Stamp) -> Option<Stall> {
+        const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
+        const MIN_TIMEOUT: Duration = Duration::from_mins(2);
         let members = || self.counted_nodes();
-        let left = members().filter(|track| track.phase == TurnPhase::Waiting && !track.was_ill).count();
-        if left == 0 || members().any(|track| track.phase.is_in_turn()) || !self.is_roll() {
+        let pending = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
+        if pending == 0 || members().any(|track| track.phase.is_unfinished()) || !self.is_roll() {
             return None;
         }
         let since = members().map(|track| track.since.max(track.moved)).max()?;
-        let limit = match self.interval(None) {
-            Some((_, slow)) if self.samples.len() > LEAST => (slow * (LATE + 1)).max(LEAST_WAIT),
-            _ => DEFAULT,
+        let timeout = match self.interval(None) {
+            Some((_, p90)) if self.samples.len() > MIN_SAMPLES => (p90 * (STALL_FACTOR + 1)).max(MIN_TIMEOUT),
+            _ => DEFAULT_TIMEOUT,
         };
         // A tool that validates the cluster between nodes is probably waiting for the unready pods.
-        let held = self.interval(None).map_or(LEAST_WAIT, |(_, slow)| (slow * 2).max(LATE_LEAST));
-        let limit = if self.unwell.is_empty() { limit } else { limit.min(held) };
-        if self.sight.seen(since, now) <= limit {
+        let validation_limit =
+            self.interval(None).map_or(MIN_TIMEOUT, |(_, p90)| (p90 * 2).max(MIN_STALL_TIMEOUT));
+        let timeout = if self.unwell.is_empty() { timeout } else { timeout.min(validation_limit) };
+        if self.sight.observed_time(since, now) <= timeout {
             return None;
         }
-        let why = format!("no node is being updated; {} to come{}", count(left, "node"), self.held_by());
-        Some(Stall { since, node: None, budget: None, why, never: None })
+        let reason = format!(
+            "no node is being updated; {} to come{}",
+            pluralize(pending, "node"),
+            self.delay_suffix()
+        );
+        Some(Stall { since, node: None, budget: None, why: reason, never: None })
     }
 
     /// Adds timeline entries for new blocks and for stalls that started or cleared.
-    pub(super) fn stalls_told(&mut self, now: Stamp) {
+    pub(super) fn report_stalls(&mut self, now: Stamp) {
         if !self.is_live {
             return;
         }
         for track in self.tracks.values_mut() {
             let Some(block) = track.load.blocking() else { continue };
-            let is_news = block.never.is_some() || now.since(block.since) >= BLOCK_NEWS;
-            if !track.phase.is_at_work() || track.is_block_told || !is_news {
+            let should_report = block.never.is_some() || now.since(block.since) >= BLOCK_REPORT_AFTER;
+            if !track.phase.is_active() || track.is_block_reported || !should_report {
                 continue;
             }
-            let never = block.never.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+            let permanent_reason =
+                block.never.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             let pods = block.pods.first().map(|pod| format!(", {pod} waits")).unwrap_or_default();
-            let text = format!("{} is {}{pods}{never}", track.name, block.words());
-            let line = track.line(now, Event::Blocked, text);
-            track.is_block_told = true;
-            self.timeline.push(line);
+            let text = format!("{} is {}{pods}{permanent_reason}", track.name, block.describe());
+            let entry = track.timeline_entry(now, TimelineEvent::Blocked, text);
+            track.is_block_reported = true;
+            self.timeline.push(entry);
         }
         let stall = self.stalls(now).into_iter().next();
-        let topic = stall.as_ref().map(Stall::topic);
-        if topic == self.told {
+        let key = stall.as_ref().map(Stall::key);
+        if key == self.reported_stall {
             return;
         }
         // PDB blocks have their own entries.
-        let was_block = self.told.as_ref().is_some_and(|topic| topic.budget.is_some());
+        let was_block = self.reported_stall.as_ref().is_some_and(|key| key.budget.is_some());
         match stall {
             Some(stall) if stall.budget.is_some() => {}
             Some(stall) => {
                 let text = format!("stuck: {}", stall.why);
-                self.timeline.push(TimelineEntry { at: now, event: Event::Stuck, node: stall.node, text });
+                self.timeline.push(TimelineEntry {
+                    at: now,
+                    event: TimelineEvent::Stuck,
+                    node: stall.node,
+                    text,
+                });
             }
             None if self.is_rolling() && !was_block => {
                 let text = "it moves again".to_owned();
-                self.timeline.push(TimelineEntry { at: now, event: Event::Moving, node: None, text });
+                self.timeline.push(TimelineEntry { at: now, event: TimelineEvent::Moving, node: None, text });
             }
             None => {}
         }
-        self.told = topic;
+        self.reported_stall = key;
     }
 }

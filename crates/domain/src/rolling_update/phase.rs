@@ -6,14 +6,15 @@ use std::fmt;
 /// The phase of a node's update, in chronological order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum TurnPhase {
+pub enum NodePhase {
     /// The node has not been seen to be updated.
     Waiting,
     /// The node is cordoned, but no pod has been evicted yet.
     Cordoned,
     Draining,
     /// The node is not Ready or unreachable, or its Node object was deleted.
-    Away,
+    #[serde(rename = "away")]
+    Down,
     /// The node has returned with a new boot ID, version or UID, but is not Ready.
     Back,
     Ready,
@@ -23,13 +24,13 @@ pub enum TurnPhase {
     Failed,
 }
 
-impl TurnPhase {
+impl NodePhase {
     /// All phases, in order.
     pub const ALL: [Self; 8] = [
         Self::Waiting,
         Self::Cordoned,
         Self::Draining,
-        Self::Away,
+        Self::Down,
         Self::Back,
         Self::Ready,
         Self::Done,
@@ -37,12 +38,12 @@ impl TurnPhase {
     ];
 
     /// Returns the phase's display name.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
             Self::Cordoned => "cordoned",
             Self::Draining => "draining",
-            Self::Away => "away",
+            Self::Down => "away",
             Self::Back => "back",
             Self::Ready => "ready",
             Self::Done => "done",
@@ -51,19 +52,19 @@ impl TurnPhase {
     }
 
     /// Returns whether the node is being updated and has not failed.
-    pub fn is_at_work(self) -> bool {
-        matches!(self, Self::Cordoned | Self::Draining | Self::Away | Self::Back | Self::Ready)
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Cordoned | Self::Draining | Self::Down | Self::Back | Self::Ready)
     }
 
     /// Returns whether the node's update has started but not completed, including if it failed.
-    pub fn is_in_turn(self) -> bool {
-        self.is_at_work() || self == Self::Failed
+    pub fn is_unfinished(self) -> bool {
+        self.is_active() || self == Self::Failed
     }
 }
 
-impl fmt::Display for TurnPhase {
+impl fmt::Display for NodePhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.label())
     }
 }
 
@@ -84,7 +85,7 @@ impl Role {
     pub fn of(row: &crate::node::NodeRow) -> Self {
         if row.is_control_plane() {
             Self::ControlPlane
-        } else if row.is_labelled_etcd() {
+        } else if row.has_etcd_role() {
             Self::Etcd
         } else {
             Self::Worker
@@ -92,7 +93,7 @@ impl Role {
     }
 
     /// Returns the group name for display, as in `control plane 2/3, workers 4/9`.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::ControlPlane => "control plane",
             Self::Etcd => "etcd",

@@ -6,19 +6,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// The maximum number of entries to keep. Older entries are only counted.
-const MOST: usize = 1_000;
+const CAPACITY: usize = 1_000;
 
 /// The kind of a timeline entry. The serialized names appear in the JSON output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Event {
+pub enum TimelineEvent {
     Began,
     Target,
     Driver,
     Cordoned,
     Draining,
     Drained,
-    Away,
+    #[serde(rename = "away")]
+    Down,
     Back,
     Ready,
     Done,
@@ -44,7 +45,7 @@ pub enum Event {
 pub struct TimelineEntry {
     /// The time of the event, taken from the object if it has a timestamp and from the observation otherwise.
     pub at: Stamp,
-    pub event: Event,
+    pub event: TimelineEvent,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub node: Option<NodeName>,
     pub text: String,
@@ -60,12 +61,12 @@ pub struct Timeline {
 
 impl Timeline {
     /// Appends an entry, dropping the oldest one if the timeline is full.
-    pub fn push(&mut self, line: TimelineEntry) {
-        if self.lines.len() >= MOST {
+    pub fn push(&mut self, entry: TimelineEntry) {
+        if self.lines.len() >= CAPACITY {
             self.lines.pop_front();
             self.first += 1;
         }
-        self.lines.push_back(line);
+        self.lines.push_back(entry);
     }
 
     /// Returns the retained entries, oldest first.
@@ -80,7 +81,7 @@ impl Timeline {
     }
 
     /// Returns the sequence number of the next entry.
-    pub fn end(&self) -> u64 {
+    pub fn next_index(&self) -> u64 {
         self.first + self.lines.len() as u64
     }
 
@@ -90,7 +91,7 @@ impl Timeline {
     }
 
     /// Returns the time of the latest entry.
-    pub fn last(&self) -> Option<Stamp> {
-        self.lines.back().map(|line| line.at)
+    pub fn last_timestamp(&self) -> Option<Stamp> {
+        self.lines.back().map(|entry| entry.at)
     }
 }

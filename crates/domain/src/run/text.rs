@@ -1,21 +1,24 @@
 //! Formats run events as log entries, which the log pane, the CLI and the report share.
 
-use super::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, later, told_result};
+use super::{
+    Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState, summarize_recorded_result,
+    uncordon_reminder,
+};
 use crate::change::TemporaryChange;
-use crate::checklist::{ExpectedComponent, summary, worse};
-use crate::found::LeftDifference;
+use crate::checklist::{ExpectedComponent, regressions, summary};
 use crate::gate::{Gate, GateGroup, Verdict};
 use crate::ids::NodeName;
 use crate::log::Level;
 use crate::plan::{Kind, Plan, Step, StepKind};
-use crate::probe::{Moment, ProbeReading, compare};
-use crate::roll::{LeftAlone, RollAction};
-use crate::text::count;
-use crate::time::brief;
-use crate::undo::gone_for_good;
+use crate::probe::{ProbeReading, ReportTrigger, compare};
+use crate::roll::{ExcludedNode, RollAction};
+use crate::state_diff::StateDiff;
+use crate::text::pluralize;
+use crate::time::format_duration;
+use crate::undo::describe_deleted_pods;
 use std::time::Duration;
 
-const NAMED: usize = 12;
+const MAX_LISTED_NODES: usize = 12;
 
 /// One entry of a run's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub struct LogEntry {
     /// The index of the related step, or `None` if the entry concerns the whole run.
     pub step: Option<usize>,
     pub text: String,
-    pub more: Vec<String>,
+    pub extra_lines: Vec<String>,
     /// Whether the entry belongs only in a full report because a later entry repeats it.
     pub is_detail: bool,
     /// For a step that succeeded or failed: the text without its outcome label, for views that show a symbol instead.
@@ -33,7 +36,7 @@ pub struct LogEntry {
 
 impl LogEntry {
     fn new(level: Level, step: Option<usize>, text: impl Into<String>) -> Self {
-        Self { level, step, text: text.into(), more: Vec::new(), is_detail: false, unlabeled: None }
+        Self { level, step, text: text.into(), extra_lines: Vec::new(), is_detail: false, unlabeled: None }
     }
 
     fn info(text: impl Into<String>) -> Self {
@@ -44,119 +47,133 @@ impl LogEntry {
         Self::new(Level::Warn, None, text)
     }
 
-    fn at(step: usize, text: impl Into<String>) -> Self {
+    fn for_step(step: usize, text: impl Into<String>) -> Self {
         Self::new(Level::Info, Some(step), text)
     }
 
-    fn with(mut self, more: Vec<String>) -> Self {
-        self.more = more;
+    fn with_lines(mut self, lines: Vec<String>) -> Self {
+        self.extra_lines = lines;
         self
     }
 
-    fn detail(self) -> Self {
+    fn into_detail(self) -> Self {
         Self { is_detail: true, ..self }
     }
 
-    fn loud(self, is_loud: bool) -> Self {
-        if is_loud { Self { level: Level::Warn, ..self } } else { self }
+    fn warn_if(self, is_warning: bool) -> Self {
+        if is_warning { Self { level: Level::Warn, ..self } } else { self }
     }
 
     /// Joins the text and the extra lines with semicolons.
-    pub fn line(&self) -> String {
-        std::iter::once(&self.text).chain(&self.more).map(String::as_str).collect::<Vec<_>>().join("; ")
+    pub fn to_line(&self) -> String {
+        std::iter::once(&self.text)
+            .chain(&self.extra_lines)
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 }
 
 /// Returns the log entries for `event`, which must already have been applied to `run`.
-pub fn tell(run: &RunView, event: &RunEvent) -> Vec<LogEntry> {
+pub fn log_entries(run: &RunView, event: &RunEvent) -> Vec<LogEntry> {
     match &event.change {
-        RunChange::Probed { probes } => probes.iter().map(|probe| probe_words(Moment::End, probe)).collect(),
+        RunChange::Probed { probes } => {
+            probes.iter().map(|probe| probe_entry(ReportTrigger::End, probe)).collect()
+        }
         RunChange::Measured { moment, probes } => {
-            let told = probes.iter().map(|probe| probe_words(*moment, probe));
+            let entry = probes.iter().map(|probe| probe_entry(*moment, probe));
             // The `Held` event already reports these readings.
-            let is_detail = matches!(moment, Moment::Spent | Moment::Recovered);
-            told.map(|told| LogEntry { is_detail, ..told }).collect()
+            let is_detail = matches!(moment, ReportTrigger::Spent | ReportTrigger::Recovered);
+            entry.map(|entry| LogEntry { is_detail, ..entry }).collect()
         }
         RunChange::Child { step, child } => {
-            let view = run.roll.as_ref().and_then(|roll| roll.turn(*step)?.child.as_deref());
-            view.map(|view| tell(view, child)).unwrap_or_default()
+            let view = run.roll.as_ref().and_then(|roll| roll.node_run(*step)?.child.as_deref());
+            view.map(|view| log_entries(view, child)).unwrap_or_default()
         }
-        _ => one(run, event).into_iter().collect(),
+        _ => log_entry(run, event).into_iter().collect(),
     }
 }
 
-fn one(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
+fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
     let id = &event.run;
     Some(match &event.change {
         RunChange::Planned { plan } => {
-            let alone = plan.roll.iter().flat_map(|roll| &roll.left_alone).map(LeftAlone::words);
-            let alone: Vec<String> = alone.collect();
-            let is_loud = !alone.is_empty();
-            LogEntry::info(format!("{}, run {id}", title(plan))).with(alone).loud(is_loud)
+            let excluded = plan.roll.iter().flat_map(|roll| &roll.left_alone).map(ExcludedNode::describe);
+            let excluded: Vec<String> = excluded.collect();
+            let is_warning = !excluded.is_empty();
+            LogEntry::info(format!("{}, run {id}", title(plan))).with_lines(excluded).warn_if(is_warning)
         }
-        RunChange::State { state, .. } => return state_words(run, *state),
+        RunChange::State { state, .. } => return state_entry(run, *state),
         RunChange::StepStarted { step, attempt } => {
-            let again = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
-            let said = run.steps.get(*step).and_then(|view| view.step.rehearsed.as_ref());
-            let said = said.map(|said| format!("; rehearsed: {}", said.words())).unwrap_or_default();
-            LogEntry::at(*step, format!("begins{again}{said}"))
+            let attempt_suffix = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
+            let simulated = run.steps.get(*step).and_then(|view| view.step.rehearsed.as_ref());
+            let simulated = simulated
+                .map(|simulated| format!("; rehearsed: {}", simulated.describe()))
+                .unwrap_or_default();
+            LogEntry::for_step(*step, format!("begins{attempt_suffix}{simulated}"))
         }
         RunChange::Progressed { step, progress } => {
-            LogEntry::at(*step, &progress.text).with(progress.items.clone())
+            LogEntry::for_step(*step, &progress.text).with_lines(progress.items.clone())
         }
-        RunChange::GateRead { step, gate } => gate_words(*step, gate),
-        RunChange::Asked { step } => LogEntry::at(*step, "sending the request (cannot be undone)").detail(),
-        RunChange::Deleted { step, pods } => LogEntry::at(*step, gone_for_good(pods)).detail(),
-        RunChange::Noted { step, text, warn } => LogEntry::at(*step, text).loud(*warn),
-        RunChange::StepEnded { step, outcome, took_ms } => ended(*step, outcome, *took_ms),
-        RunChange::Decided { step, order, by } => {
-            let told = LogEntry::at(*step, format!("{by} {}", decision(order))).loud(true);
-            if speaks_for_itself(order) { told.detail() } else { told }
+        RunChange::GateRead { step, gate } => gate_entry(*step, gate),
+        RunChange::RequestSent { step } => {
+            LogEntry::for_step(*step, "sending the request (cannot be undone)").into_detail()
         }
-        RunChange::Borrowed { borrowed } => borrowed_words(borrowed),
+        RunChange::Deleted { step, pods } => {
+            LogEntry::for_step(*step, describe_deleted_pods(pods)).into_detail()
+        }
+        RunChange::Noted { step, text, warn } => LogEntry::for_step(*step, text).warn_if(*warn),
+        RunChange::StepEnded { step, outcome, took_ms } => step_ended_entry(*step, outcome, *took_ms),
+        RunChange::Decided { step, command, by } => {
+            let entry =
+                LogEntry::for_step(*step, format!("{by} {}", describe_command(command))).warn_if(true);
+            if is_implied_by_later_events(command) { entry.into_detail() } else { entry }
+        }
+        RunChange::TemporaryChanges { changes } => temporary_changes_entry(changes),
         RunChange::Resumed { by, aborts: false, .. } => LogEntry::warn(format!("run {id} resumed by {by}")),
         RunChange::Resumed { by, aborts: true, .. } => LogEntry::warn(format!("run {id} is undone by {by}")),
-        RunChange::Compared { differences } => compared(differences),
-        RunChange::Held { step, why } => {
-            let told = LogEntry::at(*step, why).loud(true);
-            if is_known(run, why) { told.detail() } else { told }
+        RunChange::Compared { differences } => comparison_entry(differences),
+        RunChange::Held { step, why: reason } => {
+            let entry = LogEntry::for_step(*step, reason).warn_if(true);
+            if is_already_reported(run, reason) { entry.into_detail() } else { entry }
         }
-        RunChange::TurnBegan { step, run } => LogEntry::at(*step, format!("run {run} begins")),
-        RunChange::Queued { why, .. } if !why.is_empty() => LogEntry::warn(why),
+        RunChange::NodeRunStarted { step, run } => LogEntry::for_step(*step, format!("run {run} begins")),
+        RunChange::Queued { why: reason, .. } if !reason.is_empty() => LogEntry::warn(reason),
         RunChange::Paced { text, .. } if !text.is_empty() => LogEntry::info(text),
-        RunChange::Counted { step, components } => counted(*step, components),
+        RunChange::Counted { step, components } => checklist_entry(*step, components),
         RunChange::Undoing { steps } => {
             let names: Vec<&str> = steps.iter().map(|step| step.kind.label()).collect();
-            let what = if names.is_empty() {
+            let undo = if names.is_empty() {
                 "nothing to undo".to_owned()
             } else {
                 format!("undoing: {}", names.join(", "))
             };
-            LogEntry::warn(format!("aborted; {what}"))
+            LogEntry::warn(format!("aborted; {undo}"))
         }
-        RunChange::Finished { state, left, .. } => {
-            let mut told = finished(run, *state, left);
+        RunChange::Finished { state, left: leftovers, .. } => {
+            let mut entry = finished_entry(run, *state, leftovers);
             let standing =
-                run.roll.as_ref().filter(|_| *state != RunState::Done).map(|roll| roll.standing(run));
-            told.more.splice(..0, standing);
-            told
+                run.roll.as_ref().filter(|_| *state != RunState::Done).map(|roll| roll.progress_summary(run));
+            entry.extra_lines.splice(..0, standing);
+            entry
         }
         _ => return None,
     })
 }
 
 /// Returns whether the outcome of a step in the run, or in one of its node runs, already contains `reason`.
-fn is_known(run: &RunView, why: &str) -> bool {
-    let cause = why.split_once(": ").map_or(why, |(_, cause)| cause);
-    let nodes = run.roll.iter().flat_map(|roll| &roll.turns).filter_map(|turn| turn.child.as_deref());
+fn is_already_reported(run: &RunView, reason: &str) -> bool {
+    let cause = reason.split_once(": ").map_or(reason, |(_, cause)| cause);
+    let nodes =
+        run.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|node_run| node_run.child.as_deref());
     let steps = run.steps.iter().chain(nodes.flat_map(|node| &node.steps));
-    let mut ends = steps.filter_map(|view| match &view.state {
+    let mut outcomes = steps.filter_map(|view| match &view.state {
         StepState::Ended(outcome, _) => Some(outcome),
         _ => None,
     });
-    ends.any(|end| match end {
-        Outcome::Warned(words) => words.contains(cause),
-        Outcome::Failed(report) => cause.contains(&report.message),
+    outcomes.any(|end| match end {
+        Outcome::Warned(message) => message.contains(cause),
+        Outcome::Failed(failure) => cause.contains(&failure.message),
         _ => false,
     })
 }
@@ -164,18 +181,18 @@ fn is_known(run: &RunView, why: &str) -> bool {
 /// Formats the title of a run, such as `reboot of cp-1, 16 steps`.
 pub fn title(plan: &Plan) -> String {
     let nodes: Vec<&str> = plan.nodes.iter().map(NodeName::as_str).collect();
-    let of = match &plan.resolve {
-        Some(chosen) => format!(" of {} by {}", chosen.budget, chosen.remedy),
+    let subject = match &plan.resolve {
+        Some(resolution) => format!(" of {} by {}", resolution.budget, resolution.remedy),
         None if nodes.is_empty() => String::new(),
-        None if nodes.len() > NAMED => format!(" of {} nodes", nodes.len()),
+        None if nodes.len() > MAX_LISTED_NODES => format!(" of {} nodes", nodes.len()),
         None => format!(" of {}", nodes.join(", ")),
     };
-    let what = doing(plan.kind, plan.roll.as_ref().map(|roll| &roll.options.action));
-    format!("{what}{of}, {}", count(plan.steps.len(), "step"))
+    let operation = operation_name(plan.kind, plan.roll.as_ref().map(|roll| &roll.options.action));
+    format!("{operation}{subject}, {}", pluralize(plan.steps.len(), "step"))
 }
 
 /// Returns the name of the operation, such as `reboot` or `upgrade to v1.36.3`.
-pub fn doing(kind: Kind, action: Option<&RollAction>) -> String {
+pub fn operation_name(kind: Kind, action: Option<&RollAction>) -> String {
     match action {
         Some(RollAction::Upgrade(upgrade)) => format!("upgrade to {}", upgrade.to),
         _ => kind.to_string(),
@@ -183,14 +200,14 @@ pub fn doing(kind: Kind, action: Option<&RollAction>) -> String {
 }
 
 /// Returns a step's display name. The step of a node run is named after its node.
-pub fn name(step: &Step) -> String {
+pub fn step_name(step: &Step) -> String {
     match &step.node {
-        Some(node) if step.kind == StepKind::Turn => node.to_string(),
+        Some(node) if step.kind == StepKind::NodeRun => node.to_string(),
         _ => step.kind.label().to_owned(),
     }
 }
 
-fn state_words(run: &RunView, state: RunState) -> Option<LogEntry> {
+fn state_entry(run: &RunView, state: RunState) -> Option<LogEntry> {
     let step = run.current();
     match state {
         RunState::Waiting => Some(LogEntry::new(Level::Info, step, "waits for your confirmation")),
@@ -200,7 +217,7 @@ fn state_words(run: &RunView, state: RunState) -> Option<LogEntry> {
     }
 }
 
-fn gate_words(step: usize, gate: &Gate) -> LogEntry {
+fn gate_entry(step: usize, gate: &Gate) -> LogEntry {
     let (name, evidence) = (&gate.name, &gate.evidence);
     let text = match &gate.verdict {
         Verdict::Passed => format!("gate {name} passed: {evidence}"),
@@ -209,49 +226,51 @@ fn gate_words(step: usize, gate: &Gate) -> LogEntry {
         Verdict::NotApplicable => format!("gate {name} does not apply: {evidence}"),
         Verdict::Accepted(reason) => format!("gate {name} is accepted ({reason}): {evidence}"),
     };
-    let is_closed = !gate.verdict.is_open();
-    let offenders = gate.offenders.iter().filter(|_| is_closed).map(|one| one.line(gate.at)).collect();
-    let told = LogEntry::at(step, text).with(offenders).loud(is_closed);
+    let has_failed = !gate.verdict.allows_progress();
+    let offenders =
+        gate.offenders.iter().filter(|_| has_failed).map(|offender| offender.line(gate.at)).collect();
+    let entry = LogEntry::for_step(step, text).with_lines(offenders).warn_if(has_failed);
     // The step's outcome repeats these findings.
-    let is_detail = is_closed && (gate.name.group() == GateGroup::Finding || gate.may_just_start());
-    if is_detail { told.detail() } else { told }
+    let is_detail = has_failed && (gate.name.group() == GateGroup::Finding || gate.may_be_starting());
+    if is_detail { entry.into_detail() } else { entry }
 }
 
 /// Describes a step's outcome in one line.
-pub fn outcome(outcome: &Outcome) -> String {
+pub fn describe_outcome(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Done(words) => format!("done: {words}"),
-        Outcome::Warned(words) => format!("done with a warning: {words}"),
-        Outcome::Skipped(why) => format!("skipped: {}", why.words()),
-        Outcome::Failed(report) => format!("FAILED: {}", report.line()),
+        Outcome::Done(message) => format!("done: {message}"),
+        Outcome::Warned(message) => format!("done with a warning: {message}"),
+        Outcome::Skipped(reason) => format!("skipped: {}", reason.message()),
+        Outcome::Failed(failure) => format!("FAILED: {}", failure.to_line()),
         Outcome::Aborted => "stopped".to_owned(),
     }
 }
 
-fn ended(step: usize, how: &Outcome, took_ms: u64) -> LogEntry {
-    let took = brief(Duration::from_millis(took_ms));
-    let level = match how {
+fn step_ended_entry(step: usize, outcome: &Outcome, took_ms: u64) -> LogEntry {
+    let took = format_duration(Duration::from_millis(took_ms));
+    let level = match outcome {
         Outcome::Done(_) | Outcome::Skipped(_) => Level::Info,
         Outcome::Warned(_) | Outcome::Aborted => Level::Warn,
         Outcome::Failed(_) => Level::Error,
     };
-    let Outcome::Failed(report) = how else {
-        let unlabeled = if let Outcome::Done(words) = how { Some(format!("{words} ({took})")) } else { None };
+    let Outcome::Failed(failure) = outcome else {
+        let unlabeled =
+            if let Outcome::Done(message) = outcome { Some(format!("{message} ({took})")) } else { None };
         return LogEntry {
             unlabeled,
-            ..LogEntry::new(level, Some(step), format!("{} ({took})", outcome(how)))
+            ..LogEntry::new(level, Some(step), format!("{} ({took})", describe_outcome(outcome)))
         };
     };
-    let causes = report.causes.iter().map(|cause| format!("because: {cause}"));
-    let hint = report.hint.iter().map(|hint| format!("hint: {hint}"));
-    let text = format!("{} ({took})", report.message);
+    let causes = failure.causes.iter().map(|cause| format!("because: {cause}"));
+    let hint = failure.hint.iter().map(|hint| format!("hint: {hint}"));
+    let text = format!("{} ({took})", failure.message);
     let entry = LogEntry::new(level, Some(step), format!("FAILED: {text}"));
-    LogEntry { unlabeled: Some(text), ..entry.with(causes.chain(hint).collect()) }
+    LogEntry { unlabeled: Some(text), ..entry.with_lines(causes.chain(hint).collect()) }
 }
 
 /// Describes a command in the past tense, to follow the user's name.
-pub fn decision(order: &RunCommand) -> String {
-    match order {
+pub fn describe_command(command: &RunCommand) -> String {
+    match command {
         RunCommand::Confirm(_) => "confirmed".to_owned(),
         RunCommand::Named { name, .. } => format!("confirmed by typing {name}"),
         RunCommand::Automatic => "let the rest run automatically".to_owned(),
@@ -260,20 +279,22 @@ pub fn decision(order: &RunCommand) -> String {
         RunCommand::Skip => "skipped".to_owned(),
         RunCommand::Abort => "aborted".to_owned(),
         RunCommand::Accept { gate, reason, .. } => format!("accepted gate {gate}: {reason}"),
-        RunCommand::Settle(quiet) => format!("set the waiting time to {}", brief(*quiet)),
-        RunCommand::Extend { by, .. } => format!("gave it {} more", brief(*by)),
-        RunCommand::Interval { role, quiet } => {
-            format!("set the pause after each node ({role}) to {}", brief(*quiet))
+        RunCommand::Settle(duration) => format!("set the waiting time to {}", format_duration(*duration)),
+        RunCommand::Extend { by, .. } => format!("gave it {} more", format_duration(*by)),
+        RunCommand::Interval { role, quiet: duration } => {
+            format!("set the pause after each node ({role}) to {}", format_duration(*duration))
         }
         RunCommand::Postpone(_) => "put it last".to_owned(),
         RunCommand::HandOver => "handed the run over".to_owned(),
-        RunCommand::Turn { order, .. } => format!("told the run of the node: {}", decision(order)),
+        RunCommand::ForNode { command, .. } => {
+            format!("told the run of the node: {}", describe_command(command))
+        }
     }
 }
 
-fn speaks_for_itself(order: &RunCommand) -> bool {
+fn is_implied_by_later_events(command: &RunCommand) -> bool {
     !matches!(
-        order,
+        command,
         RunCommand::Accept { .. }
             | RunCommand::Settle(_)
             | RunCommand::Extend { .. }
@@ -283,64 +304,71 @@ fn speaks_for_itself(order: &RunCommand) -> bool {
     )
 }
 
-fn borrowed_words(borrowed: &[TemporaryChange]) -> LogEntry {
+fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
     // A roll removes its node taints one at a time. The report and the run list show any that remain.
-    let told = borrowed.iter().filter(|one| !matches!(one, TemporaryChange::NodesMarked { .. }));
-    let words: Vec<String> = told.map(TemporaryChange::words).collect();
-    match words.as_slice() {
-        [] if borrowed.is_empty() => LogEntry::info("all temporary changes are undone").detail(),
-        [] => LogEntry::info("nodes are marked temporarily").detail(),
-        words => LogEntry::info(format!("temporarily changed: {}", words.join("; "))),
+    let reported = changes.iter().filter(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
+    let descriptions: Vec<String> = reported.map(TemporaryChange::describe_with_command).collect();
+    match descriptions.as_slice() {
+        [] if changes.is_empty() => LogEntry::info("all temporary changes are undone").into_detail(),
+        [] => LogEntry::info("nodes are marked temporarily").into_detail(),
+        descriptions => LogEntry::info(format!("temporarily changed: {}", descriptions.join("; "))),
     }
 }
 
 /// Formats the before-and-after comparison. Unexpected differences are logged as a warning.
-fn compared(differences: &[LeftDifference]) -> LogEntry {
-    let (expected, others): (Vec<&LeftDifference>, Vec<&LeftDifference>) =
-        differences.iter().filter(|one| !one.is_same()).partition(|one| one.is_expected);
-    let words = |list: Vec<&LeftDifference>| list.into_iter().map(LeftDifference::words).collect();
-    match (expected.is_empty(), others.is_empty()) {
-        (_, false) => LogEntry::warn("changed since the run started").with(words(others)),
+fn comparison_entry(differences: &[StateDiff]) -> LogEntry {
+    let (expected, unexpected): (Vec<&StateDiff>, Vec<&StateDiff>) = differences
+        .iter()
+        .filter(|difference| !difference.is_unchanged())
+        .partition(|difference| difference.is_expected);
+    let describe = |list: Vec<&StateDiff>| list.into_iter().map(StateDiff::describe).collect();
+    match (expected.is_empty(), unexpected.is_empty()) {
+        (_, false) => LogEntry::warn("changed since the run started").with_lines(describe(unexpected)),
         (true, true) => LogEntry::info("nodes and lock are as they were before the run"),
-        (false, true) => {
-            LogEntry::info("as it was before the run, except for what it changes").with(words(expected))
-        }
+        (false, true) => LogEntry::info("as it was before the run, except for what it changes")
+            .with_lines(describe(expected)),
     }
 }
 
 /// Describes a probe reading, or its statistics if it is the baseline.
-pub fn probe(moment: Moment, reading: &ProbeReading) -> String {
+pub fn describe_probe(moment: ReportTrigger, reading: &ProbeReading) -> String {
     match (moment, &reading.baseline) {
-        (Moment::Baseline, Some(digest)) => {
-            format!("probe {} ({}): baseline of {}", reading.name, reading.target, compare::baseline(digest))
+        (ReportTrigger::Baseline, Some(digest)) => {
+            format!(
+                "probe {} ({}): baseline of {}",
+                reading.name,
+                reading.target,
+                compare::describe_baseline(digest)
+            )
         }
         _ => reading.line(),
     }
 }
 
-fn probe_words(moment: Moment, reading: &ProbeReading) -> LogEntry {
-    let is_worse = moment != Moment::Baseline && reading.verdict.is_worse();
-    LogEntry::info(probe(moment, reading)).loud(is_worse)
+fn probe_entry(moment: ReportTrigger, reading: &ProbeReading) -> LogEntry {
+    let is_worse = moment != ReportTrigger::Baseline && reading.verdict.is_worse();
+    LogEntry::info(describe_probe(moment, reading)).warn_if(is_worse)
 }
 
 /// Formats the component checklist, listing the components that have degraded.
-fn counted(step: usize, components: &[ExpectedComponent]) -> LogEntry {
-    let worse = worse(components);
-    if worse.is_empty() {
-        return LogEntry::at(step, format!("checklist: {}", summary(components)));
+fn checklist_entry(step: usize, components: &[ExpectedComponent]) -> LogEntry {
+    let degraded = regressions(components);
+    if degraded.is_empty() {
+        return LogEntry::for_step(step, format!("checklist: {}", summary(components)));
     }
-    LogEntry::at(step, "checklist: fewer than before").with(worse).loud(true)
+    LogEntry::for_step(step, "checklist: fewer than before").with_lines(degraded).warn_if(true)
 }
 
-fn finished(run: &RunView, state: RunState, left: &[String]) -> LogEntry {
-    let mut more: Vec<String> = left.iter().map(|left| format!("left: {left}")).collect();
+fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEntry {
+    let mut lines: Vec<String> = leftovers.iter().map(|leftovers| format!("left: {leftovers}")).collect();
     match state {
-        RunState::Done => more.extend(later(run)),
-        _ if more.is_empty() => more.push("nothing is left changed".to_owned()),
+        RunState::Done => lines.extend(uncordon_reminder(run)),
+        _ if lines.is_empty() => lines.push("nothing is left changed".to_owned()),
         _ => {}
     }
-    let result = if state == RunState::Done { format!(": {}", told_result(run)) } else { String::new() };
-    LogEntry::info(format!("run {} {}{result}", run.id, state.verb()))
-        .with(more)
-        .loud(state != RunState::Done || !left.is_empty())
+    let result =
+        if state == RunState::Done { format!(": {}", summarize_recorded_result(run)) } else { String::new() };
+    LogEntry::info(format!("run {} {}{result}", run.id, state.verb_phrase()))
+        .with_lines(lines)
+        .warn_if(state != RunState::Done || !leftovers.is_empty())
 }

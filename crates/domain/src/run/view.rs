@@ -1,18 +1,18 @@
 //! The state of a run, built by applying its events in order.
 
-use super::{Outcome, Progress, RunChange, RunCommand, RunEvent, RunState, Watched};
+use super::{Monitoring, Outcome, Progress, RunChange, RunCommand, RunEvent, RunState};
 use crate::change::{Change, PatchHistory, PatchState, RecordedChanges, TemporaryChange};
 use crate::config::DrainOptions;
-use crate::found::LeftDifference;
+use crate::failure::FailureKind;
 use crate::gate::{Gate, Verdict};
 use crate::ids::{NodeName, OpId, PodKey, RunId};
 use crate::plan::{Kind, Step, StepKind};
 use crate::remedy::Resolution;
-use crate::report::FailureKind;
 use crate::roll::RollView;
+use crate::state_diff::StateDiff;
 use crate::time::Stamp;
-use crate::undo::LeftChange;
-use crate::window::Opening;
+use crate::undo::Leftover;
+use crate::window::WindowState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl StepState {
     }
 
     /// Returns whether the step succeeded or was skipped.
-    pub fn has_passed(&self) -> bool {
+    pub fn is_done_or_skipped(&self) -> bool {
         self.is_done() || matches!(self, Self::Ended(Outcome::Skipped(_), _))
     }
 }
@@ -48,8 +48,8 @@ pub struct StepView {
     pub gates: Vec<Gate>,
     pub is_undo: bool,
     /// Whether the step's irreversible request may have been sent.
-    #[serde(default)]
-    pub asked: bool,
+    #[serde(default, rename = "asked")]
+    pub request_sent: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deleted: BTreeSet<PodKey>,
 }
@@ -75,10 +75,10 @@ pub struct RunView {
     #[serde(default)]
     pub held: Option<String>,
     #[serde(default)]
-    pub window: Opening,
+    pub window: WindowState,
     #[serde(default)]
     #[serde(rename = "debts")]
-    pub borrowed: Vec<TemporaryChange>,
+    pub temporary_changes: Vec<TemporaryChange>,
     /// The recorded changes, or `None` if an older version stored the run. Use `changes` to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recorded: Option<RecordedChanges>,
@@ -86,7 +86,7 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch: Option<Box<PatchHistory>>,
     #[serde(default)]
-    pub compared: Vec<LeftDifference>,
+    pub compared: Vec<StateDiff>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolve: Option<Resolution>,
     #[serde(default)]
@@ -97,18 +97,18 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roll: Option<Box<RollView>>,
     #[serde(default)]
-    pub watched: Watched,
+    pub watched: Monitoring,
 }
 
 impl RunView {
     /// Returns the run's node if it has exactly one.
-    pub fn only_node(&self) -> Option<&NodeName> {
+    pub fn single_node(&self) -> Option<&NodeName> {
         if let [node] = &self.nodes[..] { Some(node) } else { None }
     }
 
     /// Creates a view from a `Planned` event or from a `Resumed` event that carries a view. Returns `None` for any
     /// other event.
-    pub fn begin(event: &RunEvent) -> Option<Self> {
+    pub fn from_first_event(event: &RunEvent) -> Option<Self> {
         if let RunChange::Resumed { view: Some(view), .. } = &event.change {
             let mut view = Self { op: event.op, ..(**view).clone() };
             view.reopen();
@@ -129,28 +129,28 @@ impl RunView {
             left: Vec::new(),
             open: Vec::new(),
             held: None,
-            window: Opening::Always,
-            borrowed: Vec::new(),
+            window: WindowState::Always,
+            temporary_changes: Vec::new(),
             recorded: Some(RecordedChanges::default()),
             patch: None,
             compared: Vec::new(),
             resolve: plan.resolve.clone(),
-            watched: Watched::default(),
+            watched: Monitoring::default(),
             drain: plan.drain.clone(),
             parent: plan.parent.clone(),
-            roll: RollView::of(plan).map(Box::new),
+            roll: RollView::from_plan(plan).map(Box::new),
         })
     }
 
     /// Returns the changes that the run has made and not undone.
     pub fn changes(&self) -> RecordedChanges {
-        self.recorded.clone().unwrap_or_else(|| RecordedChanges::of_steps(&self.steps))
+        self.recorded.clone().unwrap_or_else(|| RecordedChanges::from_steps(&self.steps))
     }
 
     /// Records that a step is about to make `change` or, if `is_made` is set, has made it.
     pub fn record(&mut self, step: usize, change: &Change, is_made: bool) {
         if let Some(view) = self.steps.get(step).filter(|view| view.step.kind == StepKind::Patch) {
-            let state = match (is_made, view.asked) {
+            let state = match (is_made, view.request_sent) {
                 (true, _) => PatchState::Succeeded,
                 (false, true) => PatchState::Requested,
                 // Earlier versions left no record on the host, so its absence does not prove that nothing ran.
@@ -160,9 +160,9 @@ impl RunView {
         }
         let mut changes = self.changes();
         if is_made {
-            changes.made(change);
+            changes.record_applied(change);
         } else {
-            changes.announced(change, self.steps.get(step).map_or(0, |view| view.attempts));
+            changes.record_announced(change, self.steps.get(step).map_or(0, |view| view.attempts));
         }
         self.recorded = Some(changes);
     }
@@ -178,7 +178,7 @@ impl RunView {
     pub fn patch_state(&self) -> Option<PatchState> {
         match &self.patch {
             Some(history) => history.state(),
-            None => self.has_done(StepKind::Patch).then_some(PatchState::Succeeded),
+            None => self.has_completed(StepKind::Patch).then_some(PatchState::Succeeded),
         }
     }
 
@@ -197,10 +197,10 @@ impl RunView {
         self.open.clear();
         self.compared.clear();
         for view in &mut self.steps {
-            let is_open = !view.state.has_passed();
+            let is_open = !view.state.is_done_or_skipped();
             if view.is_undo && is_open {
-                let why = Outcome::left_out();
-                view.state = StepState::Ended(why, Duration::ZERO);
+                let outcome = Outcome::skipped_by_user();
+                view.state = StepState::Ended(outcome, Duration::ZERO);
             } else if matches!(view.state, StepState::Running(_)) {
                 view.state = StepState::Pending;
             }
@@ -210,14 +210,14 @@ impl RunView {
         }
     }
 
-    fn decided(&mut self, order: &RunCommand) {
-        if let (RunCommand::Interval { role, quiet }, Some(roll)) = (order, &mut self.roll) {
-            roll.options.set_interval(*role, *quiet);
+    fn apply_command(&mut self, command: &RunCommand) {
+        if let (RunCommand::Interval { role, quiet: interval }, Some(roll)) = (command, &mut self.roll) {
+            roll.options.set_interval(*role, *interval);
         }
-        let RunCommand::Accept { step, gate, reason } = order else { return };
+        let RunCommand::Accept { step, gate, reason } = command else { return };
         let Some(view) = self.steps.get_mut(*step) else { return };
-        if let Some(known) = view.gates.iter_mut().find(|known| known.name == *gate) {
-            known.verdict = Verdict::Accepted(reason.clone());
+        if let Some(existing) = view.gates.iter_mut().find(|existing| existing.name == *gate) {
+            existing.verdict = Verdict::Accepted(reason.clone());
         }
     }
 
@@ -230,19 +230,19 @@ impl RunView {
             RunChange::Planned { .. }
             | RunChange::Noted { .. }
             | RunChange::Forecast { .. }
-            | RunChange::TurnBegan { .. }
+            | RunChange::NodeRunStarted { .. }
             | RunChange::Child { .. }
             | RunChange::Paced { .. } => {}
             // A postponed node starts over.
             RunChange::Queued { postponed, .. } => {
                 if let Some(step) = postponed {
-                    self.at(*step, |view| view.state = StepState::Pending);
+                    self.update_step(*step, |view| view.state = StepState::Pending);
                 }
             }
-            RunChange::Decided { order, .. } => self.decided(order),
+            RunChange::Decided { command, .. } => self.apply_command(command),
             RunChange::Resumed { .. } => self.reopen(),
             RunChange::Compared { differences } => self.compared.clone_from(differences),
-            RunChange::Held { why, .. } => self.held = Some(why.clone()),
+            RunChange::Held { why: reason, .. } => self.held = Some(reason.clone()),
             RunChange::Window { opening } => self.window = opening.clone(),
             RunChange::State { state, automatic } => {
                 self.state = *state;
@@ -251,22 +251,24 @@ impl RunView {
                     self.held = None;
                 }
             }
-            RunChange::Asked { step } => self.at(*step, |view| view.asked = true),
+            RunChange::RequestSent { step } => self.update_step(*step, |view| view.request_sent = true),
             RunChange::Recorded { what, patch: Some(state), .. } => self.record_patch(what, *state),
             RunChange::Recorded { step, what, is_made, patch: None } => self.record(*step, what, *is_made),
-            RunChange::Deleted { step, pods } => self.at(*step, |view| view.deleted.extend(pods.clone())),
+            RunChange::Deleted { step, pods } => {
+                self.update_step(*step, |view| view.deleted.extend(pods.clone()))
+            }
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;
-                self.at(*step, |view| view.begin(event.at, *attempt));
+                self.update_step(*step, |view| view.start(event.at, *attempt));
             }
             RunChange::Progressed { step, progress } => {
-                self.at(*step, |view| view.progress = Some(progress.clone()));
+                self.update_step(*step, |view| view.progress = Some(progress.clone()));
             }
             RunChange::GateRead { step, gate } => {
-                self.at(*step, |view| view.read(gate));
+                self.update_step(*step, |view| view.record_gate(gate));
             }
             RunChange::StepEnded { step, outcome, took_ms } => self.end_step(*step, outcome, *took_ms),
-            RunChange::Borrowed { borrowed } => self.borrowed.clone_from(borrowed),
+            RunChange::TemporaryChanges { changes } => self.temporary_changes.clone_from(changes),
             RunChange::Probed { .. } | RunChange::Measured { .. } | RunChange::Counted { .. } => {
                 self.watched.apply(&event.change);
             }
@@ -286,19 +288,19 @@ impl RunView {
         let Some(view) = self.steps.get_mut(step) else { return };
         view.state = StepState::Ended(outcome.clone(), Duration::from_millis(took_ms));
         if let Some(changes) = &mut self.recorded {
-            changes.ended(view);
+            changes.record_step_outcome(view);
         }
         // Earlier versions journaled a failed patch command only as the outcome of its step.
-        let is_legacy_patch = view.step.kind == StepKind::Patch && !view.asked && !view.is_undo;
+        let is_legacy_patch = view.step.kind == StepKind::Patch && !view.request_sent && !view.is_undo;
         let has_failed = matches!(outcome, Outcome::Failed(report) if report.kind == FailureKind::Refused);
         if let Some(history) = self.patch.as_mut().filter(|_| is_legacy_patch && has_failed) {
             history.update(PatchState::Failed);
         }
     }
 
-    fn at(&mut self, step: usize, change: impl FnOnce(&mut StepView)) {
+    fn update_step(&mut self, step: usize, update: impl FnOnce(&mut StepView)) {
         if let Some(view) = self.steps.get_mut(step) {
-            change(view);
+            update(view);
         }
     }
 
@@ -308,7 +310,7 @@ impl RunView {
         if let Some(step) = self.roll.as_ref().and_then(|roll| roll.current(self)) {
             return Some(step);
         }
-        let is_open = |view: &StepView| !view.state.has_passed();
+        let is_open = |view: &StepView| !view.state.is_done_or_skipped();
         let is_undoing = self.steps.iter().any(|view| view.is_undo);
         self.steps
             .iter()
@@ -317,31 +319,32 @@ impl RunView {
     }
 
     /// Returns the IDs of this run and its node runs, which label their changes in the cluster.
-    pub fn runs(&self) -> Vec<RunId> {
-        let turns = self.roll.iter().flat_map(|roll| &roll.turns).filter_map(|turn| turn.run.clone());
-        std::iter::once(self.id.clone()).chain(turns).collect()
+    pub fn run_ids(&self) -> Vec<RunId> {
+        let node_runs =
+            self.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|node_run| node_run.run.clone());
+        std::iter::once(self.id.clone()).chain(node_runs).collect()
     }
 
     /// Returns the run and step whose failed checks block progress. In a roll, this can be a node run that is still
     /// waiting for its checks and is not stuck yet.
-    pub fn at_gates(&self) -> (&Self, Option<usize>) {
-        let has_closed = |run: &&Self| {
-            let step = run.current().and_then(|at| run.steps.get(at));
-            step.is_some_and(|step| step.gates.iter().any(|gate| !gate.verdict.is_open()))
+    pub fn check_target(&self) -> (&Self, Option<usize>) {
+        let has_failed_check = |run: &&Self| {
+            let step = run.current().and_then(|index| run.steps.get(index));
+            step.is_some_and(|step| step.gates.iter().any(|gate| !gate.verdict.allows_progress()))
         };
-        let turns = self.roll.iter().flat_map(|roll| roll.under_way(self));
-        let (run, step) = self.at_stake();
-        match turns.filter_map(|turn| turn.child.as_deref()).find(has_closed) {
+        let node_runs = self.roll.iter().flat_map(|roll| roll.running(self));
+        let (run, step) = self.decision_target();
+        match node_runs.filter_map(|node_run| node_run.child.as_deref()).find(has_failed_check) {
             Some(child) if run.id == self.id => (child, child.current()),
             _ => (run, step),
         }
     }
 
     /// Returns the run and step that a decision applies to: the stuck node run in a roll, otherwise this run.
-    pub fn at_stake(&self) -> (&Self, Option<usize>) {
+    pub fn decision_target(&self) -> (&Self, Option<usize>) {
         let current = self.current();
-        let turn = self.roll.as_ref().zip(current).and_then(|(roll, step)| roll.turn(step));
-        match turn.filter(|turn| turn.is_stuck()).and_then(|turn| turn.child.as_deref()) {
+        let node_run = self.roll.as_ref().zip(current).and_then(|(roll, step)| roll.node_run(step));
+        match node_run.filter(|node_run| node_run.is_stuck()).and_then(|node_run| node_run.child.as_deref()) {
             Some(child) => (child, child.current()),
             None => (self, current),
         }
@@ -349,35 +352,37 @@ impl RunView {
 
     /// Returns the index and failed checks of the current step or, if the run stopped before starting it, of the last
     /// step that ended with a warning.
-    pub fn findings(&self) -> Option<(usize, Vec<&Gate>)> {
+    pub fn failed_checks(&self) -> Option<(usize, Vec<&Gate>)> {
         let current = self.current()?;
-        let closed = |at: usize| -> Vec<&Gate> {
-            self.steps[at].gates.iter().filter(|gate| !gate.verdict.is_open()).collect()
+        let failed_at = |index: usize| -> Vec<&Gate> {
+            self.steps[index].gates.iter().filter(|gate| !gate.verdict.allows_progress()).collect()
         };
-        let is_warned = |at: &usize| matches!(self.steps[*at].state, StepState::Ended(Outcome::Warned(_), _));
-        let stands = self.state != RunState::Running && self.steps[current].attempts == 0;
-        let last = (0..current).rev().find(is_warned).filter(|_| stands);
+        let is_warned =
+            |index: &usize| matches!(self.steps[*index].state, StepState::Ended(Outcome::Warned(_), _));
+        let is_stopped = self.state != RunState::Running && self.steps[current].attempts == 0;
+        let last = (0..current).rev().find(is_warned).filter(|_| is_stopped);
         [Some(current), last]
             .into_iter()
             .flatten()
-            .map(|at| (at, closed(at)))
+            .map(|index| (index, failed_at(index)))
             .find(|(_, gates)| !gates.is_empty())
     }
 
     /// Returns the name of the operation, such as `reboot` or `upgrade to v1.36.3`.
-    pub fn doing(&self) -> String {
-        super::text::doing(self.kind, self.roll.as_ref().map(|roll| &roll.options.action))
+    pub fn operation_name(&self) -> String {
+        super::text::operation_name(self.kind, self.roll.as_ref().map(|roll| &roll.options.action))
     }
 
     /// Returns the changes that the run left in place, with their descriptions.
-    pub fn left(&self) -> Vec<LeftChange> {
+    pub fn leftovers(&self) -> Vec<Leftover> {
         let open = self.open.iter().cloned().chain(std::iter::repeat(None));
-        let stored = self.left.iter().cloned().zip(open).map(|(words, change)| LeftChange { words, change });
+        let stored =
+            self.left.iter().cloned().zip(open).map(|(description, change)| Leftover { description, change });
         crate::undo::defrag::refresh(self, stored.collect())
     }
 
     /// Returns whether a step of this kind has succeeded.
-    pub fn has_done(&self, kind: StepKind) -> bool {
+    pub fn has_completed(&self, kind: StepKind) -> bool {
         self.steps.iter().any(|view| view.step.kind == kind && view.state.is_done())
     }
 }
@@ -385,23 +390,23 @@ impl RunView {
 /// Builds a test run on `cp-1` with the given steps.
 #[cfg(test)]
 pub(crate) fn sample(kind: Kind, steps: Vec<StepView>) -> RunView {
-    let known = serde_json::json!({
+    let json = serde_json::json!({
         "op": 1, "id": "r", "kind": kind, "nodes": ["cp-1"], "state": "running", "automatic": false, "started": Stamp(0),
         "steps": steps, "left": [],
     });
-    serde_json::from_value(known).expect("a view")
+    serde_json::from_value(json).expect("a view")
 }
 
 impl StepView {
-    fn begin(&mut self, at: Stamp, attempt: u32) {
+    fn start(&mut self, at: Stamp, attempt: u32) {
         self.state = StepState::Running(at);
         self.attempts = attempt;
         self.progress.take_if(|_| attempt <= 1);
     }
 
-    fn read(&mut self, gate: &Gate) {
-        match self.gates.iter_mut().find(|known| known.name == gate.name) {
-            Some(known) => *known = gate.clone(),
+    fn record_gate(&mut self, gate: &Gate) {
+        match self.gates.iter_mut().find(|existing| existing.name == gate.name) {
+            Some(existing) => *existing = gate.clone(),
             None => self.gates.push(gate.clone()),
         }
     }
@@ -414,7 +419,7 @@ impl StepView {
             progress: None,
             gates: Vec::new(),
             is_undo,
-            asked: false,
+            request_sent: false,
             deleted: BTreeSet::new(),
         }
     }

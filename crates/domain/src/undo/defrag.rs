@@ -1,6 +1,6 @@
 //! What an unfinished defragmentation leaves behind, as far as its journal proves it.
 
-use super::{LeftChange, has_ended_well, may_have_acted};
+use super::{Leftover, has_succeeded, may_have_acted};
 use crate::change::Change;
 use crate::plan::StepKind;
 use crate::run::{RunView, StepView};
@@ -13,12 +13,12 @@ pub fn disarm() -> Change {
 /// Lists the alarm that the run did not clear and the temporary files that it may have left.
 ///
 /// The journal cannot show whether the alarm is still active, so that entry carries [`disarm`] for a live check.
-pub(super) fn left(view: &RunView) -> Vec<LeftChange> {
+pub(super) fn left(view: &RunView) -> Vec<Leftover> {
     let of = |kind| view.steps.iter().filter(move |step| step.step.kind == kind);
     let was_full = of(StepKind::Compact).chain(of(StepKind::Disarm)).any(may_have_acted);
-    let is_open = |step: &StepView| step.step.not_applicable.is_none() && !has_ended_well(step);
-    let alarm = (was_full && of(StepKind::Disarm).any(is_open)).then(|| LeftChange {
-        words: format!(
+    let is_open = |step: &StepView| step.step.not_applicable.is_none() && !has_succeeded(step);
+    let alarm = (was_full && of(StepKind::Disarm).any(is_open)).then(|| Leftover {
+        description: format!(
             "this run did not confirm that etcd accepts writes; if it is still full, run {}",
             crate::cmd!("pitstop defrag")
         ),
@@ -26,10 +26,10 @@ pub(super) fn left(view: &RunView) -> Vec<LeftChange> {
     });
     let failed = of(StepKind::Defragment)
         .chain(of(StepKind::Disarm))
-        .filter(|step| step.asked && !has_ended_well(step));
+        .filter(|step| step.request_sent && !has_succeeded(step));
     let files = failed.map(|step| {
         let on = step.step.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
-        LeftChange::told(format!(
+        Leftover::from_description(format!(
             "a failed defragmentation{on} may have left member/snap/db.tmp.* in etcd's data directory"
         ))
     });
@@ -38,7 +38,7 @@ pub(super) fn left(view: &RunView) -> Vec<LeftChange> {
 
 /// Rebuilds the etcd entries among a finished run's `stored` leftovers, because version 0.2 stored a claim about the
 /// alarm that cannot be checked against the cluster. Entries of other kinds of runs are returned unchanged.
-pub(crate) fn refresh(view: &RunView, stored: Vec<LeftChange>) -> Vec<LeftChange> {
+pub(crate) fn refresh(view: &RunView, stored: Vec<Leftover>) -> Vec<Leftover> {
     if stored.is_empty() || !view.steps.iter().any(|step| step.step.kind == StepKind::Disarm) {
         return stored;
     }

@@ -1,10 +1,10 @@
 //! The patch command in an abort: wait for it before the uncordon, and report what it left on the hosts.
 
-use super::NodeTrace;
-use super::roll::open_child;
+use super::NodeHistory;
+use super::roll::unsettled_run;
 use crate::change::PatchState;
-use crate::plan::{SHORT, Step, StepKind};
-use crate::run::{Outcome, RunState, RunView, Skip, StepState};
+use crate::plan::{SHORT_TIMEOUT, Step, StepKind};
+use crate::run::{Outcome, RunState, RunView, SkipReason, StepState};
 use std::time::Duration;
 
 /// An abort waits at least this long for a patch command.
@@ -13,16 +13,16 @@ const MAX_NAMES: usize = 5;
 
 /// Returns the step that waits for a patch command that may still be running.
 pub(super) fn wait_step(view: &RunView) -> Option<Step> {
-    let node = view.only_node().filter(|_| view.is_patch_in_flight())?;
-    let trace = NodeTrace { view, node };
-    if trace.is_asked() {
+    let node = view.single_node().filter(|_| view.is_patch_in_flight())?;
+    let trace = NodeHistory { view, node };
+    if trace.is_reboot_requested() {
         return None;
     }
     let planned = trace.steps(StepKind::Patch).next()?;
     Some(Step {
-        timeout: planned.step.timeout.max(MIN_WAIT + SHORT),
+        timeout: planned.step.timeout.max(MIN_WAIT + SHORT_TIMEOUT),
         may_skip: true,
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Patch,
             node,
             format!("wait for the patch command on {node} to finish"),
@@ -35,18 +35,20 @@ pub(super) fn wait_step(view: &RunView) -> Option<Step> {
 pub fn patch_blocks_uncordon(view: &RunView) -> bool {
     let wait = view.steps.iter().rfind(|step| step.is_undo && step.step.kind == StepKind::Patch);
     view.is_patch_in_flight()
-        && wait
-            .is_some_and(|step| !matches!(step.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _)))
+        && wait.is_some_and(|step| {
+            !matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _))
+        })
 }
 
 /// Describes what the patch command did in a run, or on the nodes of a roll whose own runs are over.
 ///
 /// If the run is done, a successful patch was its purpose and is omitted.
 pub fn patch_outcomes(view: &RunView, end: RunState) -> Vec<String> {
-    let turns = view.roll.iter().flat_map(|roll| &roll.turns).filter(|turn| open_child(turn).is_none());
+    let turns =
+        view.roll.iter().flat_map(|roll| &roll.node_runs).filter(|turn| unsettled_run(turn).is_none());
     let patched = turns.filter_map(|turn| Some((&turn.node, turn.patch?)));
     let (mut lines, mut succeeded) = (Vec::new(), Vec::new());
-    for (node, state) in patched.chain(view.only_node().zip(view.patch_state())) {
+    for (node, state) in patched.chain(view.single_node().zip(view.patch_state())) {
         if state == PatchState::Succeeded {
             succeeded.push(node.as_str());
         } else if state.is_in_flight() && end == RunState::Done {

@@ -1,70 +1,72 @@
 //! Plans the undo of a roll: first the leftovers of its node runs, then the cordons of a drain-only roll.
 
-use super::{LeftChange, NodeTrace, Undo, has_ended_well, uncordon, undo};
+use super::{Leftover, NodeHistory, UndoPlan, has_succeeded, plan_undo, uncordon_step};
 use crate::change::Change;
 use crate::plan::{Step, StepKind};
-use crate::roll::{RollAction, RollView, TurnView};
+use crate::roll::{NodeRunView, RollAction, RollView};
 use crate::run::{RunState, RunView};
 use std::time::Duration;
 
 /// Returns the node's run unless it has ended as done or aborted.
-pub(super) fn open_child(turn: &TurnView) -> Option<&RunView> {
-    let child = turn.child.as_deref()?;
+pub(super) fn unsettled_run(node_run: &NodeRunView) -> Option<&RunView> {
+    let child = node_run.child.as_deref()?;
     let is_settled = child.ended.is_some() && matches!(child.state, RunState::Done | RunState::Aborted);
     (!is_settled).then_some(child)
 }
 
-fn drained<'v>(roll: &'v RollView, view: &'v RunView) -> impl Iterator<Item = &'v TurnView> {
+fn drained_nodes<'v>(roll: &'v RollView, view: &'v RunView) -> impl Iterator<Item = &'v NodeRunView> {
     let is_drain = roll.options.action == RollAction::DrainOnly;
-    roll.turns.iter().filter(move |turn| {
+    roll.node_runs.iter().filter(move |node_run| {
         is_drain
-            && view.steps.get(turn.step).is_some_and(|step| step.state.is_done())
+            && view.steps.get(node_run.step).is_some_and(|step| step.state.is_done())
             && !view.steps.iter().any(|step| {
                 step.is_undo
                     && step.step.kind == StepKind::Uncordon
-                    && step.step.node.as_ref() == Some(&turn.node)
-                    && has_ended_well(step)
+                    && step.step.node.as_ref() == Some(&node_run.node)
+                    && has_succeeded(step)
             })
     })
 }
 
 /// Adds the undo steps and irreversible changes of a roll's node runs to `plan`.
-pub(super) fn turns(roll: &RollView, view: &RunView, plan: &mut Undo) {
-    for turn in &roll.turns {
-        let Some(child) = open_child(turn) else { continue };
-        let of_child = undo(child);
-        if !of_child.steps.is_empty() {
-            plan.steps.push(step(turn, child, &of_child));
+pub(super) fn plan_roll_undo(roll: &RollView, view: &RunView, plan: &mut UndoPlan) {
+    for node_run in &roll.node_runs {
+        let Some(child) = unsettled_run(node_run) else { continue };
+        let child_plan = plan_undo(child);
+        if !child_plan.steps.is_empty() {
+            plan.steps.push(node_undo_step(node_run, child, &child_plan));
         }
-        plan.stays.extend(of_child.stays);
+        plan.remaining.extend(child_plan.remaining);
     }
-    plan.steps.extend(drained(roll, view).map(|turn| uncordon(&turn.node)));
-    let is_done = |turn: &&TurnView| view.steps.get(turn.step).is_some_and(|step| step.state.is_done());
+    plan.steps.extend(drained_nodes(roll, view).map(|node_run| uncordon_step(&node_run.node)));
+    let is_done =
+        |node_run: &&NodeRunView| view.steps.get(node_run.step).is_some_and(|step| step.state.is_done());
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
-        plan.stays.extend(half_upgraded(roll));
-        let has_kubelet = |turn: &TurnView| {
-            let steps = turn.child.iter().flat_map(|child| &child.steps);
-            steps.filter(|step| step.step.kind == StepKind::Kubelet).any(has_ended_well)
+        plan.remaining.extend(half_upgraded_nodes(roll));
+        let has_kubelet = |node_run: &NodeRunView| {
+            let steps = node_run.child.iter().flat_map(|child| &child.steps);
+            steps.filter(|step| step.step.kind == StepKind::Kubelet).any(has_succeeded)
         };
-        let is_new = |turn: &&TurnView| is_done(turn) || has_kubelet(turn);
-        let names: Vec<&str> = roll.turns.iter().filter(is_new).map(|turn| turn.node.as_str()).collect();
+        let is_upgraded = |node_run: &&NodeRunView| is_done(node_run) || has_kubelet(node_run);
+        let names: Vec<&str> =
+            roll.node_runs.iter().filter(is_upgraded).map(|node_run| node_run.node.as_str()).collect();
         if !names.is_empty() {
             let (verb, to) = (if names.len() == 1 { "has" } else { "have" }, upgrade.to);
             let names = names.join(", ");
-            plan.stays.push(format!(
+            plan.remaining.push(format!(
                 "{names} {verb} {to}, and nothing is downgraded; to go on: {}",
                 crate::cmd!("pitstop upgrade --to {}", to)
             ));
         }
         return;
     }
-    let done = roll.turns.iter().filter(is_done).count();
+    let done = roll.node_runs.iter().filter(is_done).count();
     if done > 0 && roll.options.action != RollAction::DrainOnly {
-        let nodes = crate::text::count(done, "node");
-        plan.stays.push(match &roll.options.action {
+        let nodes = crate::text::pluralize(done, "node");
+        plan.remaining.push(match &roll.options.action {
             RollAction::Command(name) => {
                 let again: Vec<&str> =
-                    roll.turns.iter().filter(is_done).map(|turn| turn.node.as_str()).collect();
+                    roll.node_runs.iter().filter(is_done).map(|node_run| node_run.node.as_str()).collect();
                 format!(
                     "what the command {name} did to {nodes} stays; once it does the old way: {}",
                     crate::cmd!("pitstop run roll {} --action command:{}", ..again, name)
@@ -76,56 +78,56 @@ pub(super) fn turns(roll: &RollView, view: &RunView, plan: &mut Undo) {
 }
 
 /// Describes the nodes that are partially upgraded, which cannot be undone.
-fn half_upgraded(roll: &RollView) -> Vec<String> {
+fn half_upgraded_nodes(roll: &RollView) -> Vec<String> {
     let RollAction::Upgrade(upgrade) = &roll.options.action else { return Vec::new() };
-    let words = |turn: &TurnView| {
-        let (node, to) = (&turn.node, upgrade.to);
-        let trace = NodeTrace { view: turn.child.as_deref()?, node };
-        let is = if trace.has_done(StepKind::Kubeadm) { "is" } else { "may be" };
-        let words = format!(
-            "{node} {is} half upgraded to {to}; to finish it: {}",
+    let describe = |node_run: &NodeRunView| {
+        let (node, to) = (&node_run.node, upgrade.to);
+        let history = NodeHistory { view: node_run.child.as_deref()?, node };
+        let verb = if history.has_completed(StepKind::Kubeadm) { "is" } else { "may be" };
+        let describe = format!(
+            "{node} {verb} half upgraded to {to}; to finish it: {}",
             crate::cmd!("pitstop upgrade --to {} {}", to, node)
         );
-        trace.is_half_upgraded().then_some(words)
+        history.is_half_upgraded().then_some(describe)
     };
-    roll.turns.iter().filter_map(words).collect()
+    roll.node_runs.iter().filter_map(describe).collect()
 }
 
 /// Returns the leftovers of a roll's node runs.
-pub(super) fn left(roll: &RollView, view: &RunView, end: RunState) -> Vec<LeftChange> {
-    let mut left = Vec::new();
-    for turn in &roll.turns {
-        let Some(child) = open_child(turn) else { continue };
+pub(super) fn roll_leftovers(roll: &RollView, view: &RunView, end: RunState) -> Vec<Leftover> {
+    let mut leftovers = Vec::new();
+    for node_run in &roll.node_runs {
+        let Some(child) = unsettled_run(node_run) else { continue };
         if child.ended.is_some() {
-            left.extend(child.left());
+            leftovers.extend(child.leftovers());
         } else {
-            left.extend(super::left(child, RunState::Interrupted));
+            leftovers.extend(super::collect_leftovers(child, RunState::Interrupted));
         }
     }
     if end != RunState::Done {
-        left.extend(half_upgraded(roll).into_iter().map(LeftChange::told));
-        left.extend(drained(roll, view).map(|turn| LeftChange {
-            words: format!(
+        leftovers.extend(half_upgraded_nodes(roll).into_iter().map(Leftover::from_description));
+        leftovers.extend(drained_nodes(roll, view).map(|node_run| Leftover {
+            description: format!(
                 "{} is drained by this run: {}",
-                turn.node,
-                crate::cmd!("pitstop uncordon {}", turn.node)
+                node_run.node,
+                crate::cmd!("pitstop uncordon {}", node_run.node)
             ),
-            change: Some(Change::Cordon(turn.node.clone())),
+            change: Some(Change::Cordon(node_run.node.clone())),
         }));
     }
-    left
+    leftovers
 }
 
-fn step(turn: &TurnView, child: &RunView, plan: &Undo) -> Step {
-    let what: Vec<&str> = plan.steps.iter().map(|step| step.what.as_str()).collect();
+fn node_undo_step(node_run: &NodeRunView, child: &RunView, plan: &UndoPlan) -> Step {
+    let titles: Vec<&str> = plan.steps.iter().map(|step| step.what.as_str()).collect();
     let commands: Vec<&str> = plan.steps.iter().map(|step| step.command.as_str()).collect();
     Step {
-        node: Some(turn.node.clone()),
+        node: Some(node_run.node.clone()),
         timeout: plan.steps.iter().map(|step| step.timeout).sum::<Duration>().max(Duration::from_mins(5)),
         may_skip: true,
         ..Step::new(
-            StepKind::Turn,
-            format!("undo what run {} left on {}: {}", child.id, turn.node, what.join("; ")),
+            StepKind::NodeRun,
+            format!("undo what run {} left on {}: {}", child.id, node_run.node, titles.join("; ")),
             commands.join("; "),
         )
     }

@@ -8,11 +8,11 @@ type KnownFailure = (&'static str, &'static str, &'static str, &'static str);
 
 const UNTOUCHED: &str = "still runs the old version";
 const ROLLED_BACK: &str = "runs the old manifests again; if its etcd was already new, that stays";
-const AGAIN: &str = "fix that, then retry";
+const FIX_AND_RETRY: &str = "fix that, then retry";
 
 /// The first match wins, so specific errors precede kubeadm's generic phase errors, and causes precede their
 /// consequences.
-const KNOWN: &[KnownFailure] = &[
+const KNOWN_FAILURES: &[KnownFailure] = &[
     (
         "backup of etcd database is stored here",
         "etcd could not be upgraded, nor rolled back",
@@ -31,7 +31,7 @@ const KNOWN: &[KnownFailure] = &[
         UNTOUCHED,
         "free space for /etc/kubernetes/tmp (old kubeadm-backup-etcd-* in it can be deleted), then retry",
     ),
-    ("failed to back up etcd data", "etcd's data could not be copied", UNTOUCHED, AGAIN),
+    ("failed to back up etcd data", "etcd's data could not be copied", UNTOUCHED, FIX_AND_RETRY),
     (
         "etcd cluster is not healthy",
         "etcd is not healthy",
@@ -51,7 +51,12 @@ const KNOWN: &[KnownFailure] = &[
         "look at journalctl -u kubelet and crictl ps -a on the node; when its old pods run, retry. Slow hosts \
          take a longer timeouts.upgradeManifests in kubeadm's configuration",
     ),
-    ("recover everything into the earlier state", "the new control plane did not start", ROLLED_BACK, AGAIN),
+    (
+        "recover everything into the earlier state",
+        "the new control plane did not start",
+        ROLLED_BACK,
+        FIX_AND_RETRY,
+    ),
     (
         "failed to pull image",
         "an image could not be pulled",
@@ -71,7 +76,7 @@ const KNOWN: &[KnownFailure] = &[
         UNTOUCHED,
         "bring the Corefile into a form that the new CoreDNS knows, then retry",
     ),
-    ("execution phase preflight", "kubeadm's own checks failed", UNTOUCHED, AGAIN),
+    ("execution phase preflight", "kubeadm's own checks failed", UNTOUCHED, FIX_AND_RETRY),
     (
         "execution phase upload-config",
         "kubeadm's ConfigMap could not be written",
@@ -82,19 +87,19 @@ const KNOWN: &[KnownFailure] = &[
         "execution phase kubelet-config",
         "the kubelet's configuration could not be written",
         "runs the new control plane with the old kubelet configuration",
-        AGAIN,
+        FIX_AND_RETRY,
     ),
     (
         "execution phase addon",
         "an addon could not be upgraded",
         "runs the new control plane; an addon is still old",
-        AGAIN,
+        FIX_AND_RETRY,
     ),
     (
         "execution phase bootstrap-token|execution phase post-upgrade",
         "kubeadm did not end",
         "runs the new control plane",
-        AGAIN,
+        FIX_AND_RETRY,
     ),
     (
         "Could not get lock",
@@ -131,11 +136,11 @@ const KNOWN: &[KnownFailure] = &[
 ];
 
 /// Substrings of lines that mention errors without being one.
-const NOISE: [&str; 4] = ["[WARNING", "stack trace", "Some fatal errors occurred", "non-fatal"];
+const IGNORED_PATTERNS: [&str; 4] = ["[WARNING", "stack trace", "Some fatal errors occurred", "non-fatal"];
 
 /// Returns the lines of command output that report an error.
-pub fn errors(lines: &[String]) -> Vec<&str> {
-    let words = [
+pub fn error_lines(lines: &[String]) -> Vec<&str> {
+    let keywords = [
         "error",
         "E: ",
         "fatal",
@@ -146,20 +151,21 @@ pub fn errors(lines: &[String]) -> Vec<&str> {
         "filtered out",
     ];
     let is_error = |line: &&str| {
-        words.iter().any(|word| line.contains(word) || line.contains(&word.to_uppercase()))
-            && !NOISE.iter().any(|noise| line.contains(noise))
+        keywords.iter().any(|keyword| line.contains(keyword) || line.contains(&keyword.to_uppercase()))
+            && !IGNORED_PATTERNS.iter().any(|noise| line.contains(noise))
     };
     lines.iter().map(String::as_str).filter(is_error).collect()
 }
 
 /// Returns the cause, the resulting node state and the next step for a failed command's output, or `None` if no known
 /// error matches.
-pub fn page(lines: &[String]) -> Option<(&'static str, &'static str, &'static str)> {
-    let errors = errors(lines);
-    let says =
-        |line: &str, words: &str| words.split('|').any(|way| way.split('+').all(|part| line.contains(part)));
-    let is_said = |(words, ..): &&KnownFailure| errors.iter().any(|line| says(line, words));
-    KNOWN.iter().find(is_said).map(|(_, cause, state, next)| (*cause, *state, *next))
+pub fn diagnose_failure(lines: &[String]) -> Option<(&'static str, &'static str, &'static str)> {
+    let errors = error_lines(lines);
+    let matches_pattern = |line: &str, pattern: &str| {
+        pattern.split('|').any(|alternative| alternative.split('+').all(|part| line.contains(part)))
+    };
+    let is_match = |(pattern, ..): &&KnownFailure| errors.iter().any(|line| matches_pattern(line, pattern));
+    KNOWN_FAILURES.iter().find(is_match).map(|(_, cause, state, next)| (*cause, *state, *next))
 }
 
 #[cfg(test)]
@@ -167,9 +173,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_phase_of_kubeadm_has_its_page() {
-        let state =
-            |line: &str| page(&["[upgrade] begins".to_owned(), line.to_owned()]).map(|(_, state, _)| state);
+    fn diagnoses_each_kubeadm_phase() {
+        let state = |line: &str| {
+            diagnose_failure(&["[upgrade] begins".to_owned(), line.to_owned()]).map(|(_, state, _)| state)
+        };
         let hash = "couldn't upgrade control plane. kubeadm has tried to recover everything into the earlier state. Errors faced: \
                     static Pod hash for component kube-apiserver on Node cp-1 did not change after 5m0s: context deadline exceeded";
         assert_eq!(state(hash), Some(ROLLED_BACK));
@@ -193,8 +200,8 @@ mod tests {
 
     /// The routine output of `kubeadm upgrade` must not be taken as the cause.
     #[test]
-    fn only_errors_tell_what_went_wrong() {
-        let of = |last: &[&str]| {
+    fn ignores_lines_that_are_not_errors() {
+        let diagnose = |last: &[&str]| {
             let usual = [
                 "[upgrade/preflight] Running preflight checks",
                 "\t[WARNING CreateJob]: no node is schedulable",
@@ -202,30 +209,33 @@ mod tests {
                 "[addons] Applied essential addon: CoreDNS",
             ];
             let lines: Vec<String> = usual.iter().chain(last).map(|line| (*line).to_owned()).collect();
-            page(&lines).map(|(_, state, next)| format!("{state}: {next}"))
+            diagnose_failure(&lines).map(|(_, state, next)| format!("{state}: {next}"))
         };
-        assert_eq!(of(&["Killed"]), None, "the API server may be a minor newer");
+        assert_eq!(diagnose(&["Killed"]), None, "the API server may be a minor newer");
         let renewal = "error execution phase control-plane: failed to renew the certificate apiserver";
-        assert_eq!(of(&[renewal, "To see the stack trace of this error execute with --v=5 or higher"]), None);
-        let addon = of(&["error: error execution phase addon/coredns: unable to patch"]).unwrap();
+        assert_eq!(
+            diagnose(&[renewal, "To see the stack trace of this error execute with --v=5 or higher"]),
+            None
+        );
+        let addon = diagnose(&["error: error execution phase addon/coredns: unable to patch"]).unwrap();
         assert!(addon.contains("an addon is still old"), "{addon}");
-        let room = "dpkg: error processing archive kubelet.deb (--unpack): failed to write (No space left on device)";
-        assert!(!of(&[room]).unwrap().contains("kubeadm-backup"), "kubeadm did not even run");
+        let disk_full = "dpkg: error processing archive kubelet.deb (--unpack): failed to write (No space left on device)";
+        assert!(!diagnose(&[disk_full]).unwrap().contains("kubeadm-backup"), "kubeadm did not even run");
         let locked = [
             "Argument 'kubeadm-1.34.3' matches only packages excluded by versionlock.",
             "No match for argument: x",
         ];
-        assert!(of(&locked).unwrap().contains("dnf versionlock"));
+        assert!(diagnose(&locked).unwrap().contains("dnf versionlock"));
         let expired = "W: GPG error: https://pkgs.k8s.io Release: The following signatures were invalid: EXPKEYSIG 234654DA9A296436";
         assert!(
-            of(&[expired, "E: Version '1.34.3-*' for 'kubeadm' was not found"])
+            diagnose(&[expired, "E: Version '1.34.3-*' for 'kubeadm' was not found"])
                 .unwrap()
                 .contains("Release.key")
         );
     }
 
     #[test]
-    fn the_checks_of_kubeadm_are_among_the_errors() {
+    fn extracts_preflight_errors() {
         let lines = [
             "[preflight] Some fatal errors occurred:",
             "\t[ERROR ImagePull]: failed to pull image x: not found",
@@ -234,6 +244,6 @@ mod tests {
             "To see the stack trace of this error execute with --v=5 or higher",
         ]
         .map(str::to_owned);
-        assert_eq!(errors(&lines), [lines[1].as_str(), lines[3].as_str()]);
+        assert_eq!(error_lines(&lines), [lines[1].as_str(), lines[3].as_str()]);
     }
 }

@@ -1,24 +1,24 @@
 //! Plans kubeadm upgrades: the current and target version of each component, and the rules that must hold.
 
+mod available;
 mod downgrade;
 mod failures;
+mod history;
 mod host;
-mod offers;
-mod past;
 mod rules;
 #[cfg(test)]
 mod tests;
 
+pub use available::{AvailableUpgrades, Image};
 pub use downgrade::etcd_downgrade;
-pub use failures::{errors, page};
-pub use host::{Manager, PROGRAMS, Package, RepositoryFile, Software, Task};
-pub use offers::{Image, Offers};
-pub use past::{PastUpgrade, done_before};
-pub use rules::{judge, skew};
+pub use failures::{diagnose_failure, error_lines};
+pub use history::{PastUpgrade, describe_previous_upgrade};
+pub use host::{HostSoftware, PACKAGE_MANAGERS, Package, PackageManager, RepositoryFile, Task};
+pub use rules::{evaluate_rules, evaluate_version_skew};
 
 use super::ids::NodeName;
 use super::shell;
-use super::text::count;
+use super::text::pluralize;
 use super::version::Version;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -50,8 +50,8 @@ pub struct Component {
 
 impl Component {
     /// Parses the version, or returns `None` if it is not a Kubernetes 1.x version.
-    pub fn kubernetes(&self) -> Option<Version> {
-        Version::read(&self.version)
+    pub fn kubernetes_version(&self) -> Option<Version> {
+        Version::parse_lenient(&self.version)
     }
 }
 
@@ -62,7 +62,7 @@ pub struct EtcdMember {
     pub version: String,
     /// The differences between the member list in its database and the actual members, or the reason why the database
     /// was not read.
-    pub untrue: Result<Vec<String>, String>,
+    pub member_mismatches: Result<Vec<String>, String>,
 }
 
 /// The cluster state that the upgrade checks evaluate.
@@ -76,38 +76,38 @@ pub struct Versions {
     pub exact_webhooks: Vec<String>,
     /// The deprecated API versions that clients requested, and the number of API servers that could not be queried.
     /// `None` if no server could be queried.
-    pub deprecated: Option<(Vec<AskedApi>, usize)>,
+    pub deprecated: Option<(Vec<DeprecatedApi>, usize)>,
     /// The etcd and CoreDNS images that the upgrade would deploy; empty if the installed kubeadm cannot list them.
     pub images: Vec<Image>,
 }
 
 /// The relevant parts of kubeadm's `ClusterConfiguration`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Configuration {
+pub struct KubeadmConfig {
     pub version: String,
     /// The image registry, or `None` for the default.
     pub registry: Option<String>,
     /// Whether individual images override the registry or tag, so that only kubeadm can resolve them from the full
     /// configuration.
-    pub has_own_images: bool,
+    pub has_image_overrides: bool,
 }
 
-impl Configuration {
+impl KubeadmConfig {
     /// Parses a `ClusterConfiguration` line by line. Returns `None` if it has no `kubernetesVersion`.
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let value = |key: &str| {
-            let found = text.lines().find_map(|line| line.strip_prefix(key))?;
+            let found = text.lines().find_map(|change| change.strip_prefix(key))?;
             Some(found.trim().trim_matches(['"', '\'']).to_owned())
         };
-        let is_own = |line: &str| {
-            line.starts_with([' ', '\t'])
-                && ["imageRepository:", "imageTag:"].iter().any(|key| line.trim_start().starts_with(key))
+        let is_override = |change: &str| {
+            change.starts_with([' ', '\t'])
+                && ["imageRepository:", "imageTag:"].iter().any(|key| change.trim_start().starts_with(key))
         };
         Some(Self {
             version: value("kubernetesVersion:")?,
             registry: value("imageRepository:")
                 .filter(|registry| !registry.is_empty() && registry != "registry.k8s.io"),
-            has_own_images: text.lines().any(is_own),
+            has_image_overrides: text.lines().any(is_override),
         })
     }
 
@@ -115,7 +115,7 @@ impl Configuration {
     /// kubeadm pulls them during the node's upgrade.
     ///
     /// The CRI socket is passed because kubeadm cannot choose between several runtimes.
-    pub fn pull(&self, to: Version, software: &Software) -> Option<Task> {
+    pub fn pull_images_task(&self, to: Version, software: &HostSoftware) -> Option<Task> {
         let mut argv =
             ["kubeadm", "config", "images", "pull", "--kubernetes-version"].map(str::to_owned).to_vec();
         argv.push(to.to_string());
@@ -123,31 +123,31 @@ impl Configuration {
             self.registry.iter().flat_map(|registry| ["--image-repository".to_owned(), registry.clone()]),
         );
         argv.extend(software.socket.iter().flat_map(|socket| ["--cri-socket".to_owned(), socket.clone()]));
-        (!self.has_own_images).then(|| Task::new("images", argv))
+        (!self.has_image_overrides).then(|| Task::new("images", argv))
     }
 
     /// Returns the task that pre-pulls kube-proxy on a worker. It falls back to `ctr` because hosts installed with 1.32
     /// or later have no crictl.
-    pub fn pull_proxy(&self, to: Version) -> Option<Task> {
+    pub fn pull_proxy_task(&self, to: Version) -> Option<Task> {
         let registry = self.registry.as_deref().unwrap_or("registry.k8s.io");
-        let image = shell::line([format!("{registry}/kube-proxy:{to}")]);
-        let line = format!(
+        let image = shell::join([format!("{registry}/kube-proxy:{to}")]);
+        let change = format!(
             "command -v crictl >/dev/null && exec crictl pull {image}; \
              ctr --namespace k8s.io images pull --hosts-dir /etc/containerd/certs.d {image} >/dev/null || \
              echo {image} is pulled when the node has its turn"
         );
-        (!self.has_own_images).then(|| Task::new("images", ["sh", "-c", &line]))
+        (!self.has_image_overrides).then(|| Task::new("images", ["sh", "-c", &change]))
     }
 }
 
 /// Returns the task that imports an image archive into containerd.
-pub fn import(archive: &str) -> Task {
+pub fn import_images_task(archive: &str) -> Task {
     Task::new("images", ["ctr", "--namespace", "k8s.io", "images", "import", archive])
 }
 
 /// A deprecated API version that a client has requested.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AskedApi {
+pub struct DeprecatedApi {
     /// The resource, group and version, such as `flowschemas.flowcontrol.apiserver.k8s.io/v1beta3`.
     pub name: String,
     /// The minor version that removes it, or `None` if no removal is planned.
@@ -155,18 +155,20 @@ pub struct AskedApi {
 }
 
 impl Versions {
-    fn of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Component> {
-        self.components.iter().filter(move |one| one.name == name)
+    fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Component> {
+        self.components.iter().filter(move |component| component.name == name)
     }
 
     /// Returns the API servers whose version is older than `minor` or cannot be parsed.
     pub fn servers_before(&self, minor: u32) -> impl Iterator<Item = &Component> {
-        self.of("kube-apiserver").filter(move |one| one.kubernetes().is_none_or(|has| has.minor < minor))
+        self.named("kube-apiserver").filter(move |component| {
+            component.kubernetes_version().is_none_or(|version| version.minor < minor)
+        })
     }
 
     /// Returns the oldest and newest version of a component, or `None` if no version can be parsed.
-    pub fn span(&self, name: &str) -> Option<(Version, Version)> {
-        let all = || self.of(name).filter_map(Component::kubernetes);
+    pub fn version_range(&self, name: &str) -> Option<(Version, Version)> {
+        let all = || self.named(name).filter_map(Component::kubernetes_version);
         Some((all().min()?, all().max()?))
     }
 }
@@ -181,52 +183,59 @@ pub struct VersionChange {
 }
 
 /// The components whose version follows the Kubernetes version.
-pub const KUBERNETES: [&str; 5] =
+pub const KUBERNETES_COMPONENTS: [&str; 5] =
     ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet"];
 
 /// Returns the planned change for each component. `bundled` lists the etcd and CoreDNS images of the target kubeadm.
-pub fn table(versions: &Versions, to: Version, beside: &[Image]) -> Vec<VersionChange> {
-    let line = |one: &Component| {
-        let named = beside.iter().find(|image| image.name == one.name);
-        let then = match (one.name.as_str(), one.kubernetes()) {
+pub fn version_changes(versions: &Versions, to: Version, bundled: &[Image]) -> Vec<VersionChange> {
+    let to_change = |component: &Component| {
+        let named = bundled.iter().find(|image| image.name == component.name);
+        let planned = match (component.name.as_str(), component.kubernetes_version()) {
             ("etcd" | "coredns", _) => match named {
                 None => format!("as kubeadm {to} brings it"),
-                Some(image) if image.version == one.version => "stays".to_owned(),
+                Some(image) if image.version == component.version => "stays".to_owned(),
                 Some(image) => image.version.clone(),
             },
-            (name, _) if !KUBERNETES.contains(&name) => "stays: kubeadm does not upgrade it".to_owned(),
+            (name, _) if !KUBERNETES_COMPONENTS.contains(&name) => {
+                "stays: kubeadm does not upgrade it".to_owned()
+            }
             (_, Some(now)) if now >= to => format!("{now}, skipped: it has it already"),
             _ => to.to_string(),
         };
-        VersionChange { component: one.name.clone(), node: one.node.clone(), now: one.version.clone(), then }
+        VersionChange {
+            component: component.name.clone(),
+            node: component.node.clone(),
+            now: component.version.clone(),
+            then: planned,
+        }
     };
-    versions.components.iter().map(line).collect()
+    versions.components.iter().map(to_change).collect()
 }
 
 /// Formats one line for each group of identical changes.
-pub fn summary(lines: &[VersionChange]) -> Vec<String> {
+pub fn summarize_changes(changes: &[VersionChange]) -> Vec<String> {
     let mut groups: Vec<(&VersionChange, usize)> = Vec::new();
-    for line in lines {
-        let is_alike = |(known, _): &&mut (&VersionChange, usize)| {
-            (&known.component, &known.now, &known.then) == (&line.component, &line.now, &line.then)
+    for change in changes {
+        let is_same = |(first, _): &&mut (&VersionChange, usize)| {
+            (&first.component, &first.now, &first.then) == (&change.component, &change.now, &change.then)
         };
-        match groups.iter_mut().find(is_alike) {
-            Some((_, many)) => *many += 1,
-            None => groups.push((line, 1)),
+        match groups.iter_mut().find(is_same) {
+            Some((_, nodes)) => *nodes += 1,
+            None => groups.push((change, 1)),
         }
     }
-    let words = |(line, many): &(&VersionChange, usize)| {
-        let on = match (&line.node, many) {
+    let describe = |(change, nodes): &(&VersionChange, usize)| {
+        let suffix = match (&change.node, nodes) {
             (None, _) => String::new(),
             (Some(node), 1) => format!(" ({node})"),
-            _ => format!(" ({})", count(*many, "node")),
+            _ => format!(" ({})", pluralize(*nodes, "node")),
         };
-        format!("{} {} -> {}{on}", line.component, line.now, line.then)
+        format!("{} {} -> {}{suffix}", change.component, change.now, change.then)
     };
-    groups.iter().map(words).collect()
+    groups.iter().map(describe).collect()
 }
 
 /// Returns the minor versions to pass through, each in a separate run. From 1.34 to 1.36, these are 35 and 36.
-pub fn path(now: Version, to: Version) -> Vec<u32> {
-    (now.minor + 1..=to.minor).collect()
+pub fn upgrade_path(from: Version, to: Version) -> Vec<u32> {
+    (from.minor + 1..=to.minor).collect()
 }

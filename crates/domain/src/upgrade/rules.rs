@@ -4,24 +4,24 @@
 //! `cmd/kubeadm/app/phases/upgrade/policy.go` (U), and <https://etcd.io/docs/v3.6/upgrades/> with
 //! <https://etcd.io/blog/2025/zombie_members_upgrade/> (E).
 
-use super::{AskedApi, Component, Versions, etcd_downgrade, path};
-use crate::etcd::{parse_version, stored::REPAIRS};
+use super::{Component, DeprecatedApi, Versions, etcd_downgrade, upgrade_path};
+use crate::etcd::{parse_version, stored::MEMBERSHIP_FIX_VERSION};
 use crate::gate::{Gate, GateId, Offender, Verdict};
 use crate::ids::NodeName;
-use crate::text::count;
+use crate::text::pluralize;
 use crate::time::Stamp;
-use crate::version::{NEWEST_KNOWN, Version};
+use crate::version::{NEWEST_KNOWN_MINOR, Version};
 use std::collections::BTreeMap;
 
 /// How many minor versions a kubelet or kube-proxy may be behind the API server.
-const BEHIND: u32 = 3;
+const MAX_SKEW: u32 = 3;
 
 /// Returns the allowed skew for a component of `version`. Before 1.25 it was one minor version less.
-fn behind(version: Version) -> u32 {
-    if version.minor < 25 { BEHIND - 1 } else { BEHIND }
+fn max_skew(version: Version) -> u32 {
+    if version.minor < 25 { MAX_SKEW - 1 } else { MAX_SKEW }
 }
 
-struct UpgradeJudge<'a> {
+struct UpgradeChecker<'a> {
     versions: &'a Versions,
     /// The oldest and newest API server versions, if known.
     servers: Option<(Version, Version)>,
@@ -30,58 +30,58 @@ struct UpgradeJudge<'a> {
 }
 
 /// Evaluates all checks for upgrading `nodes` to version `to`.
-pub fn judge(versions: &Versions, nodes: &[NodeName], to: Version, at: Stamp) -> Vec<Gate> {
-    let judge = UpgradeJudge { versions, servers: versions.span("kube-apiserver"), to, at };
+pub fn evaluate_rules(versions: &Versions, nodes: &[NodeName], to: Version, at: Stamp) -> Vec<Gate> {
+    let checker = UpgradeChecker { versions, servers: versions.version_range("kube-apiserver"), to, at };
     vec![
-        judge.managed(),
-        judge.known_minor(),
-        judge.step(),
-        judge.no_way_back(),
-        judge.servers_together(),
-        judge.not_newer(&GateId::Kubelets, "kubelet"),
-        judge.control_plane_first(nodes),
-        judge.not_newer(&GateId::KubeProxies, "kube-proxy"),
-        judge.beside(),
-        judge.controllers(),
-        judge.old_kubelets(),
-        judge.running(),
-        judge.webhooks(),
-        judge.removed_apis(),
-        judge.etcd(),
+        checker.check_managed_by_kubeadm(),
+        checker.check_known_minor(),
+        checker.check_single_minor_step(),
+        checker.check_no_downgrade(),
+        checker.check_api_server_skew(),
+        checker.check_component_skew(&GateId::Kubelets, "kubelet"),
+        checker.check_control_plane_first(nodes),
+        checker.check_component_skew(&GateId::KubeProxies, "kube-proxy"),
+        checker.check_proxy_kubelet_skew(),
+        checker.check_controller_skew(),
+        checker.check_old_kubelets(),
+        checker.check_control_plane_running(),
+        checker.check_webhooks(),
+        checker.check_removed_apis(),
+        checker.check_etcd(),
     ]
 }
 
 /// Checks that the current component versions comply with the version skew policy.
-pub fn skew(components: &[Component], at: Stamp) -> Gate {
+pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     const NAME: GateId = GateId::VersionSkew;
     let versions = &Versions { components: components.to_vec(), ..Versions::default() };
-    let servers = versions.span("kube-apiserver");
+    let servers = versions.version_range("kube-apiserver");
     let Some((oldest, newest)) = servers else {
         return NAME.gate(Verdict::Unknown, "the version of the API servers is unknown", at);
     };
-    let judge = UpgradeJudge { versions, servers, to: newest, at };
+    let checker = UpgradeChecker { versions, servers, to: newest, at };
     let gates = [
-        judge.servers_together(),
-        judge.not_newer(&GateId::Kubelets, "kubelet"),
-        judge.not_newer(&GateId::KubeProxies, "kube-proxy"),
-        judge.beside(),
-        judge.controllers(),
+        checker.check_api_server_skew(),
+        checker.check_component_skew(&GateId::Kubelets, "kubelet"),
+        checker.check_component_skew(&GateId::KubeProxies, "kube-proxy"),
+        checker.check_proxy_kubelet_skew(),
+        checker.check_controller_skew(),
     ];
     let offenders: Vec<Offender> = gates.into_iter().flat_map(|gate| gate.offenders).collect();
-    let span = if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") };
-    NAME.result(offenders, format!("API servers {span}"), at)
+    let range = if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") };
+    NAME.result(offenders, format!("API servers {range}"), at)
 }
 
-impl UpgradeJudge<'_> {
+impl UpgradeChecker<'_> {
     /// Returns the oldest and newest API server versions, or a check with an unknown result.
-    fn servers(&self, name: &GateId) -> Result<(Version, Version), Gate> {
-        let why = "the versions of the API servers cannot be read off their pods";
-        self.servers.ok_or_else(|| name.gate(Verdict::Unknown, why, self.at))
+    fn server_versions(&self, name: &GateId) -> Result<(Version, Version), Gate> {
+        let reason = "the versions of the API servers cannot be read off their pods";
+        self.servers.ok_or_else(|| name.gate(Verdict::Unknown, reason, self.at))
     }
 
     /// Checks that the kubeadm ConfigMap, which `kubeadm upgrade` requires, exists and that the kubelets are upstream
     /// builds.
-    fn managed(&self) -> Gate {
+    fn check_managed_by_kubeadm(&self) -> Gate {
         const HINT: crate::command::LazyText = crate::command::LazyText(|| {
             let roll = crate::cmd!("pitstop roll --all --action command:NAME");
             format!(
@@ -89,29 +89,33 @@ impl UpgradeJudge<'_> {
             )
         });
         // Other distributions add build metadata, as in `v1.34.2+k3s1` or `v1.34.2+rke2r1`.
-        let others =
-            self.versions.components.iter().filter(|one| one.name == "kubelet" && one.version.contains('+'));
+        let others = self
+            .versions
+            .components
+            .iter()
+            .filter(|component| component.name == "kubelet" && component.version.contains('+'));
         let others: Vec<Offender> = others
-            .filter_map(|one| {
-                let words = format!("its kubelet is {}, of another distribution", one.version);
-                Some(Offender::new("Node", one.node.as_ref()?.as_str(), words).hint(HINT))
+            .filter_map(|component| {
+                let message = format!("its kubelet is {}, of another distribution", component.version);
+                Some(Offender::new("Node", component.node.as_ref()?.as_str(), message).hint(HINT))
             })
             .collect();
         if !others.is_empty() {
             return GateId::Kubeadm.failed(others, self.at);
         }
         if let Some(version) = &self.versions.configured {
-            let words = format!("ConfigMap kube-system/kubeadm-config says {version}");
-            return GateId::Kubeadm.gate(Verdict::Passed, words, self.at);
+            let message = format!("ConfigMap kube-system/kubeadm-config says {version}");
+            return GateId::Kubeadm.gate(Verdict::Passed, message, self.at);
         }
-        let offender = Offender::new("ConfigMap", "kubeadm-config", "is not there").within("kube-system");
+        let offender =
+            Offender::new("ConfigMap", "kubeadm-config", "is not there").in_namespace("kube-system");
         GateId::Kubeadm.failed(vec![offender.hint(HINT)], self.at)
     }
 
     /// K3: Checks that the target is not newer than the rules implemented here.
-    fn known_minor(&self) -> Gate {
-        let newest = format!("1.{NEWEST_KNOWN} is the newest that this pitstop knows");
-        if self.to.minor <= NEWEST_KNOWN {
+    fn check_known_minor(&self) -> Gate {
+        let newest = format!("1.{NEWEST_KNOWN_MINOR} is the newest that this pitstop knows");
+        if self.to.minor <= NEWEST_KNOWN_MINOR {
             return GateId::KnownMinor.gate(Verdict::Passed, newest, self.at);
         }
         let offender = Offender::new("Version", self.to.to_string(), format!("is newer: {newest}"));
@@ -120,182 +124,211 @@ impl UpgradeJudge<'_> {
     }
 
     /// V7, U1, U8: Checks that no minor version is skipped. Any patch version is allowed.
-    fn step(&self) -> Gate {
-        let (oldest, _) = match self.servers(&GateId::OneMinor) {
+    fn check_single_minor_step(&self) -> Gate {
+        let (oldest, _) = match self.server_versions(&GateId::OneMinor) {
             Ok(servers) => servers,
             Err(gate) => return gate,
         };
-        let way = path(oldest, self.to);
-        if way.len() <= 1 {
+        let minors = upgrade_path(oldest, self.to);
+        if minors.len() <= 1 {
             return GateId::OneMinor.gate(Verdict::Passed, format!("{oldest} to {}", self.to), self.at);
         }
-        let steps: Vec<String> = way.iter().map(|minor| format!("1.{minor}")).collect();
-        let what =
+        let steps: Vec<String> = minors.iter().map(|minor| format!("1.{minor}")).collect();
+        let message =
             format!("skips a minor: from {oldest} the way is {}, each in a run of its own", steps.join(", "));
         let hint = format!(
             "first the latest patch of 1.{}, which {} names",
-            way[0],
+            minors[0],
             crate::cmd!("pitstop plan upgrade")
         );
-        let offender = Offender::new("Version", self.to.to_string(), what).hint(hint);
+        let offender = Offender::new("Version", self.to.to_string(), message).hint(hint);
         GateId::OneMinor.failed(vec![offender], self.at)
     }
 
     /// U2: Checks that nothing is downgraded, although kubeadm would allow going back one minor version.
-    fn no_way_back(&self) -> Gate {
-        let is_newer = |one: &&Component| one.kubernetes().is_some_and(|version| version > self.to);
+    fn check_no_downgrade(&self) -> Gate {
+        let is_newer =
+            |component: &&Component| component.kubernetes_version().is_some_and(|version| version > self.to);
         let parts = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
-        let newer = parts.iter().flat_map(|name| self.versions.of(name)).filter(is_newer);
+        let newer = parts.iter().flat_map(|name| self.versions.named(name)).filter(is_newer);
         let hint = format!(
             "there is no way back to an older version; {} names the newer ones",
             crate::cmd!("pitstop plan upgrade")
         );
-        let offender = |one| about(one, format!("has {}, newer than the target", one.version)).hint(&hint);
+        let offender = |component| {
+            component_offender(component, format!("has {}, newer than the target", component.version))
+                .hint(&hint)
+        };
         let offenders =
             newer.map(offender).chain(etcd_downgrade(&self.versions.components, &self.versions.images));
         GateId::NoDowngrade.result(offenders.collect(), "no component is newer than the target", self.at)
     }
 
     /// V1: Checks that the API servers are within one minor version of each other.
-    fn servers_together(&self) -> Gate {
-        match self.servers(&GateId::ApiServers) {
+    fn check_api_server_skew(&self) -> Gate {
+        match self.server_versions(&GateId::ApiServers) {
             Err(gate) => gate,
             Ok((oldest, newest)) => {
-                let words = format!("{oldest} to {newest}");
+                let message = format!("{oldest} to {newest}");
                 let is_apart = newest.minor > oldest.minor + 1;
-                let offender = || Offender::new("APIServer", "all", format!("are apart: {words}"));
+                let offender = || Offender::new("APIServer", "all", format!("are apart: {message}"));
                 let offenders = is_apart.then(offender).into_iter().collect();
-                GateId::ApiServers.result(offenders, words.clone(), self.at)
+                GateId::ApiServers.result(offenders, message.clone(), self.at)
             }
         }
     }
 
     /// V2, V3: Checks that no kubelet or kube-proxy has a newer minor version than both the target and the API servers,
     /// or is too far behind the newest API server.
-    fn not_newer(&self, gate: &GateId, name: &str) -> Gate {
-        let (_, newest) = match self.servers(gate) {
+    fn check_component_skew(&self, gate: &GateId, name: &str) -> Gate {
+        let (_, newest) = match self.server_versions(gate) {
             Ok(servers) => servers,
             Err(gate) => return gate,
         };
-        let offends = |one: &Component| {
-            let Some(version) = one.kubernetes() else {
-                return Some(about(one, format!("has a version that cannot be read: {}", one.version)));
+        let to_offender = |component: &Component| {
+            let Some(version) = component.kubernetes_version() else {
+                return Some(component_offender(
+                    component,
+                    format!("has a version that cannot be read: {}", component.version),
+                ));
             };
             // This upgrade fixes a component that is ahead of the API servers, unless it is also ahead of the target.
             if version.minor > self.to.minor.max(newest.minor) {
-                let what = format!("has {version}, newer than the API server {newest}");
-                return Some(about(one, what).hint("upgrade the control plane to its minor"));
+                let message = format!("has {version}, newer than the API server {newest}");
+                return Some(
+                    component_offender(component, message).hint("upgrade the control plane to its minor"),
+                );
             }
-            (version.minor + behind(version) < newest.minor).then(|| {
-                about(one, format!("has {version}, more than {} minors behind {newest}", behind(version)))
+            (version.minor + max_skew(version) < newest.minor).then(|| {
+                component_offender(
+                    component,
+                    format!("has {version}, more than {} minors behind {newest}", max_skew(version)),
+                )
             })
         };
-        let mut all = self.versions.of(name).peekable();
+        let mut all = self.versions.named(name).peekable();
         if all.peek().is_none() {
             return gate.gate(Verdict::NotApplicable, format!("there is no {name}"), self.at);
         }
         gate.result(
-            all.filter_map(offends).collect(),
-            format!("none is newer than {}, or {BEHIND} minors behind {newest}", self.to),
+            all.filter_map(to_offender).collect(),
+            format!("none is newer than {}, or {MAX_SKEW} minors behind {newest}", self.to),
             self.at,
         )
     }
 
     /// V2: Checks that all API servers are upgraded before any worker, whose kubelet would otherwise be newer than one
     /// of them.
-    fn control_plane_first(&self, nodes: &[NodeName]) -> Gate {
+    fn check_control_plane_first(&self, nodes: &[NodeName]) -> Gate {
         const NAME: GateId = GateId::ControlPlaneFirst;
-        if let Err(gate) = self.servers(&NAME) {
+        if let Err(gate) = self.server_versions(&NAME) {
             return gate;
         }
-        let has_server =
-            |node: &NodeName| self.versions.of("kube-apiserver").any(|one| one.node.as_ref() == Some(node));
+        let has_server = |node: &NodeName| {
+            self.versions.named("kube-apiserver").any(|component| component.node.as_ref() == Some(node))
+        };
         if nodes.iter().all(has_server) {
             return NAME.gate(Verdict::NotApplicable, "no worker is upgraded", self.at);
         }
-        let is_in_turn = |one: &&Component| one.node.as_ref().is_some_and(|node| nodes.contains(node));
-        let left = self.versions.servers_before(self.to.minor).filter(|one| !is_in_turn(one));
-        let hint = |one: &Component| match one.node {
+        let is_selected =
+            |component: &&Component| component.node.as_ref().is_some_and(|node| nodes.contains(node));
+        let outdated =
+            self.versions.servers_before(self.to.minor).filter(|component| !is_selected(component));
+        let hint = |component: &Component| match component.node {
             Some(_) => "name its node too, or no node at all",
             None => {
                 "it is no static pod, so kubeadm does not upgrade it: bring it to the version by its own way first"
             }
         };
-        let offenders = left
-            .map(|one| {
-                about(one, format!("has {}, and is not upgraded in this run", one.version)).hint(hint(one))
+        let offenders = outdated
+            .map(|component| {
+                component_offender(
+                    component,
+                    format!("has {}, and is not upgraded in this run", component.version),
+                )
+                .hint(hint(component))
             })
             .collect();
         NAME.result(offenders, "none stays behind", self.at)
     }
 
     /// V4: Checks that kube-proxy is compatible with the kubelet on each node.
-    fn beside(&self) -> Gate {
+    fn check_proxy_kubelet_skew(&self) -> Gate {
         const NAME: GateId = GateId::ProxiesBesideKubelets;
-        let Some((_, proxy)) = self.versions.span("kube-proxy") else {
+        let Some((_, proxy)) = self.versions.version_range("kube-proxy") else {
             return NAME.gate(Verdict::NotApplicable, "there is no kube-proxy", self.at);
         };
-        let is_apart = |one: &&Component| {
-            one.kubernetes().is_none_or(|kubelet| {
-                kubelet.minor.abs_diff(proxy.minor) > behind(kubelet).min(behind(proxy))
+        let is_apart = |component: &&Component| {
+            component.kubernetes_version().is_none_or(|kubelet| {
+                kubelet.minor.abs_diff(proxy.minor) > max_skew(kubelet).min(max_skew(proxy))
             })
         };
-        let apart = self.versions.of("kubelet").filter(is_apart);
-        let words = |one: &Component| about(one, format!("has {}, and kube-proxy {proxy}", one.version));
-        NAME.result(apart.map(words).collect(), format!("kube-proxy {proxy}"), self.at)
+        let apart = self.versions.named("kubelet").filter(is_apart);
+        let to_offender = |component: &Component| {
+            component_offender(component, format!("has {}, and kube-proxy {proxy}", component.version))
+        };
+        NAME.result(apart.map(to_offender).collect(), format!("kube-proxy {proxy}"), self.at)
     }
 
     /// V5: Checks that controller managers and schedulers match the API servers' minor version or are one behind.
-    fn controllers(&self) -> Gate {
-        let (oldest, newest) = match self.servers(&GateId::Controllers) {
+    fn check_controller_skew(&self) -> Gate {
+        let (oldest, newest) = match self.server_versions(&GateId::Controllers) {
             Ok(servers) => servers,
             Err(gate) => return gate,
         };
         let parts = ["kube-controller-manager", "kube-scheduler"];
-        let offends = |one: &&Component| {
-            one.kubernetes()
+        let is_offending = |component: &&Component| {
+            component
+                .kubernetes_version()
                 .is_none_or(|version| version.minor > newest.minor || version.minor + 1 < oldest.minor)
         };
-        let off = parts.iter().flat_map(|name| self.versions.of(name)).filter(offends);
-        let offenders = off.map(|one| about(one, format!("has {}", one.version))).collect();
+        let offending = parts.iter().flat_map(|name| self.versions.named(name)).filter(is_offending);
+        let offenders = offending
+            .map(|component| component_offender(component, format!("has {}", component.version)))
+            .collect();
         GateId::Controllers.result(offenders, format!("beside API servers {oldest} to {newest}"), self.at)
     }
 
     /// V9, U7: Checks that no kubelet is too old for the target. Such kubelets must be upgraded before the control
     /// plane.
-    fn old_kubelets(&self) -> Gate {
-        let is_old = |one: &&Component| {
-            one.kubernetes().is_none_or(|version| version.minor + behind(version) < self.to.minor)
+    fn check_old_kubelets(&self) -> Gate {
+        let is_old = |component: &&Component| {
+            component
+                .kubernetes_version()
+                .is_none_or(|version| version.minor + max_skew(version) < self.to.minor)
         };
-        let old = self.versions.of("kubelet").filter(is_old);
+        let old = self.versions.named("kubelet").filter(is_old);
         let hint = "upgrade that node to the cluster's present minor first";
-        let words = |one: &Component| {
+        let describe = |component: &Component| {
             format!(
                 "has {}: {} takes kubelets from 1.{} on",
-                one.version,
+                component.version,
                 self.to,
-                self.to.minor.saturating_sub(BEHIND)
+                self.to.minor.saturating_sub(MAX_SKEW)
             )
         };
-        let offenders = old.map(|one| about(one, words(one)).hint(hint)).collect();
+        let offenders =
+            old.map(|component| component_offender(component, describe(component)).hint(hint)).collect();
         GateId::OldKubelets.result(
             offenders,
-            format!("all are from 1.{} on", self.to.minor.saturating_sub(BEHIND)),
+            format!("all are from 1.{} on", self.to.minor.saturating_sub(MAX_SKEW)),
             self.at,
         )
     }
 
     /// Checks that all control-plane pods are running. kubeadm waits for a component's pods on all nodes and rolls back
     /// if one is not running.
-    fn running(&self) -> Gate {
-        let off = self.versions.components.iter().filter(|one| !one.is_running);
+    fn check_control_plane_running(&self) -> Gate {
+        let offending = self.versions.components.iter().filter(|component| !component.is_running);
         let hint = "kubeadm waits for it at every node, and rolls back when it does not come";
-        let offenders = off.map(|one| about(one, "does not run".to_owned()).hint(hint)).collect();
+        let offenders = offending
+            .map(|component| component_offender(component, "does not run".to_owned()).hint(hint))
+            .collect();
         GateId::ControlPlanePods.result(offenders, "all of them", self.at)
     }
 
     /// V11: Lists the webhooks that use `matchPolicy: Exact`. This check always passes.
-    fn webhooks(&self) -> Gate {
+    fn check_webhooks(&self) -> Gate {
         let exact = &self.versions.exact_webhooks;
         let evidence = if exact.is_empty() {
             "all match equivalent versions".to_owned()
@@ -309,82 +342,86 @@ impl UpgradeJudge<'_> {
         GateId::Webhooks.gate(Verdict::Passed, evidence, self.at)
     }
 
-    fn removed_apis(&self) -> Gate {
-        let Some((asked, unasked)) = &self.versions.deprecated else {
-            let why =
+    fn check_removed_apis(&self) -> Gate {
+        let Some((requested, unreachable_servers)) = &self.versions.deprecated else {
+            let reason =
                 "the API server's /metrics cannot be read: nonResourceURLs: [\"/metrics\"], verbs: [\"get\"]";
-            return GateId::RemovedApis.gate(Verdict::Unknown, why, self.at);
+            return GateId::RemovedApis.gate(Verdict::Unknown, reason, self.at);
         };
-        let gone = asked.iter().filter(|api| api.removed_in.is_some_and(|minor| minor <= self.to.minor));
+        let removed =
+            requested.iter().filter(|api| api.removed_in.is_some_and(|minor| minor <= self.to.minor));
         let hint =
             "the audit log names the client (k8s.io/removed-release); a restart of the API server forgets it";
-        let offender = |api: &AskedApi| {
+        let offender = |api: &DeprecatedApi| {
             Offender::new("API", &api.name, "was asked for, and the target does not have it").hint(hint)
         };
-        let offenders: Vec<Offender> = gone.map(offender).collect();
-        if offenders.is_empty() && *unasked > 0 {
-            let why = format!(
+        let offenders: Vec<Offender> = removed.map(offender).collect();
+        if offenders.is_empty() && *unreachable_servers > 0 {
+            let reason = format!(
                 "{} could not be asked, and each knows only what it was asked itself",
-                count(*unasked, "API server")
+                pluralize(*unreachable_servers, "API server")
             );
-            return GateId::RemovedApis.gate(Verdict::Unknown, why, self.at);
+            return GateId::RemovedApis.gate(Verdict::Unknown, reason, self.at);
         }
         GateId::RemovedApis.result(offenders, "by the word of every API server, since its start", self.at)
     }
 
     /// E2: Checks that etcd is ready for the version that kubeadm installs: 3.6 from Kubernetes 1.34, and 3.7 from
     /// 1.37.
-    fn etcd(&self) -> Gate {
+    fn check_etcd(&self) -> Gate {
         const NAME: GateId = GateId::EtcdUpgrade;
-        let (next, least) = match self.to.minor {
-            34..=36 => ("3.6", REPAIRS),
+        let (next, minimum) = match self.to.minor {
+            34..=36 => ("3.6", MEMBERSHIP_FIX_VERSION),
             37.. => ("3.7", (3, 6, 11)),
             _ => return NAME.gate(Verdict::NotApplicable, "the same minor of etcd", self.at),
         };
-        if self.versions.of("etcd").next().is_none() {
-            let why = "kubeadm does not upgrade this etcd: see its documentation";
-            return NAME.gate(Verdict::NotApplicable, why, self.at);
+        if self.versions.named("etcd").next().is_none() {
+            let reason = "kubeadm does not upgrade this etcd: see its documentation";
+            return NAME.gate(Verdict::NotApplicable, reason, self.at);
         }
         if self.versions.etcd.is_empty() {
             return NAME.gate(Verdict::Unknown, "no member told its version", self.at);
         }
-        let wanted = format!("{}.{}.{}", least.0, least.1, least.2);
-        let (mut wrong, mut doubts) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
+        let required = format!("{}.{}.{}", minimum.0, minimum.1, minimum.2);
+        let (mut inconsistent, mut unverified) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
         for member in &self.versions.etcd {
-            match &member.untrue {
-                Ok(untrue) if untrue.is_empty() => {}
-                Ok(untrue) => wrong.entry(untrue.join(", ")).or_default().push(&member.name),
-                Err(_) if parse_version(&member.version).is_some_and(|has| has >= least) => {}
-                Err(why) => doubts.push(format!("{} has {}{why}", member.name, member.version)),
+            match &member.member_mismatches {
+                Ok(mismatches) if mismatches.is_empty() => {}
+                Ok(mismatches) => inconsistent.entry(mismatches.join(", ")).or_default().push(&member.name),
+                Err(_) if parse_version(&member.version).is_some_and(|version| version >= minimum) => {}
+                Err(reason) => unverified.push(format!("{} has {}{reason}", member.name, member.version)),
             }
         }
-        if !wrong.is_empty() {
-            let offender = |(untrue, names): (String, Vec<&str>)| {
-                let what =
-                    format!("would begin {next} with wrong members, and may lose the quorum: {untrue}");
-                Offender::new("EtcdMember", names.join(", "), what).hint(self.repair(&wanted))
+        if !inconsistent.is_empty() {
+            let offender = |(mismatches, names): (String, Vec<&str>)| {
+                let message =
+                    format!("would begin {next} with wrong members, and may lose the quorum: {mismatches}");
+                Offender::new("EtcdMember", names.join(", "), message).hint(self.repair_hint(&required))
             };
-            return NAME.failed(wrong.into_iter().map(offender).collect(), self.at);
+            return NAME.failed(inconsistent.into_iter().map(offender).collect(), self.at);
         }
-        if !doubts.is_empty() {
-            let words = format!("{wanted} or newer is safe; {}", doubts.join("; "));
+        if !unverified.is_empty() {
+            let words = format!("{required} or newer is safe; {}", unverified.join("; "));
             return NAME.gate(Verdict::Unknown, words, self.at);
         }
-        let is_read = self.versions.etcd.iter().all(|member| member.untrue.is_ok());
+        let is_read = self.versions.etcd.iter().all(|member| member.member_mismatches.is_ok());
         let read = "the database of every member names the members that there are";
         NAME.gate(
             Verdict::Passed,
-            if is_read { read.to_owned() } else { format!("{wanted} or newer") },
+            if is_read { read.to_owned() } else { format!("{required} or newer") },
             self.at,
         )
     }
 
     /// Explains how to repair the databases, which a newer etcd patch release does at startup.
-    fn repair(&self, wanted: &str) -> String {
-        let nodes: Vec<&str> =
-            self.versions.of("etcd").filter_map(|one| Some(one.node.as_ref()?.as_str())).collect();
+    fn repair_hint(&self, required: &str) -> String {
+        let nodes: Vec<&str> = self
+            .versions
+            .named("etcd")
+            .filter_map(|component| Some(component.node.as_ref()?.as_str()))
+            .collect();
         format!(
-            "etcd {wanted} repairs it: set etcd.local.imageTag to {wanted}-0 in ConfigMap kube-system/kubeadm-config, run {}, \
+            "etcd {required} repairs it: set etcd.local.imageTag to {required}-0 in ConfigMap kube-system/kubeadm-config, run {}, \
              then take the tag out again and upgrade to {}",
             crate::cmd!(
                 "pitstop upgrade --to {} {}",
@@ -396,10 +433,10 @@ impl UpgradeJudge<'_> {
     }
 }
 
-fn about(one: &Component, what: String) -> Offender {
-    let name = match &one.node {
-        Some(node) => format!("{} on {node}", one.name),
-        None => one.name.clone(),
+fn component_offender(component: &Component, message: String) -> Offender {
+    let name = match &component.node {
+        Some(node) => format!("{} on {node}", component.name),
+        None => component.name.clone(),
     };
-    Offender::new("Component", name, what).on(one.node.as_ref())
+    Offender::new("Component", name, message).on_node(component.node.as_ref())
 }

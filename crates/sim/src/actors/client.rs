@@ -14,19 +14,19 @@ use crate::store::resources::{PODS, Resource};
 use crate::world::Key;
 
 /// The delay between retries.
-const AGAIN: Duration = Duration::from_secs(1);
-const LARGEST: usize = 64 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_BODY_BYTES: usize = 64 << 20;
 
 /// A failed API request.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct RequestError {
     /// The HTTP status code, or 0 if there was no response.
     pub code: u16,
 }
 
-impl Refusal {
+impl RequestError {
     /// Returns `true` if a retry may succeed.
-    fn passes(&self) -> bool {
+    fn is_transient(&self) -> bool {
         self.code == 0 || self.code == 429 || self.code >= 500
     }
 }
@@ -49,31 +49,46 @@ impl Client {
         Self { endpoint: endpoint.as_user(user), agent, pace }
     }
 
-    async fn send(&self, method: Method, path: &str, kind: &str, body: &Value) -> Result<Value, Refusal> {
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: &Value,
+    ) -> Result<Value, RequestError> {
         let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::USER_AGENT, self.agent)
-            .header(header::CONTENT_TYPE, kind)
+            .header(header::CONTENT_TYPE, content_type)
             .body(body)
-            .map_err(|_| Refusal { code: 400 })?;
-        let response = self.endpoint.clone().oneshot(request).await.map_err(|_| Refusal { code: 0 })?;
+            .map_err(|_| RequestError { code: 400 })?;
+        let response = self.endpoint.clone().oneshot(request).await.map_err(|_| RequestError { code: 0 })?;
         let code = response.status().as_u16();
-        let bytes =
-            axum::body::to_bytes(response.into_body(), LARGEST).await.map_err(|_| Refusal { code: 0 })?;
+        let bytes = axum::body::to_bytes(response.into_body(), MAX_BODY_BYTES)
+            .await
+            .map_err(|_| RequestError { code: 0 })?;
         if code >= 300 {
-            return Err(Refusal { code });
+            return Err(RequestError { code });
         }
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 
     /// Sends a request, retrying transient errors indefinitely.
-    async fn ask(&self, method: Method, path: &str, kind: &str, body: &Value) -> Result<Value, Refusal> {
+    async fn send_with_retry(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: &Value,
+    ) -> Result<Value, RequestError> {
         loop {
-            match self.send(method.clone(), path, kind, body).await {
-                Err(refusal) if refusal.passes() => tokio::time::sleep(self.pace.of(AGAIN)).await,
-                answer => return answer,
+            match self.send(method.clone(), path, content_type, body).await {
+                Err(error) if error.is_transient() => {
+                    tokio::time::sleep(self.pace.scale(RETRY_INTERVAL)).await
+                }
+                response => return response,
             }
         }
     }
@@ -81,7 +96,7 @@ impl Client {
     /// Fetches an object, or returns `None` if the request fails.
     pub async fn get(&self, resource: &Resource, key: &Key) -> Option<Value> {
         let path = resource.path(&key.namespace, &key.name);
-        self.ask(Method::GET, &path, "application/json", &Value::Null).await.ok()
+        self.send_with_retry(Method::GET, &path, "application/json", &Value::Null).await.ok()
     }
 
     /// Lists the objects that match `field_selector`. An empty selector matches all.
@@ -94,8 +109,11 @@ impl Client {
             format!("?fieldSelector={field_selector}")
         };
         let path = format!("{root}/{}/{}{query}", resource.version, resource.plural);
-        let answer = self.ask(Method::GET, &path, "application/json", &Value::Null).await.unwrap_or_default();
-        answer["items"].as_array().cloned().unwrap_or_default()
+        let response = self
+            .send_with_retry(Method::GET, &path, "application/json", &Value::Null)
+            .await
+            .unwrap_or_default();
+        response["items"].as_array().cloned().unwrap_or_default()
     }
 
     /// Applies a merge patch, ignoring errors. An empty `manager` leaves the field manager to default to the user
@@ -103,13 +121,13 @@ impl Client {
     pub async fn patch(&self, resource: &Resource, key: &Key, patch: &Value, manager: &str) {
         let query = if manager.is_empty() { String::new() } else { format!("?fieldManager={manager}") };
         let path = format!("{}{query}", resource.path(&key.namespace, &key.name));
-        let _ = self.ask(Method::PATCH, &path, "application/merge-patch+json", patch).await;
+        let _ = self.send_with_retry(Method::PATCH, &path, "application/merge-patch+json", patch).await;
     }
 
     /// Deletes an object, ignoring errors.
     pub async fn delete(&self, resource: &Resource, key: &Key) {
         let path = resource.path(&key.namespace, &key.name);
-        let _ = self.ask(Method::DELETE, &path, "application/json", &Value::Null).await;
+        let _ = self.send_with_retry(Method::DELETE, &path, "application/json", &Value::Null).await;
     }
 
     /// Attempts to evict a pod once. Returns `true` if the eviction was accepted or the pod does not exist.
@@ -121,7 +139,7 @@ impl Client {
         });
         match self.send(Method::POST, &path, "application/json", &body).await {
             Ok(_) => true,
-            Err(refusal) => refusal.code == 404,
+            Err(error) => error.code == 404,
         }
     }
 }

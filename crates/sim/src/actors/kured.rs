@@ -5,64 +5,67 @@
 
 use serde_json::{Value, json};
 
-use super::{Crew, GaveUp};
+use super::{Actor, ActorError};
 use crate::scenario::Action;
 use crate::store::clock;
 use crate::store::resources::{DAEMON_SETS, NODES};
 use crate::world::{Key, read};
 
-const LOCK: &str = "weave.works/kured-node-lock";
-const NEEDED: &str = "weave.works/kured-most-recent-reboot-needed";
-const UNDER_WAY: &str = "weave.works/kured-reboot-in-progress";
+const LOCK_ANNOTATION: &str = "weave.works/kured-node-lock";
+const REBOOT_NEEDED_ANNOTATION: &str = "weave.works/kured-most-recent-reboot-needed";
+const IN_PROGRESS_ANNOTATION: &str = "weave.works/kured-reboot-in-progress";
 
 /// Marks the actor's nodes as requiring a reboot, then reboots them in order.
-pub async fn reboot_all(crew: &mut Crew) -> Result<(), GaveUp> {
-    let turns = crew.turns.clone();
-    for name in &turns {
-        crew.yard.mark_host(name, true, None);
+pub async fn reboot_all(actor: &mut Actor) -> Result<(), ActorError> {
+    let targets = actor.targets.clone();
+    for name in &targets {
+        actor.infra.set_host_state(name, true, None);
     }
-    for name in &turns {
-        reboot(crew, name).await?;
-        crew.rest(60).await;
+    for name in &targets {
+        reboot(actor, name).await?;
+        actor.pause_between_nodes(60).await;
     }
     Ok(())
 }
 
-async fn reboot(crew: &mut Crew, name: &str) -> Result<(), GaveUp> {
-    let node = crew.client.get(&NODES, &Key::cluster(name)).await.unwrap_or_default();
+async fn reboot(actor: &mut Actor, name: &str) -> Result<(), ActorError> {
+    let node = actor.client.get(&NODES, &Key::cluster(name)).await.unwrap_or_default();
     let was_cordoned = node["spec"]["unschedulable"] == true;
-    let now = clock::seconds(crew.yard.now());
+    let now = clock::format_seconds(actor.infra.now());
     let holder = json!({
         "nodeID": name, "metadata": { "unschedulable": was_cordoned }, "created": now, "TTL": 0,
     });
-    lock(crew, &holder.to_string().into()).await;
-    let marks = json!({ "metadata": { "annotations": { (NEEDED): now, (UNDER_WAY): now } } });
-    crew.change_node(name, &marks, "").await;
-    crew.cordon(name, "").await;
-    crew.drain(name).await?;
-    let boot_id = crew.yard.boot_id(name);
-    let (version, kernel, os) = (crew.spec.version.clone(), crew.spec.kernel.clone(), crew.spec.os.clone());
+    set_lock(actor, &holder.to_string().into()).await;
+    let annotations = json!({ "metadata": { "annotations": { (REBOOT_NEEDED_ANNOTATION): now, (IN_PROGRESS_ANNOTATION): now } } });
+    actor.patch_node(name, &annotations, "").await;
+    actor.cordon(name, "").await;
+    actor.drain(name).await?;
+    let boot_id = actor.infra.boot_id(name);
+    let (version, kernel, os) =
+        (actor.spec.version.clone(), actor.spec.kernel.clone(), actor.spec.os.clone());
     let software =
         Action::Software { node: name.to_owned(), version, kernel: kernel.clone(), os, restart: false };
-    crew.yard.act(software).await;
-    crew.yard.reboot(name);
-    crew.returned(name, &boot_id).await?;
-    crew.yard.mark_host(name, false, kernel.as_deref());
+    actor.infra.perform(software).await;
+    actor.infra.reboot(name);
+    actor.wait_for_boot(name, &boot_id).await?;
+    actor.infra.set_host_state(name, false, kernel.as_deref());
     // The kured pod restarts, finds its own lock and reverts its changes.
-    crew.pass(std::time::Duration::from_secs(5)).await;
+    actor.sleep(std::time::Duration::from_secs(5)).await;
     if !was_cordoned {
-        crew.uncordon(name, "").await;
+        actor.uncordon(name, "").await;
     }
-    crew.change_node(name, &json!({ "metadata": { "annotations": { (UNDER_WAY): null } } }), "").await;
-    lock(crew, &Value::Null).await;
+    actor
+        .patch_node(name, &json!({ "metadata": { "annotations": { (IN_PROGRESS_ANNOTATION): null } } }), "")
+        .await;
+    set_lock(actor, &Value::Null).await;
     Ok(())
 }
 
 /// Sets the lock annotation to `holder`. A null value releases the lock.
-async fn lock(crew: &Crew, holder: &Value) {
-    let sets = crew.client.list(&DAEMON_SETS, "").await;
+async fn set_lock(actor: &Actor, holder: &Value) {
+    let sets = actor.client.list(&DAEMON_SETS, "").await;
     if let Some(agent) = sets.iter().find(|set| read::name(set) == "kured") {
-        let patch = json!({ "metadata": { "annotations": { (LOCK): holder } } });
-        crew.client.patch(&DAEMON_SETS, &Key::of(agent), &patch, "").await;
+        let patch = json!({ "metadata": { "annotations": { (LOCK_ANNOTATION): holder } } });
+        actor.client.patch(&DAEMON_SETS, &Key::of(agent), &patch, "").await;
     }
 }

@@ -6,13 +6,13 @@
 
 mod client;
 mod drain;
-mod hand;
+mod infrastructure;
 mod kured;
+mod manual;
 mod nodes;
 mod replace;
 #[cfg(test)]
 mod tests;
-mod yard;
 
 use std::fmt;
 use std::time::Duration;
@@ -20,63 +20,63 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use self::client::Client;
-pub use self::yard::Yard;
+pub use self::infrastructure::Infrastructure;
 use super::api::Endpoint;
 use super::pace::Pace;
 use super::scenario::{ActorKind, ActorSpec, NodeSpec, Scenario, Span};
 
 /// The reason why an actor stopped early.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GaveUp {
+pub enum ActorError {
     /// Draining the node timed out.
     Drain(String),
     /// The cluster did not become healthy in time after the node was updated.
     Validation(String),
 }
 
-impl fmt::Display for GaveUp {
+impl fmt::Display for ActorError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            GaveUp::Drain(node) => write!(f, "{node} could not be drained in time"),
-            GaveUp::Validation(node) => write!(f, "the cluster was not well in time after {node}"),
+            ActorError::Drain(node) => write!(f, "{node} could not be drained in time"),
+            ActorError::Validation(node) => write!(f, "the cluster was not well in time after {node}"),
         }
     }
 }
 
 /// The state shared by all kinds of actor.
-struct Crew {
+struct Actor {
     spec: ActorSpec,
     /// The names of the nodes to maintain, in order.
-    turns: Vec<String>,
+    targets: Vec<String>,
     /// All machines, including future replacements.
     nodes: Vec<NodeSpec>,
     client: Client,
-    yard: Yard,
+    infra: Infrastructure,
     pace: Pace,
 }
 
-impl Crew {
-    async fn work(mut self) {
-        self.pass(self.spec.at).await;
-        let ended = match self.spec.kind {
+impl Actor {
+    async fn run(mut self) {
+        self.sleep(self.spec.at).await;
+        let result = match self.spec.kind {
             ActorKind::Kops => replace::roll(&mut self, &replace::KOPS).await,
             ActorKind::ClusterApi => replace::roll(&mut self, &replace::CLUSTER_API).await,
             ActorKind::Kured => kured::reboot_all(&mut self).await,
-            ActorKind::Hand => hand::work(&mut self).await,
+            ActorKind::Hand => manual::maintain_all(&mut self).await,
         };
-        if let Err(why) = ended {
-            tracing::debug!(actor = ?self.spec.kind, %why, "a simulated actor gave up");
+        if let Err(error) = result {
+            tracing::debug!(actor = ?self.spec.kind, %error, "a simulated actor gave up");
         }
     }
 
     /// Sleeps for a duration of simulated time.
-    async fn pass(&self, time: impl Into<Duration>) {
-        tokio::time::sleep(self.pace.of(time.into())).await;
+    async fn sleep(&self, time: impl Into<Duration>) {
+        tokio::time::sleep(self.pace.scale(time.into())).await;
     }
 
     /// Sleeps for the configured interval between nodes, or for `default_secs` if there is none.
-    async fn rest(&self, default: u64) {
-        self.pass(self.spec.interval.unwrap_or(Span(Duration::from_secs(default)))).await;
+    async fn pause_between_nodes(&self, default_secs: u64) {
+        self.sleep(self.spec.interval.unwrap_or(Span(Duration::from_secs(default_secs)))).await;
     }
 
     fn node(&self, name: &str) -> NodeSpec {
@@ -90,20 +90,26 @@ impl Crew {
 }
 
 /// Spawns a task for each of the scenario's actors. The tasks use `endpoint` and run until `stop` is canceled.
-pub fn start(scenario: &Scenario, endpoint: &Endpoint, yard: &Yard, pace: Pace, stop: &CancellationToken) {
+pub fn start(
+    scenario: &Scenario,
+    endpoint: &Endpoint,
+    infra: &Infrastructure,
+    pace: Pace,
+    stop: &CancellationToken,
+) {
     let nodes = scenario.node_specs();
     for spec in &scenario.actors {
-        let crew = Crew {
-            turns: spec.turns(&nodes),
+        let actor = Actor {
+            targets: spec.target_nodes(&nodes),
             nodes: nodes.clone(),
             client: Client::new(endpoint.clone(), spec.kind, pace),
             spec: spec.clone(),
-            yard: yard.clone(),
+            infra: infra.clone(),
             pace,
         };
         let stop = stop.clone();
         tokio::spawn(async move {
-            stop.run_until_cancelled(crew.work()).await;
+            stop.run_until_cancelled(actor.run()).await;
         });
     }
 }

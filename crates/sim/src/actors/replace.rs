@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Crew, GaveUp};
+use super::{Actor, ActorError};
 use crate::scenario::Reboot;
 use crate::store::resources::NODES;
 use crate::world::Key;
 
 /// The delay between draining a node and terminating its machine.
-const POST_DRAIN: Duration = Duration::from_secs(5);
+const POST_DRAIN_DELAY: Duration = Duration::from_secs(5);
 /// The delay between the two validations that must both succeed.
-const VALIDATE_AGAIN: Duration = Duration::from_secs(10);
-const VALIDATE_LATER: Duration = Duration::from_secs(30);
+const VALIDATE_SUCCESS_INTERVAL: Duration = Duration::from_secs(10);
+const VALIDATE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The behavior that distinguishes one replacement tool from another.
-pub struct Style {
+pub struct Strategy {
     /// The key and effect of the taint on nodes that await replacement.
     taint: (&'static str, &'static str),
     /// The annotation on nodes that await replacement, or empty if there is none.
@@ -30,88 +30,88 @@ pub struct Style {
 }
 
 /// The behavior of `kops rolling-update cluster`.
-pub const KOPS: Style = Style {
+pub const KOPS: Strategy = Strategy {
     taint: ("kops.k8s.io/scheduled-for-update", "PreferNoSchedule"),
     annotation: "kops.k8s.io/needs-update",
     surges: false,
 };
 /// The behavior of a Cluster API rollout.
-pub const CLUSTER_API: Style = Style {
+pub const CLUSTER_API: Strategy = Strategy {
     taint: ("node.cluster.x-k8s.io/outdated-revision", "PreferNoSchedule"),
     annotation: "",
     surges: true,
 };
 
-impl Style {
+impl Strategy {
     fn taint(&self) -> Value {
         json!({ "key": self.taint.0, "effect": self.taint.1 })
     }
 }
 
 /// Replaces the actor's nodes in order, control-plane nodes first.
-pub async fn roll(crew: &mut Crew, style: &Style) -> Result<(), GaveUp> {
-    let turns = crew.turns.clone();
-    let count = crew.client.list(&NODES, "").await.len();
-    if !style.annotation.is_empty() {
-        for name in &turns {
-            let mark = json!({ "metadata": { "annotations": { (style.annotation): "" } } });
-            crew.change_node(name, &mark, "").await;
+pub async fn roll(actor: &mut Actor, strategy: &Strategy) -> Result<(), ActorError> {
+    let targets = actor.targets.clone();
+    let count = actor.client.list(&NODES, "").await.len();
+    if !strategy.annotation.is_empty() {
+        for name in &targets {
+            let patch = json!({ "metadata": { "annotations": { (strategy.annotation): "" } } });
+            actor.patch_node(name, &patch, "").await;
         }
     }
-    for of_control_planes in [true, false] {
+    for is_control_plane in [true, false] {
         let group: Vec<&String> =
-            turns.iter().filter(|name| crew.node(name).control_plane == of_control_planes).collect();
+            targets.iter().filter(|name| actor.node(name).control_plane == is_control_plane).collect();
         for name in &group {
-            crew.taint(name, &style.taint(), true).await;
+            actor.set_taint(name, &strategy.taint(), true).await;
         }
         for name in group {
-            replace(crew, style, name, count).await?;
+            replace(actor, strategy, name, count).await?;
         }
     }
     Ok(())
 }
 
-async fn replace(crew: &mut Crew, style: &Style, old: &str, count: usize) -> Result<(), GaveUp> {
-    let (spec, new) = (crew.node(old), crew.successor(old));
+async fn replace(actor: &mut Actor, strategy: &Strategy, old: &str, count: usize) -> Result<(), ActorError> {
+    let (spec, new) = (actor.node(old), actor.successor(old));
     // Control-plane nodes never surge, because their etcd member moves to the new machine.
-    let surges = style.surges && !spec.control_plane;
+    let surges = strategy.surges && !spec.control_plane;
     // If the node is set to never return from a reboot, its replacement never starts.
-    let comes = spec.reboot != Reboot::NeverReturns;
-    if surges && comes {
-        crew.pass(crew.spec.launch).await;
-        crew.yard.launch(&new.name);
-        crew.returned(&new.name, "").await?;
+    let will_launch = spec.reboot != Reboot::NeverReturns;
+    if surges && will_launch {
+        actor.sleep(actor.spec.launch).await;
+        actor.infra.launch(&new.name);
+        actor.wait_for_boot(&new.name, "").await?;
     }
-    crew.cordon(old, "").await;
-    let mark = json!({ "metadata": { "labels": { "node.kubernetes.io/exclude-from-external-load-balancers": "" } } });
-    crew.change_node(old, &mark, "").await;
-    crew.drain(old).await?;
-    crew.pass(POST_DRAIN).await;
-    crew.yard.terminate(old).await;
-    crew.client.delete(&NODES, &Key::cluster(old)).await;
+    actor.cordon(old, "").await;
+    let patch = json!({ "metadata": { "labels": { "node.kubernetes.io/exclude-from-external-load-balancers": "" } } });
+    actor.patch_node(old, &patch, "").await;
+    actor.drain(old).await?;
+    actor.sleep(POST_DRAIN_DELAY).await;
+    actor.infra.terminate(old).await;
+    actor.client.delete(&NODES, &Key::cluster(old)).await;
     if spec.control_plane {
-        crew.yard.carry_member_over(old, &new.name);
+        actor.infra.transfer_member(old, &new.name);
     }
-    if !surges && comes {
-        crew.pass(crew.spec.launch).await;
-        crew.yard.launch(&new.name);
+    if !surges && will_launch {
+        actor.sleep(actor.spec.launch).await;
+        actor.infra.launch(&new.name);
     }
-    crew.rest(15).await;
-    validate(crew, old, count).await
+    actor.pause_between_nodes(15).await;
+    validate(actor, old, count).await
 }
 
 /// Waits until the cluster is healthy twice in a row.
-async fn validate(crew: &Crew, node: &str, count: usize) -> Result<(), GaveUp> {
-    let well = async {
+async fn validate(actor: &Actor, node: &str, count: usize) -> Result<(), ActorError> {
+    let healthy = async {
         loop {
-            if crew.is_well(count).await {
-                crew.pass(VALIDATE_AGAIN).await;
-                if crew.is_well(count).await {
+            if actor.is_cluster_healthy(count).await {
+                actor.sleep(VALIDATE_SUCCESS_INTERVAL).await;
+                if actor.is_cluster_healthy(count).await {
                     return;
                 }
             }
-            crew.pass(VALIDATE_LATER).await;
+            actor.sleep(VALIDATE_RETRY_INTERVAL).await;
         }
     };
-    crew.within(well).await.ok_or_else(|| GaveUp::Validation(node.to_owned()))
+    actor.with_timeout(healthy).await.ok_or_else(|| ActorError::Validation(node.to_owned()))
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use crate::store::Audit;
+use crate::store::AuditEntry;
 use crate::store::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, PODS};
 use crate::world::Key;
-use crate::world::pods::restarts;
+use crate::world::pods::restart_count;
 use crate::world::read::{annotation, is_ready, items, name, text};
 use crate::{Cluster, Pace, Scenario};
 
@@ -17,8 +17,8 @@ fn start(scenario: &str) -> Cluster {
     Cluster::start(Scenario::parse(scenario).unwrap(), Pace::default()).unwrap()
 }
 
-fn named(scenario: &str) -> Cluster {
-    Cluster::start(Scenario::named(scenario).unwrap(), Pace::default()).unwrap()
+fn start_named(scenario: &str) -> Cluster {
+    Cluster::start(Scenario::built_in(scenario).unwrap(), Pace::default()).unwrap()
 }
 
 fn nodes(cluster: &Cluster) -> Vec<Value> {
@@ -31,29 +31,34 @@ fn is_cordoned(node: &Value) -> bool {
 
 /// The largest number of nodes that were not Ready at the same time.
 #[derive(Debug, Default)]
-struct Worst {
+struct PeakUnavailable {
     control_planes: usize,
     workers: usize,
 }
 
 /// Waits until the nodes satisfy `predicate`, asserting quorum and PDBs throughout. Returns the elapsed time and the
 /// peak unavailability.
-async fn until(cluster: &Cluster, what: &str, holds: impl Fn(&[Value]) -> bool) -> (Duration, Worst) {
-    let began = Instant::now();
-    let mut worst = Worst::default();
+async fn wait_until(
+    cluster: &Cluster,
+    description: &str,
+    predicate: impl Fn(&[Value]) -> bool,
+) -> (Duration, PeakUnavailable) {
+    let started = Instant::now();
+    let mut peak = PeakUnavailable::default();
     let mut changes = cluster.store().subscribe(None).unwrap();
     let wait = async {
         loop {
-            let now = nodes(cluster);
-            if holds(&now) {
+            let current = nodes(cluster);
+            if predicate(&current) {
                 return;
             }
-            let away =
-                |is_of: &dyn Fn(&Value) -> bool| now.iter().filter(|n| is_of(n) && !is_ready(n)).count();
-            worst.control_planes = worst.control_planes.max(away(&is_control_plane));
-            worst.workers = worst.workers.max(away(&|node| !is_control_plane(node)));
+            let count_not_ready = |has_role: &dyn Fn(&Value) -> bool| {
+                current.iter().filter(|n| has_role(n) && !is_ready(n)).count()
+            };
+            peak.control_planes = peak.control_planes.max(count_not_ready(&is_control_plane));
+            peak.workers = peak.workers.max(count_not_ready(&|node| !is_control_plane(node)));
             assert!(cluster.ensemble().has_quorum());
-            assert_eq!(broken_budgets(cluster), Vec::<String>::new(), "while waiting for: {what}");
+            assert_eq!(violated_budgets(cluster), Vec::<String>::new(), "while waiting for: {description}");
             while let Some(change) = changes.next().await {
                 if *change.resource == NODES || *change.resource == DEPLOYMENTS {
                     break;
@@ -61,8 +66,8 @@ async fn until(cluster: &Cluster, what: &str, holds: impl Fn(&[Value]) -> bool) 
             }
         }
     };
-    assert!(timeout(Duration::from_hours(3), wait).await.is_ok(), "never: {what}");
-    (began.elapsed(), worst)
+    assert!(timeout(Duration::from_hours(3), wait).await.is_ok(), "never: {description}");
+    (started.elapsed(), peak)
 }
 
 fn is_control_plane(node: &Value) -> bool {
@@ -73,25 +78,26 @@ fn is_control_plane(node: &Value) -> bool {
 ///
 /// Node failures need no special handling, because no application pod is on a node when it goes down in these
 /// scenarios.
-fn broken_budgets(cluster: &Cluster) -> Vec<String> {
-    let mut broken = Vec::new();
-    for (name, most) in [("web", 0), ("frontend", 1), ("checkout", 2)] {
+fn violated_budgets(cluster: &Cluster) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (name, max_unavailable) in [("web", 0), ("frontend", 1), ("checkout", 2)] {
         let key = Key::new("shop", name);
-        let Some(found) = cluster.store().get(&DEPLOYMENTS, &key.namespace, &key.name) else { continue };
-        let wanted = found["spec"]["replicas"].as_i64().unwrap_or_default();
-        let ready = found["status"]["readyReplicas"].as_i64().unwrap_or_default();
-        let wanted = if name == "web" { 3 } else { wanted };
-        if ready < wanted - most {
-            broken.push(format!("{key}: {ready} of {wanted}"));
+        let Some(deployment) = cluster.store().get(&DEPLOYMENTS, &key.namespace, &key.name) else { continue };
+        let desired = deployment["spec"]["replicas"].as_i64().unwrap_or_default();
+        let ready = deployment["status"]["readyReplicas"].as_i64().unwrap_or_default();
+        let desired = if name == "web" { 3 } else { desired };
+        if ready < desired - max_unavailable {
+            violations.push(format!("{key}: {ready} of {desired}"));
         }
     }
-    broken
+    violations
 }
 
 /// Returns the names of the nodes that were cordoned through the API, in order.
-fn cordoned(history: &[Audit]) -> Vec<String> {
-    let is_cordon = |entry: &&Audit| entry.verb == "patch" && entry.body["spec"]["unschedulable"] == true;
-    let name = |entry: &Audit| entry.path.rsplit('/').next().unwrap_or_default().to_owned();
+fn cordon_order(history: &[AuditEntry]) -> Vec<String> {
+    let is_cordon =
+        |entry: &&AuditEntry| entry.verb == "patch" && entry.body["spec"]["unschedulable"] == true;
+    let name = |entry: &AuditEntry| entry.path.rsplit('/').next().unwrap_or_default().to_owned();
     history.iter().filter(is_cordon).map(name).collect()
 }
 
@@ -107,30 +113,30 @@ fn names(cluster: &Cluster) -> BTreeSet<String> {
     nodes(cluster).iter().map(|node| name(node).to_owned()).collect()
 }
 
-fn refusals(history: &[Audit]) -> usize {
+fn count_refused_evictions(history: &[AuditEntry]) -> usize {
     history.iter().filter(|entry| entry.path.ends_with("/eviction") && entry.code == 429).count()
 }
 
 #[tokio::test(start_paused = true)]
 async fn kops_replaces_every_node_once_control_planes_first() {
-    let cluster = named("foreign-roll");
+    let cluster = start_named("foreign-roll");
     let old = names(&cluster);
-    let (took, worst) = until(&cluster, "every node is new", |nodes| {
+    let (took, peak) = wait_until(&cluster, "every node is new", |nodes| {
         nodes.len() == 12 && nodes.iter().all(|node| is_ready(node) && version(node) == "v1.35.1")
     })
     .await;
     assert!((1200..2400).contains(&took.as_secs()), "one to two minutes at speed 20: {took:?}");
-    assert_eq!((worst.control_planes, worst.workers), (1, 1));
-    let history = cluster.store().history();
-    let order = cordoned(&history);
+    assert_eq!((peak.control_planes, peak.workers), (1, 1));
+    let history = cluster.store().audit_log();
+    let order = cordon_order(&history);
     assert_eq!(order.iter().cloned().collect::<BTreeSet<_>>(), old);
     assert_eq!(order.len(), old.len(), "each once: {order:?}");
     assert!(order[..3].iter().all(|name| name.starts_with("cp-")), "{order:?}");
     assert!(nodes(&cluster).iter().all(|node| !old.contains(name(node)) && !is_cordoned(node)));
     assert!(
-        (20..60).contains(&refusals(&history)),
+        (20..60).contains(&count_refused_evictions(&history)),
         "the budget blocks for two minutes: {}",
-        refusals(&history)
+        count_refused_evictions(&history)
     );
     let agents: BTreeSet<&str> = history.iter().map(|entry| entry.agent.as_str()).collect();
     assert_eq!(agents, BTreeSet::from(["kops/v1.34.0"]));
@@ -144,40 +150,40 @@ async fn kops_replaces_every_node_once_control_planes_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_comes_is_marked_before_and_nothing_is_left_of_it() {
-    let cluster = named("foreign-roll");
+async fn kops_taints_pending_nodes_by_group() {
+    let cluster = start_named("foreign-roll");
     let is_tainted = |node: &Value| {
         items(node, "/spec/taints").iter().any(|taint| taint["key"] == "kops.k8s.io/scheduled-for-update")
     };
-    until(&cluster, "the control planes are marked", |nodes| nodes.iter().any(is_cordoned)).await;
+    wait_until(&cluster, "the control planes are marked", |nodes| nodes.iter().any(is_cordoned)).await;
     for node in nodes(&cluster) {
         assert_eq!(is_tainted(&node), is_control_plane(&node), "the workers are not due yet");
         assert!(node["metadata"]["annotations"]["kops.k8s.io/needs-update"].is_string());
     }
-    until(&cluster, "a worker has its turn", |nodes| {
+    wait_until(&cluster, "a worker has its turn", |nodes| {
         nodes.iter().any(|node| is_cordoned(node) && !is_control_plane(node))
     })
     .await;
     assert_eq!(nodes(&cluster).iter().filter(|node| is_tainted(node)).count(), 9);
-    until(&cluster, "the end", |nodes| nodes.iter().all(|node| version(node) == "v1.35.1")).await;
+    wait_until(&cluster, "the end", |nodes| nodes.iter().all(|node| version(node) == "v1.35.1")).await;
     assert!(!nodes(&cluster).iter().any(is_tainted));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_block_that_nobody_resolves_stays() {
-    let cluster = named("roll-stuck");
-    until(&cluster, "a worker of the pool has its turn", |nodes| {
+async fn unresolved_pdb_block_stalls_roll() {
+    let cluster = start_named("roll-stuck");
+    wait_until(&cluster, "a worker of the pool has its turn", |nodes| {
         nodes.iter().any(|node| is_cordoned(node) && name(node) == "worker-4")
     })
     .await;
     tokio::time::sleep(Duration::from_mins(30)).await;
     assert_eq!(nodes(&cluster).iter().filter(|node| version(node) == "v1.34.2").count(), 6);
     assert!(nodes(&cluster).iter().any(|node| name(node) == "worker-4" && is_cordoned(node)));
-    assert!(refusals(&cluster.store().history()) > 300);
+    assert!(count_refused_evictions(&cluster.store().audit_log()) > 300);
 }
 
 /// Returns the node that holds kured's lock.
-fn holder(cluster: &Cluster) -> Option<String> {
+fn kured_lock_holder(cluster: &Cluster) -> Option<String> {
     let agent = cluster.store().get(&DAEMON_SETS, "kube-system", "kured")?;
     let lock: Value = serde_json::from_str(annotation(&agent, "weave.works/kured-node-lock")).ok()?;
     lock["nodeID"].as_str().map(str::to_owned)
@@ -185,61 +191,62 @@ fn holder(cluster: &Cluster) -> Option<String> {
 
 #[tokio::test(start_paused = true)]
 async fn kured_reboots_every_node_once_under_its_lock() {
-    let cluster = named("kured-roll");
+    let cluster = start_named("kured-roll");
     let before = names(&cluster);
-    assert_eq!(holder(&cluster), None);
-    until(&cluster, "the first node is cordoned", |nodes| nodes.iter().any(is_cordoned)).await;
-    let first = holder(&cluster).unwrap();
+    assert_eq!(kured_lock_holder(&cluster), None);
+    wait_until(&cluster, "the first node is cordoned", |nodes| nodes.iter().any(is_cordoned)).await;
+    let first = kured_lock_holder(&cluster).unwrap();
     let node = cluster.store().get(&NODES, "", &first).unwrap();
     assert!(!annotation(&node, "weave.works/kured-reboot-in-progress").is_empty());
-    let (_, worst) = until(&cluster, "every node has the new kernel", |nodes| {
+    let (_, peak) = wait_until(&cluster, "every node has the new kernel", |nodes| {
         nodes.iter().all(|node| kernel(node) == "6.8.0-101-generic" && is_ready(node) && !is_cordoned(node))
     })
     .await;
-    assert!(worst.control_planes + worst.workers <= 2, "{worst:?}");
+    assert!(peak.control_planes + peak.workers <= 2, "{peak:?}");
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!((holder(&cluster), names(&cluster)), (None, before.clone()));
+    assert_eq!((kured_lock_holder(&cluster), names(&cluster)), (None, before.clone()));
     assert!(cluster.machines().iter().all(|machine| machine.reboots() == 1));
-    let order = cordoned(&cluster.store().history());
+    let order = cordon_order(&cluster.store().audit_log());
     assert_eq!((order.len(), order.into_iter().collect::<BTreeSet<_>>()), (9, before));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_return_keeps_the_lock() {
-    let cluster = named("roll-lost");
-    until(&cluster, "worker-5 is lost", |nodes| {
+async fn kured_keeps_lock_if_node_never_returns() {
+    let cluster = start_named("roll-lost");
+    wait_until(&cluster, "worker-5 is lost", |nodes| {
         nodes.iter().any(|node| name(node) == "worker-5" && !is_ready(node))
     })
     .await;
     tokio::time::sleep(Duration::from_mins(20)).await;
-    assert_eq!(holder(&cluster).as_deref(), Some("worker-5"));
+    assert_eq!(kured_lock_holder(&cluster).as_deref(), Some("worker-5"));
     let reboots: u32 = cluster.machines().iter().map(crate::machine::Machine::reboots).sum();
     assert_eq!(reboots, 2);
     assert!(cluster.machine("worker-5").is_some_and(|machine| !machine.is_on()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn by_hand_every_node_is_drained_rebooted_and_given_back() {
-    let cluster = named("hand-roll");
-    until(&cluster, "a node is cordoned", |nodes| nodes.iter().any(is_cordoned)).await;
+async fn manual_actor_drains_reboots_and_uncordons_every_node() {
+    let cluster = start_named("hand-roll");
+    wait_until(&cluster, "a node is cordoned", |nodes| nodes.iter().any(is_cordoned)).await;
     let node = nodes(&cluster).into_iter().find(is_cordoned).unwrap();
     let managers = items(&node, "/metadata/managedFields").iter().map(|entry| entry["manager"].clone());
     assert!(managers.into_iter().any(|manager| manager == "kubectl-cordon"));
-    until(&cluster, "every node has the new kernel", |nodes| {
+    wait_until(&cluster, "every node has the new kernel", |nodes| {
         nodes.iter().all(|node| kernel(node) == "6.8.0-101-generic" && is_ready(node) && !is_cordoned(node))
     })
     .await;
     assert!(cluster.machines().iter().all(|machine| machine.reboots() == 1));
-    let order = cordoned(&cluster.store().history());
+    let order = cordon_order(&cluster.store().audit_log());
     assert_eq!(order[..4], ["cp-1", "cp-2", "cp-3", "worker-1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kubelet_is_upgraded_by_hand_without_a_reboot() {
+async fn manual_actor_upgrades_kubelet_without_reboot() {
     let scenario = "[size]\ncontrol_planes = 1\nworkers = 1\n[[actor]]\nkind = \"hand\"\nwork = \"upgrade\"\n\
                 version = \"v1.35.1\"";
     let cluster = start(scenario);
-    until(&cluster, "both are upgraded", |nodes| nodes.iter().all(|node| version(node) == "v1.35.1")).await;
+    wait_until(&cluster, "both are upgraded", |nodes| nodes.iter().all(|node| version(node) == "v1.35.1"))
+        .await;
     assert!(cluster.machines().iter().all(|machine| machine.reboots() == 0));
     let image = |component: &str| {
         let pod = cluster.store().get(&PODS, "kube-system", &format!("{component}-cp-1"));
@@ -250,10 +257,10 @@ async fn a_kubelet_is_upgraded_by_hand_without_a_reboot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flapping_node_holds_a_roll_up_until_it_is_steady() {
-    let cluster = named("roll-flapping");
+async fn flapping_node_delays_roll_until_stable() {
+    let cluster = start_named("roll-flapping");
     let mut changes = cluster.store().subscribe(None).unwrap();
-    until(&cluster, "every node is new and ready", |nodes| {
+    wait_until(&cluster, "every node is new and ready", |nodes| {
         nodes.len() == 9 && nodes.iter().all(|node| is_ready(node) && version(node) == "v1.35.1")
     })
     .await;
@@ -265,25 +272,25 @@ async fn a_flapping_node_holds_a_roll_up_until_it_is_steady() {
         }
     }
     let pods = cluster.store().list(&PODS, None);
-    let of_flapping = pods.iter().filter(|pod| losses.contains_key(text(pod, "/spec/nodeName")));
+    let flapping_pods = pods.iter().filter(|pod| losses.contains_key(text(pod, "/spec/nodeName")));
     assert_eq!(
-        (losses.values().copied().collect(), of_flapping.map(|pod| restarts(pod)).max()),
+        (losses.values().copied().collect(), flapping_pods.map(|pod| restart_count(pod)).max()),
         (vec![6], Some(6))
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_api_brings_the_new_worker_before_the_old_one_goes() {
+async fn cluster_api_surges_before_removing_worker() {
     let scenario = "[size]\ncontrol_planes = 1\nworkers = 2\nzones = 2\n[[actor]]\nkind = \"cluster-api\"\n\
                 version = \"v1.35.1\"\nnodes = [\"worker-1\", \"worker-2\"]";
     let cluster = start(scenario);
-    let (_, worst) =
-        until(&cluster, "a new one", |nodes| nodes.len() == 4 && nodes.iter().all(is_ready)).await;
-    assert!(nodes(&cluster).iter().all(|node| !is_cordoned(node)), "the old one is still there: {worst:?}");
+    let (_, peak) =
+        wait_until(&cluster, "a new one", |nodes| nodes.len() == 4 && nodes.iter().all(is_ready)).await;
+    assert!(nodes(&cluster).iter().all(|node| !is_cordoned(node)), "the old one is still there: {peak:?}");
     let is_done = |nodes: &[Value]| {
         nodes.iter().filter(|node| version(node) == "v1.35.1" && is_ready(node)).count() == 2
     };
-    until(&cluster, "two new ones", |nodes| is_done(nodes) && nodes.len() == 3).await;
+    wait_until(&cluster, "two new ones", |nodes| is_done(nodes) && nodes.len() == 3).await;
     let zones: BTreeSet<String> = nodes(&cluster)
         .iter()
         .map(|node| text(node, "/metadata/labels/topology.kubernetes.io~1zone").to_owned())

@@ -3,8 +3,8 @@
 use axum::response::Response;
 use serde_json::{Value, json};
 
-use super::request::{Call, Place};
-use super::{Api, answer, roles};
+use super::request::{Call, Route};
+use super::{Api, response, roles};
 use crate::store::Status;
 
 /// The request attributes that authorization rules match against.
@@ -23,20 +23,20 @@ pub(super) struct Attributes {
 
 impl Attributes {
     /// Extracts the attributes of `call`.
-    pub(super) fn of(call: &Call) -> Attributes {
+    pub(super) fn from_call(call: &Call) -> Attributes {
         let user = call.user.name.clone();
-        if let Place::Proxy(to) = &call.place {
+        if let Route::Proxy(proxy) = &call.route {
             return Attributes {
                 verb: call.verb.to_owned(),
                 plural: "services".to_owned(),
                 subresource: "proxy".to_owned(),
-                namespace: to.namespace.clone(),
-                name: to.service.clone(),
+                namespace: proxy.namespace.clone(),
+                name: proxy.service.clone(),
                 user,
                 ..Attributes::default()
             };
         }
-        let Place::Objects(target) = &call.place else {
+        let Route::Objects(target) = &call.route else {
             return Attributes {
                 verb: call.verb.to_owned(),
                 user,
@@ -72,8 +72,8 @@ impl Attributes {
         } else {
             format!("{}.{}", self.plural, self.group)
         };
-        let what = if self.name.is_empty() { qualified } else { format!("{qualified} {:?}", self.name) };
-        let place = if self.namespace.is_empty() {
+        let subject = if self.name.is_empty() { qualified } else { format!("{qualified} {:?}", self.name) };
+        let scope = if self.namespace.is_empty() {
             "at the cluster scope".to_owned()
         } else {
             format!("in the namespace {:?}", self.namespace)
@@ -89,7 +89,7 @@ impl Attributes {
             format!("forbidden: User {:?} cannot {} path {:?}", self.user, self.verb, self.path)
         } else {
             format!(
-                "{what} is forbidden: User {:?} cannot {} resource {:?} in API group {:?} {place}",
+                "{subject} is forbidden: User {:?} cannot {} resource {:?} in API group {:?} {scope}",
                 self.user,
                 self.verb,
                 self.resource(),
@@ -111,8 +111,8 @@ pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Sta
     }
     match kind {
         "selfsubjectaccessreviews" => {
-            let asked = asked(call, &body["spec"]);
-            let forbidden = roles::forbid(&asked) || api.faults.forbids(&asked);
+            let attributes = reviewed_attributes(call, &body["spec"]);
+            let forbidden = roles::is_forbidden(&attributes) || api.faults.forbids(&attributes);
             body["kind"] = json!("SelfSubjectAccessReview");
             body["apiVersion"] = json!("authorization.k8s.io/v1");
             body["status"] = if forbidden {
@@ -138,12 +138,12 @@ pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Sta
         }
         _ => return Err(Status::no_such_path()),
     }
-    Ok(answer::json(201, &body))
+    Ok(response::json(201, &body))
 }
 
-fn asked(call: &Call, spec: &Value) -> Attributes {
-    let about = &spec["resourceAttributes"];
-    let text = |field: &str| about[field].as_str().unwrap_or_default().to_owned();
+fn reviewed_attributes(call: &Call, spec: &Value) -> Attributes {
+    let resource_attributes = &spec["resourceAttributes"];
+    let text = |field: &str| resource_attributes[field].as_str().unwrap_or_default().to_owned();
     Attributes {
         verb: text("verb"),
         group: text("group"),

@@ -14,8 +14,9 @@ pub(super) fn check_namespace(api: &Api, target: &Target, namespace: &str, name:
     if !meta::is_deleting(&found) && found["status"]["phase"] != "Terminating" {
         return Ok(());
     }
-    let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
-    Err(Status::forbidden(target.served, name, &why).cause(
+    let message =
+        format!("unable to create new content in namespace {namespace} because it is being terminated");
+    Err(Status::forbidden(target.served, name, &message).with_cause(
         "NamespaceTerminating",
         &format!("namespace {namespace} is being terminated"),
         Some("metadata.namespace"),
@@ -23,17 +24,17 @@ pub(super) fn check_namespace(api: &Api, target: &Target, namespace: &str, name:
 }
 
 /// Applies the API server's defaults and mutating admission plugins to a new object.
-pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Result<(), Status> {
-    if r.is_custom() {
+pub(super) fn apply_defaults(store: &Store, resource: &Resource, object: &mut Value) -> Result<(), Status> {
+    if resource.is_custom() {
         return Ok(());
     }
-    match r.kind {
-        "Pod" => pod(store, object)?,
-        "Namespace" => namespace(object),
-        "Service" => service(object),
-        "PriorityClass" => fill(object, "", &json!({ "preemptionPolicy": "PreemptLowerPriority" })),
-        "HorizontalPodAutoscaler" => fill(object, "spec", &json!({ "minReplicas": 1 })),
-        "Deployment" => fill(
+    match resource.kind {
+        "Pod" => default_pod(store, object)?,
+        "Namespace" => default_namespace(object),
+        "Service" => default_service(object),
+        "PriorityClass" => fill_missing(object, "", &json!({ "preemptionPolicy": "PreemptLowerPriority" })),
+        "HorizontalPodAutoscaler" => fill_missing(object, "spec", &json!({ "minReplicas": 1 })),
+        "Deployment" => fill_missing(
             object,
             "spec",
             &json!({
@@ -41,8 +42,8 @@ pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Resul
                 "strategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": "25%", "maxUnavailable": "25%" } },
             }),
         ),
-        "ReplicaSet" => fill(object, "spec", &json!({ "replicas": 1 })),
-        "StatefulSet" => fill(
+        "ReplicaSet" => fill_missing(object, "spec", &json!({ "replicas": 1 })),
+        "StatefulSet" => fill_missing(
             object,
             "spec",
             &json!({
@@ -51,7 +52,7 @@ pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Resul
                 "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
             }),
         ),
-        "DaemonSet" => fill(
+        "DaemonSet" => fill_missing(
             object,
             "spec",
             &json!({
@@ -59,8 +60,8 @@ pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Resul
                 "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } },
             }),
         ),
-        "Job" => job(object),
-        "CronJob" => fill(
+        "Job" => default_job(object),
+        "CronJob" => fill_missing(
             object,
             "spec",
             &json!({
@@ -72,7 +73,7 @@ pub(super) fn complete(store: &Store, r: &Resource, object: &mut Value) -> Resul
     }
     if object["spec"]["template"]["spec"].is_object() {
         let mut template = object["spec"]["template"]["spec"].take();
-        pod_spec(&mut template);
+        default_pod_spec(&mut template);
         object["spec"]["template"]["spec"] = template;
     }
     Ok(())
@@ -97,7 +98,7 @@ pub(super) fn omit_empty(object: &mut Value) {
 }
 
 /// Copies each missing field from `defaults` into `object[field]`, or into `object` if `field` is empty.
-fn fill(object: &mut Value, field: &str, defaults: &Value) {
+fn fill_missing(object: &mut Value, field: &str, defaults: &Value) {
     let map = if field.is_empty() {
         match object.as_object_mut() {
             Some(map) => map,
@@ -114,35 +115,35 @@ fn fill(object: &mut Value, field: &str, defaults: &Value) {
     }
 }
 
-fn namespace(object: &mut Value) {
+fn default_namespace(object: &mut Value) {
     let name = meta::name(object).to_owned();
     let labels = meta::metadata_mut(object).entry("labels").or_insert_with(|| json!({}));
     labels["kubernetes.io/metadata.name"] = json!(name);
-    fill(object, "spec", &json!({ "finalizers": ["kubernetes"] }));
+    fill_missing(object, "spec", &json!({ "finalizers": ["kubernetes"] }));
     object["status"] = json!({ "phase": "Active" });
 }
 
-fn service(object: &mut Value) {
+fn default_service(object: &mut Value) {
     let defaults = json!({
         "type": "ClusterIP", "sessionAffinity": "None", "internalTrafficPolicy": "Cluster",
         "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack",
     });
-    fill(object, "spec", &defaults);
+    fill_missing(object, "spec", &defaults);
     for port in object["spec"]["ports"].as_array_mut().into_iter().flatten() {
         let number = port["port"].clone();
-        fill(port, "", &json!({ "protocol": "TCP", "targetPort": number }));
+        fill_missing(port, "", &json!({ "protocol": "TCP", "targetPort": number }));
     }
     object["status"] = json!({ "loadBalancer": {} });
 }
 
-fn job(object: &mut Value) {
+fn default_job(object: &mut Value) {
     let defaults = json!({
         "parallelism": 1, "completions": 1, "backoffLimit": 6, "completionMode": "NonIndexed", "suspend": false,
         "manualSelector": false, "podReplacementPolicy": "TerminatingOrFailed",
     });
-    fill(object, "spec", &defaults);
+    fill_missing(object, "spec", &defaults);
     let (uid, name) = (meta::uid(object).to_owned(), meta::name(object).to_owned());
-    fill(
+    fill_missing(
         object,
         "spec",
         &json!({ "selector": { "matchLabels": { "batch.kubernetes.io/controller-uid": uid } } }),
@@ -153,19 +154,19 @@ fn job(object: &mut Value) {
         "batch.kubernetes.io/job-name": name, "job-name": name,
     });
     let mut metadata = template["metadata"].take();
-    fill(&mut metadata, "labels", &labels);
+    fill_missing(&mut metadata, "labels", &labels);
     template["metadata"] = metadata;
 }
 
-fn pod_spec(spec: &mut Value) {
-    let account = spec["serviceAccountName"].as_str().unwrap_or_default().to_owned();
+fn default_pod_spec(spec: &mut Value) {
+    let service_account = spec["serviceAccountName"].as_str().unwrap_or_default().to_owned();
     let defaults = json!({
         "restartPolicy": "Always", "terminationGracePeriodSeconds": 30, "dnsPolicy": "ClusterFirst",
         "schedulerName": "default-scheduler", "securityContext": {},
     });
-    fill(spec, "", &defaults);
-    if !account.is_empty() {
-        spec["serviceAccount"] = json!(account);
+    fill_missing(spec, "", &defaults);
+    if !service_account.is_empty() {
+        spec["serviceAccount"] = json!(service_account);
     }
     for list in ["containers", "initContainers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -175,7 +176,7 @@ fn pod_spec(spec: &mut Value) {
                 "imagePullPolicy": pull, "resources": {}, "terminationMessagePath": "/dev/termination-log",
                 "terminationMessagePolicy": "File",
             });
-            fill(container, "", &defaults);
+            fill_missing(container, "", &defaults);
         }
     }
 }
@@ -186,21 +187,21 @@ fn image_is_latest(image: &str) -> bool {
 }
 
 /// Applies pod defaults and the `ServiceAccount`, `Priority` and `DefaultTolerationSeconds` plugins.
-fn pod(store: &Store, object: &mut Value) -> Result<(), Status> {
+fn default_pod(store: &Store, object: &mut Value) -> Result<(), Status> {
     let name = meta::name(object).to_owned();
     meta::child_mut(object, "spec");
     let mut spec = object["spec"].take();
-    fill(&mut spec, "", &json!({ "serviceAccountName": "default", "enableServiceLinks": true }));
-    pod_spec(&mut spec);
-    let priority = priority(store, &spec, &name)?;
-    fill(&mut spec, "", &priority);
-    tolerate(&mut spec);
-    object["status"] = json!({ "phase": "Pending", "qosClass": quality(&spec) });
+    fill_missing(&mut spec, "", &json!({ "serviceAccountName": "default", "enableServiceLinks": true }));
+    default_pod_spec(&mut spec);
+    let priority = resolve_priority(store, &spec, &name)?;
+    fill_missing(&mut spec, "", &priority);
+    add_default_tolerations(&mut spec);
+    object["status"] = json!({ "phase": "Pending", "qosClass": qos_class(&spec) });
     object["spec"] = spec;
     Ok(())
 }
 
-fn priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Status> {
+fn resolve_priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Status> {
     let class = spec["priorityClassName"].as_str().unwrap_or_default();
     let found = match class {
         "" => store.list(&PRIORITY_CLASSES, None).into_iter().find(|c| c["globalDefault"] == true),
@@ -216,13 +217,13 @@ fn priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Status> {
         (None, "system-cluster-critical") => Ok(json!({ "priority": 2_000_000_000 })),
         (None, "system-node-critical") => Ok(json!({ "priority": 2_000_001_000 })),
         (None, missing) => {
-            let why = format!("no PriorityClass with name {missing} was found");
-            Err(Status::forbidden(&crate::store::resources::PODS, pod, &why))
+            let message = format!("no PriorityClass with name {missing} was found");
+            Err(Status::forbidden(&crate::store::resources::PODS, pod, &message))
         }
     }
 }
 
-fn tolerate(spec: &mut Value) {
+fn add_default_tolerations(spec: &mut Value) {
     let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
         let tolerated = tolerations.iter().any(|t| {
@@ -240,8 +241,8 @@ fn tolerate(spec: &mut Value) {
 }
 
 /// Computes a pod's `qosClass`, like `qos.ComputePodQOS`.
-pub(super) fn quality(spec: &Value) -> &'static str {
-    let all: Vec<&Value> = ["containers", "initContainers"]
+pub(super) fn qos_class(spec: &Value) -> &'static str {
+    let containers: Vec<&Value> = ["containers", "initContainers"]
         .iter()
         .flat_map(|list| spec[list].as_array().into_iter().flatten())
         .collect();
@@ -250,10 +251,10 @@ pub(super) fn quality(spec: &Value) -> &'static str {
         map.retain(|name, amount| matches!(name.as_str(), "cpu" | "memory") && *amount != "0");
         map
     };
-    if all.iter().all(|c| amounts(c, "requests").is_empty() && amounts(c, "limits").is_empty()) {
+    if containers.iter().all(|c| amounts(c, "requests").is_empty() && amounts(c, "limits").is_empty()) {
         return "BestEffort";
     }
-    let guaranteed = all.iter().all(|c| {
+    let guaranteed = containers.iter().all(|c| {
         let (requests, limits) = (amounts(c, "requests"), amounts(c, "limits"));
         limits.len() == 2 && requests.iter().all(|(name, amount)| limits.get(name) == Some(amount))
     });
@@ -266,10 +267,10 @@ mod tests {
     use crate::store::resources::PODS;
 
     #[test]
-    fn pods_get_their_defaults() {
+    fn applies_pod_defaults() {
         let store = Store::new();
         let mut pod = json!({ "metadata": { "name": "x" }, "spec": { "containers": [{ "name": "a", "image": "b:1" }] } });
-        complete(&store, &PODS, &mut pod).unwrap();
+        apply_defaults(&store, &PODS, &mut pod).unwrap();
         assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 30);
         assert_eq!(pod["spec"]["tolerations"].as_array().unwrap().len(), 2);
         assert_eq!(pod["spec"]["containers"][0]["imagePullPolicy"], "IfNotPresent");
@@ -278,23 +279,23 @@ mod tests {
     }
 
     #[test]
-    fn priority_comes_from_its_class() {
+    fn resolves_priority_from_class() {
         let store = Store::new();
         store.create(&PRIORITY_CLASSES, json!({ "metadata": { "name": "high" }, "value": 7 })).unwrap();
-        let of = |class: &str| {
+        let priority_of = |class: &str| {
             let mut pod = json!({ "metadata": { "name": "x" }, "spec": { "priorityClassName": class } });
-            complete(&store, &PODS, &mut pod).map(|()| pod["spec"]["priority"].clone())
+            apply_defaults(&store, &PODS, &mut pod).map(|()| pod["spec"]["priority"].clone())
         };
-        assert_eq!(of("high"), Ok(json!(7)));
-        assert_eq!(of("system-node-critical"), Ok(json!(2_000_001_000)));
-        assert_eq!(of("none").unwrap_err().code, 403);
+        assert_eq!(priority_of("high"), Ok(json!(7)));
+        assert_eq!(priority_of("system-node-critical"), Ok(json!(2_000_001_000)));
+        assert_eq!(priority_of("none").unwrap_err().code, 403);
     }
 
     #[test]
-    fn quality_of_service() {
+    fn computes_qos_class() {
         let spec = |resources: Value| json!({ "containers": [{ "resources": resources }] });
-        assert_eq!(quality(&spec(json!({}))), "BestEffort");
-        assert_eq!(quality(&spec(json!({ "requests": { "cpu": "1" } }))), "Burstable");
-        assert_eq!(quality(&spec(json!({ "limits": { "cpu": "1", "memory": "1Gi" } }))), "Guaranteed");
+        assert_eq!(qos_class(&spec(json!({}))), "BestEffort");
+        assert_eq!(qos_class(&spec(json!({ "requests": { "cpu": "1" } }))), "Burstable");
+        assert_eq!(qos_class(&spec(json!({ "limits": { "cpu": "1", "memory": "1Gi" } }))), "Guaranteed");
     }
 }

@@ -12,16 +12,17 @@ use crate::store::{Resource, Status, meta};
 /// Returns `live` with `intent` applied by `writer`, including the updated `managedFields`.
 ///
 /// Fails with a 409 if another manager owns a changed field, unless `force` is set.
-pub(super) fn applied(
-    r: &Resource,
+pub(super) fn apply_to_existing(
+    resource: &Resource,
     live: &Value,
     intent: &Value,
     writer: &Writer,
     force: bool,
 ) -> Result<Value, Status> {
-    let mine = fields::all_of(intent);
+    let applied_fields = fields::field_set(intent);
     let entries = live["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
-    let before = entries.iter().find(|e| writer.owns(e)).map(|e| e["fieldsV1"].clone()).unwrap_or(json!({}));
+    let previous_fields =
+        entries.iter().find(|e| writer.owns(e)).map(|e| e["fieldsV1"].clone()).unwrap_or(json!({}));
 
     let mut next = live.clone();
     strategic::merge(&mut next, intent).map_err(Status::bad_request)?;
@@ -30,40 +31,40 @@ pub(super) fn applied(
     let mut contested = json!({});
     let mut causes = Vec::new();
     for entry in entries.iter().filter(|entry| !writer.owns(entry)) {
-        let clash = fields::common(&touched, &entry["fieldsV1"]);
-        for path in leaves(&clash, "") {
+        let clash = fields::intersection(&touched, &entry["fieldsV1"]);
+        for path in leaf_paths(&clash, "") {
             causes.push(json!({
                 "reason": "FieldManagerConflict",
-                "message": format!("conflict with {}", describe(entry)),
+                "message": format!("conflict with {}", describe_manager(entry)),
                 "field": path,
             }));
         }
         contested = fields::union(&contested, &clash);
     }
     if !causes.is_empty() && !force {
-        return Err(conflict(&causes));
+        return Err(conflict_error(&causes));
     }
 
     // Remove the fields that this manager no longer applies, unless another manager owns them.
-    let mut dropped = fields::minus(&before, &mine);
+    let mut dropped = fields::difference(&previous_fields, &applied_fields);
     for entry in entries.iter().filter(|entry| !writer.owns(entry)) {
-        dropped = fields::minus(&dropped, &entry["fieldsV1"]);
+        dropped = fields::difference(&dropped, &entry["fieldsV1"]);
     }
-    remove(&mut next, &dropped);
-    fields::track_apply(r, live, &mut next, writer, &mine, &contested);
+    remove_fields(&mut next, &dropped);
+    fields::track_apply(resource, live, &mut next, writer, &applied_fields, &contested);
     Ok(next)
 }
 
 /// Returns the object that an apply creates if none exists.
-pub(super) fn created(r: &Resource, intent: &Value, writer: &Writer) -> Value {
+pub(super) fn apply_to_new(resource: &Resource, intent: &Value, writer: &Writer) -> Value {
     let mut object = intent.clone();
     meta::metadata_mut(&mut object).remove("managedFields");
-    let mine = fields::all_of(&object);
-    fields::track_apply(r, &json!({}), &mut object, writer, &mine, &json!({}));
+    let applied_fields = fields::field_set(&object);
+    fields::track_apply(resource, &json!({}), &mut object, writer, &applied_fields, &json!({}));
     object
 }
 
-fn describe(entry: &Value) -> String {
+fn describe_manager(entry: &Value) -> String {
     let manager = entry["manager"].as_str().unwrap_or_default();
     let version = entry["apiVersion"].as_str().unwrap_or_default();
     let sub = entry["subresource"].as_str().map(|s| format!(" with subresource {s:?}")).unwrap_or_default();
@@ -74,18 +75,18 @@ fn describe(entry: &Value) -> String {
     }
 }
 
-fn conflict(causes: &[Value]) -> Status {
-    let who = causes[0]["message"].as_str().unwrap_or_default();
-    let all_same = causes.iter().all(|cause| cause["message"] == who);
+fn conflict_error(causes: &[Value]) -> Status {
+    let first_message = causes[0]["message"].as_str().unwrap_or_default();
+    let all_same = causes.iter().all(|cause| cause["message"] == first_message);
     let paths: Vec<&str> = causes.iter().filter_map(|cause| cause["field"].as_str()).collect();
     let count = causes.len();
     let message = match (count, all_same) {
-        (1, _) => format!("Apply failed with 1 conflict: {who}: {}", paths[0]),
+        (1, _) => format!("Apply failed with 1 conflict: {first_message}: {}", paths[0]),
         (_, true) => {
             let list: Vec<String> = paths.iter().map(|path| format!("- {path}")).collect();
             format!(
                 "Apply failed with {count} conflicts: {}:\n{}",
-                who.replacen("conflict", "conflicts", 1),
+                first_message.replacen("conflict", "conflicts", 1),
                 list.join("\n")
             )
         }
@@ -107,7 +108,7 @@ fn conflict(causes: &[Value]) -> Status {
 }
 
 /// Returns the paths of a field set's leaves, such as `.spec.replicas` or `.spec.containers[name="a"].image`.
-fn leaves(set: &Value, path: &str) -> Vec<String> {
+fn leaf_paths(set: &Value, path: &str) -> Vec<String> {
     let Some(map) = set.as_object() else { return Vec::new() };
     if map.is_empty() {
         return if path.is_empty() { Vec::new() } else { vec![path.to_owned()] };
@@ -117,16 +118,16 @@ fn leaves(set: &Value, path: &str) -> Vec<String> {
         .flat_map(|(name, inner)| {
             let step = match name.split_once(':') {
                 Some(("f", field)) => format!("{path}.{field}"),
-                Some(("k", key)) => format!("{path}{}", key_text(key)),
+                Some(("k", key)) => format!("{path}{}", format_list_key(key)),
                 Some((_, value)) => format!("{path}[={value}]"),
                 None => path.to_owned(),
             };
-            leaves(inner, &step)
+            leaf_paths(inner, &step)
         })
         .collect()
 }
 
-fn key_text(key: &str) -> String {
+fn format_list_key(key: &str) -> String {
     let key: Value = serde_json::from_str(key).unwrap_or_default();
     let parts: Vec<String> =
         key.as_object().into_iter().flatten().map(|(field, value)| format!("{field}={value}")).collect();
@@ -134,7 +135,7 @@ fn key_text(key: &str) -> String {
 }
 
 /// Removes the leaves of the field set `set` from `value`.
-fn remove(value: &mut Value, set: &Value) {
+fn remove_fields(value: &mut Value, set: &Value) {
     for (name, inner) in set.as_object().into_iter().flatten() {
         let is_leaf = inner.as_object().is_none_or(|map| map.is_empty() || map.contains_key("."));
         match name.split_once(':') {
@@ -143,7 +144,7 @@ fn remove(value: &mut Value, set: &Value) {
                 if is_leaf {
                     map.remove(field);
                 } else if let Some(child) = map.get_mut(field) {
-                    remove(child, inner);
+                    remove_fields(child, inner);
                     if child.as_object().is_some_and(serde_json::Map::is_empty) {
                         map.remove(field);
                     }
@@ -151,23 +152,23 @@ fn remove(value: &mut Value, set: &Value) {
             }
             Some(("k", key)) => {
                 let key: Value = serde_json::from_str(key).unwrap_or_default();
-                let fits = |element: &Value| {
+                let matches_key = |element: &Value| {
                     key.as_object()
                         .into_iter()
                         .flatten()
-                        .all(|(field, wanted)| element.get(field) == Some(wanted))
+                        .all(|(field, expected)| element.get(field) == Some(expected))
                 };
                 let Some(list) = value.as_array_mut() else { continue };
                 if is_leaf {
-                    list.retain(|element| !fits(element));
-                } else if let Some(element) = list.iter_mut().find(|element| fits(element)) {
-                    remove(element, inner);
+                    list.retain(|element| !matches_key(element));
+                } else if let Some(element) = list.iter_mut().find(|element| matches_key(element)) {
+                    remove_fields(element, inner);
                 }
             }
             Some((_, text)) => {
-                let gone: Value = serde_json::from_str(text).unwrap_or_default();
+                let removed: Value = serde_json::from_str(text).unwrap_or_default();
                 if let Some(list) = value.as_array_mut() {
-                    list.retain(|element| *element != gone);
+                    list.retain(|element| *element != removed);
                 }
             }
             None => {}
@@ -185,26 +186,26 @@ mod tests {
     }
 
     #[test]
-    fn apply_owns_conflicts_forces_and_drops() {
+    fn tracks_ownership_conflicts_and_removals() {
         let first = json!({ "metadata": { "name": "d", "labels": { "a": "1" } }, "spec": { "replicas": 1 } });
-        let live = created(&DEPLOYMENTS, &first, &writer("one"));
+        let live = apply_to_new(&DEPLOYMENTS, &first, &writer("one"));
         let other = json!({ "metadata": { "name": "d" }, "spec": { "replicas": 2 } });
-        let refused = applied(&DEPLOYMENTS, &live, &other, &writer("two"), false).unwrap_err();
+        let refused = apply_to_existing(&DEPLOYMENTS, &live, &other, &writer("two"), false).unwrap_err();
         assert_eq!((refused.code, refused.reason), (409, "Conflict"));
         assert_eq!(refused.message, "Apply failed with 1 conflict: conflict with \"one\": .spec.replicas");
-        let forced = applied(&DEPLOYMENTS, &live, &other, &writer("two"), true).unwrap();
+        let forced = apply_to_existing(&DEPLOYMENTS, &live, &other, &writer("two"), true).unwrap();
         assert_eq!(forced["spec"]["replicas"], 2);
         let without = json!({ "metadata": { "name": "d" }, "spec": {} });
-        let dropped = applied(&DEPLOYMENTS, &forced, &without, &writer("one"), false).unwrap();
+        let dropped = apply_to_existing(&DEPLOYMENTS, &forced, &without, &writer("one"), false).unwrap();
         assert!(dropped["metadata"].get("labels").is_none());
         assert_eq!(dropped["spec"]["replicas"], 2);
     }
 
     #[test]
-    fn applying_the_same_again_changes_nothing() {
+    fn apply_is_idempotent() {
         let intent = json!({ "metadata": { "name": "d" }, "spec": { "replicas": 1 } });
-        let live = created(&DEPLOYMENTS, &intent, &writer("one"));
+        let live = apply_to_new(&DEPLOYMENTS, &intent, &writer("one"));
         let later = Writer { time: "later".into(), ..writer("one") };
-        assert_eq!(applied(&DEPLOYMENTS, &live, &intent, &later, false).unwrap(), live);
+        assert_eq!(apply_to_existing(&DEPLOYMENTS, &live, &intent, &later, false).unwrap(), live);
     }
 }

@@ -14,10 +14,10 @@ use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::faults::{Connection, Effect, Matching, Rule};
-use super::request::{Call, parse};
+use super::faults::{Connection, Effect, RequestFilter, Rule};
+use super::request::{Call, parse_json};
 use super::webhook::Webhook;
-use super::{Api, answer};
+use super::{Api, response};
 use crate::store::Status;
 
 #[derive(Debug, Deserialize)]
@@ -34,7 +34,7 @@ enum Mode {
 /// The body of `POST /sim/faults`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Order {
+struct FaultRequest {
     /// The API server's behavior: `up`, `down`, `hang`, `throttle`, `fail` or `slow`.
     api: Option<Mode>,
     /// The duration of the fault. Required for `down` and `hang`, which could not otherwise be ended remotely.
@@ -47,9 +47,9 @@ struct Order {
     millis: Option<u64>,
     times: Option<u32>,
     #[serde(default)]
-    matching: Matching,
+    matching: RequestFilter,
     webhook: Option<Webhook>,
-    forbid: Option<Matching>,
+    forbid: Option<RequestFilter>,
     /// Whether to clear all existing faults first.
     #[serde(default)]
     clear: bool,
@@ -58,15 +58,15 @@ struct Order {
 /// The body of `POST /sim/replace`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Replacement {
+struct ReplaceRequest {
     node: String,
 }
 
-type Replace = dyn Fn(&str) -> Result<(), String> + Send + Sync;
+type ReplaceFn = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
 /// A callback that replaces a node's machine or returns an error message.
 #[derive(Clone)]
-pub struct Provisioner(Arc<Replace>);
+pub struct Provisioner(Arc<ReplaceFn>);
 
 impl fmt::Debug for Provisioner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -88,11 +88,11 @@ impl Provisioner {
 }
 
 /// Handles a request whose path is `/sim/` followed by `rest`.
-pub(super) fn answer(api: &Api, call: &Call, rest: &str) -> Response {
+pub(super) fn handle(api: &Api, call: &Call, rest: &str) -> Response {
     let result = match (call.method.as_str(), rest) {
         ("GET", "history") => history(api),
-        ("GET", "requests") => serde_json::to_value(api.tally()).map_err(Status::internal),
-        ("POST", "faults") => order(api, call),
+        ("GET", "requests") => serde_json::to_value(api.request_counts()).map_err(Status::internal),
+        ("POST", "faults") => inject_fault(api, call),
         ("POST", "replace") => replace(api, call),
         ("POST", "compact") => {
             api.store.compact();
@@ -102,61 +102,61 @@ pub(super) fn answer(api: &Api, call: &Call, rest: &str) -> Response {
         _ => Err(Status::no_such_path()),
     };
     match result {
-        Ok(value) => answer::json(200, &value),
-        Err(status) => answer::failure(&status),
+        Ok(value) => response::json(200, &value),
+        Err(status) => response::failure(&status),
     }
 }
 
 fn history(api: &Api) -> Result<Value, Status> {
-    serde_json::to_value(api.store.history()).map_err(Status::internal)
+    serde_json::to_value(api.store.audit_log()).map_err(Status::internal)
 }
 
 fn replace(api: &Api, call: &Call) -> Result<Value, Status> {
-    let wanted: Replacement =
-        serde_json::from_value(parse(&call.body)?).map_err(|error| Status::bad_request(error.to_string()))?;
-    let Provisioner(make) = &api.options.provisioner;
-    make(&wanted.node).map_err(|why| Status::new(409, "Conflict", why))?;
+    let request: ReplaceRequest = serde_json::from_value(parse_json(&call.body)?)
+        .map_err(|error| Status::bad_request(error.to_string()))?;
+    let Provisioner(provision) = &api.options.provisioner;
+    provision(&request.node).map_err(|message| Status::new(409, "Conflict", message))?;
     Ok(json!({ "done": true }))
 }
 
-fn order(api: &Api, call: &Call) -> Result<Value, Status> {
-    let order: Order =
-        serde_json::from_value(parse(&call.body)?).map_err(|error| Status::bad_request(error.to_string()))?;
-    let lasts = match order.seconds {
+fn inject_fault(api: &Api, call: &Call) -> Result<Value, Status> {
+    let request: FaultRequest = serde_json::from_value(parse_json(&call.body)?)
+        .map_err(|error| Status::bad_request(error.to_string()))?;
+    let duration = match request.seconds {
         None => None,
         Some(seconds) => Some(
             Duration::try_from_secs_f64(seconds)
                 .map_err(|_| Status::bad_request("seconds must be a positive number"))?,
         ),
     };
-    if order.clear {
+    if request.clear {
         api.faults.clear();
     }
-    if let Some(webhook) = order.webhook {
-        api.faults.deny(webhook);
+    if let Some(webhook) = request.webhook {
+        api.faults.add_webhook(webhook);
     }
-    if let Some(matching) = order.forbid {
-        api.faults.add(Rule { times: order.times, lasts, ..Rule::always(matching, Effect::Forbid) });
+    if let Some(matching) = request.forbid {
+        api.faults.add(Rule { times: request.times, duration, ..Rule::always(matching, Effect::Forbid) });
     }
-    let needed = || lasts.ok_or_else(|| Status::bad_request("down and hang need seconds"));
-    let effect = match order.api {
+    let required_duration = || duration.ok_or_else(|| Status::bad_request("down and hang need seconds"));
+    let effect = match request.api {
         None => return Ok(json!({ "done": true })),
         Some(Mode::Up) => {
             api.faults.set_connection(Connection::Open);
             return Ok(json!({ "done": true }));
         }
         Some(Mode::Down) => {
-            api.faults.set_connection_for(Connection::Down, needed()?);
+            api.faults.set_connection_for(Connection::Down, required_duration()?);
             return Ok(json!({ "done": true }));
         }
         Some(Mode::Hang) => {
-            api.faults.set_connection_for(Connection::Hanging, needed()?);
+            api.faults.set_connection_for(Connection::Hanging, required_duration()?);
             return Ok(json!({ "done": true }));
         }
-        Some(Mode::Throttle) => Effect::Throttle(order.retry_after.unwrap_or(1)),
-        Some(Mode::Fail) => Effect::Fail(order.code.unwrap_or(500)),
-        Some(Mode::Slow) => Effect::DelayMs(order.millis.unwrap_or(1000)),
+        Some(Mode::Throttle) => Effect::Throttle(request.retry_after.unwrap_or(1)),
+        Some(Mode::Fail) => Effect::Fail(request.code.unwrap_or(500)),
+        Some(Mode::Slow) => Effect::DelayMs(request.millis.unwrap_or(1000)),
     };
-    api.faults.add(Rule { matching: order.matching, effect, times: order.times, lasts });
+    api.faults.add(Rule { matching: request.matching, effect, times: request.times, duration });
     Ok(json!({ "done": true }))
 }

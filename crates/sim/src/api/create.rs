@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::fields::{self, Writer};
 use super::request::{Call, Target};
 use super::{Api, admission, apply, events, read, typed, validation, webhook};
-use crate::store::kinds::established;
+use crate::store::kinds::established_status;
 use crate::store::resources::NODES;
 use crate::store::{Object, Status, meta};
 
@@ -16,77 +16,81 @@ pub(super) fn create(api: &Api, call: &Call, target: &Target) -> Result<Response
         return Err(super::method_not_allowed());
     }
     let object = decode(call, target, call.json()?)?;
-    let writer = Writer::of(call, None, api.store.now());
-    let made = make(api, call, target, object, &writer)?;
-    Ok(read::object_answer(api, call, target, 201, &made))
+    let writer = Writer::from_call(call, None, api.store.now());
+    let created = create_object(api, call, target, object, &writer)?;
+    Ok(read::object_response(api, call, target, 201, &created))
 }
 
 /// Checks that `body` has the kind named in the URL and converts it to its storage form.
 pub(super) fn decode(call: &Call, target: &Target, body: Value) -> Result<Value, Status> {
-    let r = target.served;
+    let resource = target.served;
     if !body.is_object() {
         return Err(Status::bad_request(format!(
             "the object provided is unrecognized (must be of type {}): couldn't get version/kind; json parse error",
-            r.kind
+            resource.kind
         )));
     }
-    let kind = body["kind"].as_str().unwrap_or(r.kind);
-    let version = body["apiVersion"].as_str().map_or_else(|| r.api_version(), str::to_owned);
-    if kind != r.kind || version != r.api_version() {
+    let kind = body["kind"].as_str().unwrap_or(resource.kind);
+    let version = body["apiVersion"].as_str().map_or_else(|| resource.api_version(), str::to_owned);
+    if kind != resource.kind || version != resource.api_version() {
         let (group, v) = version.split_once('/').unwrap_or(("", &version));
-        let place = if group.is_empty() { "v1".to_owned() } else { format!("{group}/{v}") };
+        let group_version = if group.is_empty() { "v1".to_owned() } else { format!("{group}/{v}") };
         return Err(Status::bad_request(format!(
-            "{kind} in version {v:?} cannot be handled as a {}: no kind {kind:?} is registered for version {place:?} \
+            "{kind} in version {v:?} cannot be handled as a {}: no kind {kind:?} is registered for version {group_version:?} \
              here",
-            r.kind
+            resource.kind
         )));
     }
-    let object = events::stored(target, body);
-    typed::check(call, target.stored, &object)?;
+    let object = events::to_stored(target, body);
+    typed::check_schema(call, target.stored, &object)?;
     Ok(object)
 }
 
 /// Defaults, validates and stores a new object, recording `writer` in its `managedFields`.
-pub(super) fn make(
+pub(super) fn create_object(
     api: &Api,
     call: &Call,
     target: &Target,
     mut object: Value,
     writer: &Writer,
 ) -> Result<Object, Status> {
-    let r = target.stored;
-    place(target, &mut object)?;
+    let resource = target.stored;
+    set_namespace(target, &mut object)?;
     if !meta::text(&object, "resourceVersion").is_empty() {
         return Err(Status::new(500, "", "resourceVersion should not be set on objects to be created"));
     }
-    if r.namespaced {
+    if resource.namespaced {
         admission::check_namespace(api, target, meta::namespace(&object), meta::name(&object))?;
     }
     clear_system_fields(&mut object);
     // The server sets the initial status, except for a Node, whose status comes from its kubelet.
-    if r.status
-        && *r != NODES
+    if resource.status
+        && *resource != NODES
         && let Some(map) = object.as_object_mut()
     {
         map.remove("status");
     }
     let dry_run = call.dry_run("CreateOptions")?;
-    admission::complete(&api.store, r, &mut object)?;
+    admission::apply_defaults(&api.store, resource, &mut object)?;
     admission::omit_empty(&mut object);
-    webhook::review(api, call, target, dry_run)?;
-    validation::check_new(r, &object)?;
+    webhook::admit(api, call, target, dry_run)?;
+    validation::validate_create(resource, &object)?;
     let mut tracked = if writer.operation == "Apply" {
-        apply::created(r, &object, writer)
+        apply::apply_to_new(resource, &object, writer)
     } else {
         let mut tracked = object.clone();
         meta::metadata_mut(&mut tracked).remove("managedFields");
-        fields::track(r, &json!({}), &mut tracked, writer);
+        fields::track_update(resource, &json!({}), &mut tracked, writer);
         tracked
     };
-    if tracked["status"].is_null() && r.status && !r.is_custom() {
-        tracked["status"] = initial_status(r.kind, &tracked);
+    if tracked["status"].is_null() && resource.status && !resource.is_custom() {
+        tracked["status"] = initial_status(resource.kind, &tracked);
     }
-    if dry_run { api.store.preview_create(r, tracked).map(Object::new) } else { api.store.create(r, tracked) }
+    if dry_run {
+        api.store.dry_run_create(resource, tracked).map(Object::new)
+    } else {
+        api.store.create(resource, tracked)
+    }
 }
 
 fn initial_status(kind: &str, object: &Value) -> Value {
@@ -97,7 +101,7 @@ fn initial_status(kind: &str, object: &Value) -> Value {
         "CustomResourceDefinition" => {
             let names = &object["spec"]["names"];
             let text = |field: &str| names[field].as_str().unwrap_or_default();
-            established(text("plural"), text("kind"))
+            established_status(text("plural"), text("kind"))
         }
         "DaemonSet" => json!({
             "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
@@ -108,13 +112,13 @@ fn initial_status(kind: &str, object: &Value) -> Value {
 }
 
 /// Sets the object's namespace from the URL. Fails with a 400 if the body names a different one.
-fn place(target: &Target, object: &mut Value) -> Result<(), Status> {
+fn set_namespace(target: &Target, object: &mut Value) -> Result<(), Status> {
     let Some(namespace) = &target.namespace else {
         meta::metadata_mut(object).remove("namespace");
         return Ok(());
     };
-    let named = meta::namespace(object);
-    if !named.is_empty() && named != namespace {
+    let body_namespace = meta::namespace(object);
+    if !body_namespace.is_empty() && body_namespace != namespace {
         return Err(Status::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));

@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 use super::paging::{self, Page};
 use super::request::{Call, Target, unsupported_dry_run};
 use super::selector::Selection;
-use super::{Api, answer, read, webhook};
+use super::{Api, read, response, webhook};
 use crate::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
 };
-use crate::store::{Deletion, FieldError, Propagation, Status, meta};
+use crate::store::{DeleteOptions, FieldError, Propagation, Status, meta};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Options {
+struct DeleteRequest {
     kind: Option<String>,
     grace_period_seconds: Option<i64>,
     preconditions: Option<Preconditions>,
@@ -31,27 +31,27 @@ struct Preconditions {
     resource_version: Option<String>,
 }
 
-impl Options {
-    fn of(call: &Call) -> Result<Options, Status> {
+impl DeleteRequest {
+    fn from_call(call: &Call) -> Result<DeleteRequest, Status> {
         if !call.body.is_empty() {
-            return Options::from_value(call.json()?);
+            return DeleteRequest::from_value(call.json()?);
         }
         let number = |name: &str| {
             let text = call.param(name);
             text.map(|t| t.parse::<i64>().map_err(|_| Status::bad_request(format!("{name}: not a number"))))
                 .transpose()
         };
-        Ok(Options {
+        Ok(DeleteRequest {
             grace_period_seconds: number("gracePeriodSeconds")?,
             propagation_policy: call.param("propagationPolicy").map(str::to_owned),
             orphan_dependents: call.has_param("orphanDependents").then(|| call.flag("orphanDependents")),
             dry_run: call.param("dryRun").map(|value| vec![value.to_owned()]),
-            ..Options::default()
+            ..DeleteRequest::default()
         })
     }
 
-    fn from_value(value: Value) -> Result<Options, Status> {
-        let options: Options =
+    fn from_value(value: Value) -> Result<DeleteRequest, Status> {
+        let options: DeleteRequest =
             serde_json::from_value(value).map_err(|error| Status::bad_request(error.to_string()))?;
         match options.kind.as_deref() {
             None | Some("DeleteOptions") => Ok(options),
@@ -60,22 +60,22 @@ impl Options {
     }
 
     /// Validates and converts the options of a delete request, whose `dryRun` may only be `All`.
-    fn into_deletion(self) -> Result<Deletion, Status> {
+    fn into_deletion(self) -> Result<DeleteOptions, Status> {
         if let Some(other) = self.dry_run.iter().flatten().find(|value| *value != "All") {
             return Err(unsupported_dry_run("DeleteOptions", other));
         }
-        self.unchecked()
+        self.into_deletion_unchecked()
     }
 
-    fn unchecked(self) -> Result<Deletion, Status> {
+    fn into_deletion_unchecked(self) -> Result<DeleteOptions, Status> {
         let propagation = match (self.propagation_policy.as_deref(), self.orphan_dependents) {
             (None, Some(true)) | (Some("Orphan"), None) => Propagation::Orphan,
             (Some("Foreground"), None) => Propagation::Foreground,
             (None, _) | (Some("Background"), None) => Propagation::Background,
-            (Some(other), _) => return Err(bad_policy(other)),
+            (Some(other), _) => return Err(invalid_policy_error(other)),
         };
         let Preconditions { uid, resource_version } = self.preconditions.unwrap_or_default();
-        Ok(Deletion {
+        Ok(DeleteOptions {
             grace: self.grace_period_seconds,
             uid,
             resource_version,
@@ -85,10 +85,10 @@ impl Options {
     }
 }
 
-fn bad_policy(given: &str) -> Status {
+fn invalid_policy_error(policy: &str) -> Status {
     let error = FieldError::invalid(
         "propagationPolicy",
-        &json!(given),
+        &json!(policy),
         "must be one of Foreground, Background, Orphan, and orphanDependents must not be set with it",
     );
     Status {
@@ -103,40 +103,40 @@ fn bad_policy(given: &str) -> Status {
 }
 
 /// Parses an eviction's `deleteOptions`. Also returns the `dryRun` values, which the server does not validate here.
-pub(super) fn from_eviction(options: &Value) -> Result<(Deletion, Vec<String>), Status> {
+pub(super) fn from_eviction(options: &Value) -> Result<(DeleteOptions, Vec<String>), Status> {
     if options.is_null() {
-        return Ok((Deletion::default(), Vec::new()));
+        return Ok((DeleteOptions::default(), Vec::new()));
     }
-    let options = Options::from_value(options.clone())?;
+    let options = DeleteRequest::from_value(options.clone())?;
     let dry_run = options.dry_run.clone().unwrap_or_default();
-    Ok((options.unchecked()?, dry_run))
+    Ok((options.into_deletion_unchecked()?, dry_run))
 }
 
 /// Deletes one object.
 pub(super) fn delete(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let how = Options::of(call)?.into_deletion()?;
+    let deletion = DeleteRequest::from_call(call)?.into_deletion()?;
     if *target.stored == NAMESPACES && matches!(target.name(), "default" | "kube-system" | "kube-public") {
         return Err(Status::forbidden(&NAMESPACES, target.name(), "this namespace may not be deleted"));
     }
-    webhook::review(api, call, target, how.dry_run)?;
-    let (object, gone) =
-        api.store.delete_reporting(target.stored, target.namespace(), target.name(), &how)?;
-    let r = target.stored;
-    let gives_object =
+    webhook::admit(api, call, target, deletion.dry_run)?;
+    let (object, is_removed) =
+        api.store.delete_with_outcome(target.stored, target.namespace(), target.name(), &deletion)?;
+    let resource = target.stored;
+    let returns_object =
         [&PODS, &NAMESPACES, &PERSISTENT_VOLUMES, &PERSISTENT_VOLUME_CLAIMS, &SERVICE_ACCOUNTS]
             .iter()
-            .any(|k| **k == *r);
-    if !gone && how.propagation == Propagation::Foreground {
-        return Ok(read::object_answer(api, call, target, 202, &object));
+            .any(|k| **k == *resource);
+    if !is_removed && deletion.propagation == Propagation::Foreground {
+        return Ok(read::object_response(api, call, target, 202, &object));
     }
-    if !gone || gives_object {
-        return Ok(read::object_answer(api, call, target, 200, &object));
+    if !is_removed || returns_object {
+        return Ok(read::object_response(api, call, target, 200, &object));
     }
-    let mut details = json!({ "name": target.name(), "kind": r.plural, "uid": meta::uid(&object) });
-    if !r.group.is_empty() {
-        details["group"] = json!(r.group);
+    let mut details = json!({ "name": target.name(), "kind": resource.plural, "uid": meta::uid(&object) });
+    if !resource.group.is_empty() {
+        details["group"] = json!(resource.group);
     }
-    Ok(answer::success(200, Some(details)))
+    Ok(response::success(200, Some(details)))
 }
 
 /// Deletes every object that matches the selectors.
@@ -144,13 +144,13 @@ pub(super) fn delete_collection(api: &Api, call: &Call, target: &Target) -> Resu
     if target.served.namespaced && target.namespace.is_none() {
         return Err(super::method_not_allowed());
     }
-    let how = Options::of(call)?.into_deletion()?;
+    let deletion = DeleteRequest::from_call(call)?.into_deletion()?;
     let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
-    webhook::review(api, call, target, how.dry_run)?;
-    let page = paging::page(api, call, target, &selection)?;
+    webhook::admit(api, call, target, deletion.dry_run)?;
+    let page = paging::list_page(api, call, target, &selection)?;
     for object in &page.items {
-        let _ = api.store.delete(target.stored, meta::namespace(object), meta::name(object), &how);
+        let _ = api.store.delete(target.stored, meta::namespace(object), meta::name(object), &deletion);
     }
     let page = Page { revision: api.store.revision(), ..page };
-    Ok(read::list_answer(api, call, target, &page))
+    Ok(read::list_response(api, call, target, &page))
 }

@@ -6,12 +6,12 @@ use http::header;
 use serde_json::{Value, json};
 
 use super::request::Call;
-use super::{Api, answer};
+use super::{Api, response};
 use crate::store::resources::PODS;
 use crate::store::{Kinds, Resource, Status};
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
-const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const AGGREGATED_CONTENT_TYPE: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// The group, plural and kind of the review resources, which are served but not stored.
 const REVIEWS: &[(&str, &str, &str)] = &[
@@ -21,32 +21,42 @@ const REVIEWS: &[(&str, &str, &str)] = &[
 ];
 
 /// The discovery information for a subresource.
-struct Sub {
+struct Subresource {
     name: &'static str,
     kind: &'static str,
     /// The group and version, if they differ from the parent resource's.
-    of: Option<(&'static str, &'static str)>,
+    group_version: Option<(&'static str, &'static str)>,
     verbs: &'static [&'static str],
 }
 
-fn subresources(r: &'static Resource) -> Vec<Sub> {
-    let mut all = Vec::new();
-    if *r == PODS {
-        all.push(Sub { name: "eviction", kind: "Eviction", of: Some(("policy", "v1")), verbs: &["create"] });
-        all.push(Sub { name: "log", kind: "Pod", of: None, verbs: &["get"] });
+fn subresources(resource: &'static Resource) -> Vec<Subresource> {
+    let mut entries = Vec::new();
+    if *resource == PODS {
+        entries.push(Subresource {
+            name: "eviction",
+            kind: "Eviction",
+            group_version: Some(("policy", "v1")),
+            verbs: &["create"],
+        });
+        entries.push(Subresource { name: "log", kind: "Pod", group_version: None, verbs: &["get"] });
     }
     let verbs = &["get", "patch", "update"];
-    if r.scale {
-        all.push(Sub { name: "scale", kind: "Scale", of: Some(("autoscaling", "v1")), verbs });
+    if resource.scale {
+        entries.push(Subresource {
+            name: "scale",
+            kind: "Scale",
+            group_version: Some(("autoscaling", "v1")),
+            verbs,
+        });
     }
-    if r.status {
-        all.push(Sub { name: "status", kind: r.kind, of: None, verbs });
+    if resource.status {
+        entries.push(Subresource { name: "status", kind: resource.kind, group_version: None, verbs });
     }
-    all
+    entries
 }
 
 /// Handles a discovery request.
-pub(super) fn answer(api: &Api, call: &Call) -> Result<Response, Status> {
+pub(super) fn handle(api: &Api, call: &Call) -> Result<Response, Status> {
     let accept = call.header(header::ACCEPT.as_str()).unwrap_or_default();
     let aggregated = accept.split(',').any(|choice| {
         choice.contains("g=apidiscovery.k8s.io")
@@ -56,9 +66,9 @@ pub(super) fn answer(api: &Api, call: &Call) -> Result<Response, Status> {
     let segments: Vec<&str> = call.path.trim_matches('/').split('/').collect();
     let kinds = &*api.store.kinds();
     let body = match segments.as_slice() {
-        ["version"] => version(&running(api)),
-        ["api"] if aggregated => return Ok(aggregate(kinds, &[""])),
-        ["apis"] if aggregated => return Ok(aggregate(kinds, &groups(kinds))),
+        ["version"] => version_info(&server_version(api)),
+        ["api"] if aggregated => return Ok(aggregated_discovery(kinds, &[""])),
+        ["apis"] if aggregated => return Ok(aggregated_discovery(kinds, &groups(kinds))),
         ["api"] => json!({
             "kind": "APIVersions", "versions": ["v1"],
             "serverAddressByClientCIDRs": [{ "clientCIDR": "0.0.0.0/0", "serverAddress": "127.0.0.1:6443" }],
@@ -68,34 +78,34 @@ pub(super) fn answer(api: &Api, call: &Call) -> Result<Response, Status> {
             json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
         }
         ["apis", name] if groups(kinds).contains(name) => {
-            let mut found = group(kinds, name);
-            found["kind"] = json!("APIGroup");
-            found["apiVersion"] = json!("v1");
-            found
+            let mut api_group = group(kinds, name);
+            api_group["kind"] = json!("APIGroup");
+            api_group["apiVersion"] = json!("v1");
+            api_group
         }
         ["api", version] => resource_list(kinds, "", version)?,
         ["apis", name, version] => resource_list(kinds, name, version)?,
-        _ => return Ok(answer::text(404, "404 page not found\n")),
+        _ => return Ok(response::text(404, "404 page not found\n")),
     };
-    Ok(answer::json(200, &body))
+    Ok(response::json(200, &body))
 }
 
 /// Returns the oldest API server version, based on the static pods' images, which differ during an upgrade.
-fn running(api: &Api) -> String {
-    let number = |tag: &str| -> Option<Vec<u32>> {
+fn server_version(api: &Api) -> String {
+    let parse_version = |tag: &str| -> Option<Vec<u32>> {
         tag.strip_prefix('v')?.split('.').map(|part| part.parse().ok()).collect()
     };
     let pods = api.store.list(&PODS, Some("kube-system"));
     let images = pods.iter().filter_map(|pod| pod["spec"]["containers"][0]["image"].as_str());
     let tags = images.filter_map(|image| image.split_once("/kube-apiserver:")).map(|(_, tag)| tag);
-    let oldest = tags.filter_map(|tag| Some((number(tag)?, tag))).min();
+    let oldest = tags.filter_map(|tag| Some((parse_version(tag)?, tag))).min();
     oldest.map_or_else(|| api.options.version.clone(), |(_, tag)| tag.to_owned())
 }
 
-fn version(git: &str) -> Value {
-    let mut parts = git.trim_start_matches('v').split('.');
+fn version_info(git_version: &str) -> Value {
+    let mut parts = git_version.trim_start_matches('v').split('.');
     json!({
-        "major": parts.next().unwrap_or_default(), "minor": parts.next().unwrap_or_default(), "gitVersion": git,
+        "major": parts.next().unwrap_or_default(), "minor": parts.next().unwrap_or_default(), "gitVersion": git_version,
         "gitCommit": "0000000000000000000000000000000000000000", "gitTreeState": "clean",
         "buildDate": "2026-01-01T00:00:00Z", "goVersion": "go1.24", "compiler": "gc", "platform": "linux/amd64",
     })
@@ -103,18 +113,18 @@ fn version(git: &str) -> Value {
 
 /// Returns the named API groups, in the order of their kinds.
 fn groups(kinds: &Kinds) -> Vec<&'static str> {
-    let stored = kinds.all().map(|r| r.group).filter(|group| !group.is_empty());
-    let mut all: Vec<&str> = Vec::new();
+    let stored = kinds.all().map(|resource| resource.group).filter(|group| !group.is_empty());
+    let mut entries: Vec<&str> = Vec::new();
     for group in stored.chain(REVIEWS.iter().map(|review| review.0)) {
-        if !all.contains(&group) {
-            all.push(group);
+        if !entries.contains(&group) {
+            entries.push(group);
         }
     }
-    all
+    entries
 }
 
 fn version_of(kinds: &Kinds, group: &str) -> &'static str {
-    kinds.all().find(|r| r.group == group).map_or("v1", |r| r.version)
+    kinds.all().find(|resource| resource.group == group).map_or("v1", |resource| resource.version)
 }
 
 fn group(kinds: &Kinds, name: &str) -> Value {
@@ -125,23 +135,23 @@ fn group(kinds: &Kinds, name: &str) -> Value {
 
 fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Status> {
     let mut resources = Vec::new();
-    for r in kinds.all().filter(|r| r.group == group && r.version == version) {
+    for resource in kinds.all().filter(|resource| resource.group == group && resource.version == version) {
         let mut entry = json!({
-            "name": r.plural, "singularName": r.singular, "namespaced": r.namespaced, "kind": r.kind, "verbs": VERBS,
+            "name": resource.plural, "singularName": resource.singular, "namespaced": resource.namespaced, "kind": resource.kind, "verbs": VERBS,
         });
-        if !r.short_names.is_empty() {
-            entry["shortNames"] = json!(r.short_names);
+        if !resource.short_names.is_empty() {
+            entry["shortNames"] = json!(resource.short_names);
         }
-        if !r.categories.is_empty() {
-            entry["categories"] = json!(r.categories);
+        if !resource.categories.is_empty() {
+            entry["categories"] = json!(resource.categories);
         }
         resources.push(entry);
-        for sub in subresources(r) {
+        for sub in subresources(resource) {
             let mut entry = json!({
-                "name": format!("{}/{}", r.plural, sub.name), "singularName": "", "namespaced": r.namespaced,
+                "name": format!("{}/{}", resource.plural, sub.name), "singularName": "", "namespaced": resource.namespaced,
                 "kind": sub.kind, "verbs": sub.verbs,
             });
-            if let Some((group, version)) = sub.of {
+            if let Some((group, version)) = sub.group_version {
                 entry["group"] = json!(group);
                 entry["version"] = json!(version);
             }
@@ -165,12 +175,12 @@ fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Sta
     }))
 }
 
-fn aggregate(kinds: &Kinds, groups: &[&str]) -> Response {
+fn aggregated_discovery(kinds: &Kinds, groups: &[&str]) -> Response {
     let items: Vec<Value> = groups
         .iter()
         .map(|group| {
             let version = version_of(kinds, group);
-            let resources: Vec<Value> = discovered(kinds, group);
+            let resources: Vec<Value> = aggregated_resources(kinds, group);
             json!({
                 "metadata": { "name": group, "creationTimestamp": null },
                 "versions": [{ "version": version, "freshness": "Current", "resources": resources }],
@@ -180,27 +190,27 @@ fn aggregate(kinds: &Kinds, groups: &[&str]) -> Response {
     let body = json!({
         "kind": "APIGroupDiscoveryList", "apiVersion": "apidiscovery.k8s.io/v2", "metadata": {}, "items": items,
     });
-    answer::build(200, AGGREGATED, Body::from(body.to_string()))
+    response::build(200, AGGREGATED_CONTENT_TYPE, Body::from(body.to_string()))
 }
 
-fn discovered(kinds: &Kinds, group: &str) -> Vec<Value> {
+fn aggregated_resources(kinds: &Kinds, group: &str) -> Vec<Value> {
     let scope = |namespaced: bool| if namespaced { "Namespaced" } else { "Cluster" };
-    let mut all = Vec::new();
-    for r in kinds.all().filter(|r| r.group == group) {
+    let mut entries = Vec::new();
+    for resource in kinds.all().filter(|resource| resource.group == group) {
         let mut entry = json!({
-            "resource": r.plural, "scope": scope(r.namespaced), "singularResource": r.singular, "verbs": VERBS,
-            "responseKind": { "group": r.group, "version": r.version, "kind": r.kind },
+            "resource": resource.plural, "scope": scope(resource.namespaced), "singularResource": resource.singular, "verbs": VERBS,
+            "responseKind": { "group": resource.group, "version": resource.version, "kind": resource.kind },
         });
-        if !r.short_names.is_empty() {
-            entry["shortNames"] = json!(r.short_names);
+        if !resource.short_names.is_empty() {
+            entry["shortNames"] = json!(resource.short_names);
         }
-        if !r.categories.is_empty() {
-            entry["categories"] = json!(r.categories);
+        if !resource.categories.is_empty() {
+            entry["categories"] = json!(resource.categories);
         }
-        let subs: Vec<Value> = subresources(r)
+        let subs: Vec<Value> = subresources(resource)
             .into_iter()
             .map(|sub| {
-                let (group, version) = sub.of.unwrap_or((r.group, r.version));
+                let (group, version) = sub.group_version.unwrap_or((resource.group, resource.version));
                 json!({
                     "subresource": sub.name, "verbs": sub.verbs,
                     "responseKind": { "group": group, "version": version, "kind": sub.kind },
@@ -210,13 +220,13 @@ fn discovered(kinds: &Kinds, group: &str) -> Vec<Value> {
         if !subs.is_empty() {
             entry["subresources"] = json!(subs);
         }
-        all.push(entry);
+        entries.push(entry);
     }
     for (_, plural, kind) in REVIEWS.iter().filter(|review| review.0 == group) {
-        all.push(json!({
+        entries.push(json!({
             "resource": plural, "scope": "Cluster", "singularResource": kind.to_lowercase(), "verbs": ["create"],
             "responseKind": { "group": group, "version": "v1", "kind": kind },
         }));
     }
-    all
+    entries
 }

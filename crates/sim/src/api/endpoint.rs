@@ -14,7 +14,7 @@ use tower::{Service, ServiceExt};
 use super::Faults;
 use super::faults::{Connection, Dropped};
 use super::request::UserInfo;
-use crate::apiserver::Line;
+use crate::apiserver::BalancedConnection;
 
 /// A tower service that wraps the router, for use with `kube::Client::new(endpoint, "default")`.
 ///
@@ -25,7 +25,7 @@ pub struct Endpoint {
     faults: Faults,
     user: Option<UserInfo>,
     /// The connection to the API servers. If `None`, a server is always available.
-    line: Option<Line>,
+    line: Option<BalancedConnection>,
 }
 
 impl Endpoint {
@@ -35,7 +35,7 @@ impl Endpoint {
 
     /// Routes requests through the connection `line`.
     #[must_use]
-    pub(crate) fn through(mut self, line: Line) -> Endpoint {
+    pub(crate) fn through(mut self, line: BalancedConnection) -> Endpoint {
         self.line = Some(line);
         self
     }
@@ -74,7 +74,7 @@ where
             }
             let reset = || io::Error::new(io::ErrorKind::ConnectionReset, "connection reset by peer");
             let request = request.map(Body::new);
-            let answering = async {
+            let respond = async {
                 let Some(line) = &line else {
                     return Ok(router.oneshot(request).await.unwrap_or_else(|never| match never {}));
                 };
@@ -82,7 +82,7 @@ where
                 server.serve(router, request).await.ok_or_else(reset)
             };
             let response = tokio::select! {
-                response = answering => response?,
+                response = respond => response?,
                 _ = connection.wait_for(|state| *state == Connection::Down) => return Err(reset()),
             };
             if response.extensions().get::<Dropped>().is_some() { Err(reset()) } else { Ok(response) }

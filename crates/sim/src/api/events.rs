@@ -8,7 +8,7 @@ use super::request::Target;
 use crate::store::resources::EVENTS_V1;
 
 /// Pairs of a core field name and its `events.k8s.io` equivalent.
-const NAMES: &[(&str, &str)] = &[
+const FIELD_NAMES: &[(&str, &str)] = &[
     ("involvedObject", "regarding"),
     ("message", "note"),
     ("source", "deprecatedSource"),
@@ -18,12 +18,13 @@ const NAMES: &[(&str, &str)] = &[
     ("reportingComponent", "reportingController"),
 ];
 
-fn renamed(object: &Value, api_version: &str, to_new: bool) -> Value {
+fn rename_fields(object: &Value, api_version: &str, to_new: bool) -> Value {
     let Some(map) = object.as_object() else { return object.clone() };
     let mut out: Value = map
         .iter()
         .map(|(field, value)| {
-            let found = NAMES.iter().find(|(old, new)| if to_new { old == field } else { new == field });
+            let found =
+                FIELD_NAMES.iter().find(|(old, new)| if to_new { old == field } else { new == field });
             let name = found.map_or(field.as_str(), |(old, new)| if to_new { new } else { old });
             (name.to_owned(), value.clone())
         })
@@ -33,17 +34,17 @@ fn renamed(object: &Value, api_version: &str, to_new: bool) -> Value {
 }
 
 /// Converts a stored object to the API version that `target` requests.
-pub(super) fn shown<'a>(target: &Target, object: &'a Value) -> Cow<'a, Value> {
+pub(super) fn to_served<'a>(target: &Target, object: &'a Value) -> Cow<'a, Value> {
     if *target.served == EVENTS_V1 {
-        Cow::Owned(renamed(object, "events.k8s.io/v1", true))
+        Cow::Owned(rename_fields(object, "events.k8s.io/v1", true))
     } else {
         Cow::Borrowed(object)
     }
 }
 
 /// Converts an object from the API version of `target` to its storage form.
-pub(super) fn stored(target: &Target, object: Value) -> Value {
-    if *target.served == EVENTS_V1 { renamed(&object, "v1", false) } else { object }
+pub(super) fn to_stored(target: &Target, object: Value) -> Value {
+    if *target.served == EVENTS_V1 { rename_fields(&object, "v1", false) } else { object }
 }
 
 #[cfg(test)]
@@ -51,12 +52,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shapes_convert_both_ways() {
+    fn conversion_round_trips() {
         let core =
             json!({ "apiVersion": "v1", "kind": "Event", "message": "m", "involvedObject": { "name": "n" } });
-        let new = renamed(&core, "events.k8s.io/v1", true);
+        let new = rename_fields(&core, "events.k8s.io/v1", true);
         assert_eq!(new["note"], "m");
         assert_eq!(new["regarding"]["name"], "n");
-        assert_eq!(renamed(&new, "v1", false), core);
+        assert_eq!(rename_fields(&new, "v1", false), core);
     }
 }

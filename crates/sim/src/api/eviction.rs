@@ -7,33 +7,33 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::request::{Call, Target};
-use super::selector::object_accepts;
-use super::{Api, admission, answer, deletion, webhook};
+use super::selector::matches_label_selector;
+use super::{Api, admission, deletion, response, webhook};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
-use crate::store::{Deletion, Object, Status, Store, meta};
+use crate::store::{DeleteOptions, Object, Status, Store, meta};
 
 /// The maximum number of entries in a PDB's `disruptedPods`.
-const MOST_DISRUPTED: usize = 2000;
+const MAX_DISRUPTED_PODS: usize = 2000;
 /// The maximum number of attempts after a conflict (`EvictionsRetry`).
-const TRIES: u32 = 20;
-const BETWEEN: Duration = Duration::from_millis(500);
+const MAX_ATTEMPTS: u32 = 20;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The `Retry-After` value while the disruption controller has not observed the PDB's spec.
 const RETRY_SECONDS: u32 = 10;
 
 /// Handles an eviction request.
 pub(super) async fn create(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let body = call.json()?;
-    let how = read_body(call, target, &body)?;
+    let options = read_body(call, target, &body)?;
     admission::check_namespace(api, target, target.namespace(), target.name())?;
-    webhook::review(api, call, target, how.dry_run)?;
-    if !deleted_without_budget(api, target, &how).await? {
-        evict(&api.store, target, &how)?;
+    webhook::admit(api, call, target, options.dry_run)?;
+    if !try_delete_without_budget(api, target, &options).await? {
+        evict(&api.store, target, &options)?;
     }
-    Ok(answer::success(201, None))
+    Ok(response::success(201, None))
 }
 
 /// Checks that the body is an Eviction for this pod and that its dry-run option matches the query's.
-fn read_body(call: &Call, target: &Target, body: &Value) -> Result<Deletion, Status> {
+fn read_body(call: &Call, target: &Target, body: &Value) -> Result<DeleteOptions, Status> {
     let version = body["apiVersion"].as_str().unwrap_or("policy/v1");
     let kind = body["kind"].as_str().unwrap_or("Eviction");
     if !body.is_object() || kind != "Eviction" || !matches!(version, "policy/v1" | "policy/v1beta1") {
@@ -50,14 +50,14 @@ fn read_body(call: &Call, target: &Target, body: &Value) -> Result<Deletion, Sta
         ));
     }
     let in_query = call.dry_run("CreateOptions")?;
-    let (mut how, in_body) = deletion::from_eviction(&body["deleteOptions"])?;
+    let (mut options, in_body) = deletion::from_eviction(&body["deleteOptions"])?;
     if in_query && !in_body.is_empty() && in_body != ["All"] {
-        let why =
+        let message =
             format!("Non-matching dry-run options in request and content: [All] and [{}]", in_body.join(" "));
-        return Err(Status::new(500, "", why));
+        return Err(Status::new(500, "", message));
     }
-    how.dry_run |= in_query;
-    Ok(how)
+    options.dry_run |= in_query;
+    Ok(options)
 }
 
 /// Returns `true` if the pod is pending, finished or terminating, so that PDBs do not apply (`canIgnorePDB`).
@@ -67,25 +67,31 @@ fn can_ignore_budgets(pod: &Value) -> bool {
 }
 
 /// Deletes the pod immediately if PDBs do not apply to it. Returns whether it was deleted.
-async fn deleted_without_budget(api: &Api, target: &Target, how: &Deletion) -> Result<bool, Status> {
-    let mut tries = 0;
+async fn try_delete_without_budget(
+    api: &Api,
+    target: &Target,
+    options: &DeleteOptions,
+) -> Result<bool, Status> {
+    let mut attempts = 0;
     loop {
         let pod = read_pod(&api.store, target)?;
         if !can_ignore_budgets(&pod) {
             return Ok(false);
         }
-        let mut guarded = how.clone();
+        let mut guarded = options.clone();
         let pending = pod["status"]["phase"] == "Pending" && !meta::is_deleting(&pod);
-        if pending && how.resource_version.is_none() {
+        if pending && options.resource_version.is_none() {
             guarded.resource_version = Some(meta::text(&pod, "resourceVersion").to_owned());
         }
-        tries += 1;
-        match delete_marked(&api.store, target, guarded) {
+        attempts += 1;
+        match mark_and_delete(&api.store, target, guarded) {
             Ok(()) => return Ok(true),
-            Err(status) if status.code != 409 || how.resource_version.is_some() || tries == TRIES => {
+            Err(status)
+                if status.code != 409 || options.resource_version.is_some() || attempts == MAX_ATTEMPTS =>
+            {
                 return Err(status);
             }
-            Err(_) => tokio::time::sleep(BETWEEN).await,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }
@@ -95,12 +101,12 @@ fn read_pod(store: &Store, target: &Target) -> Result<Object, Status> {
 }
 
 /// Evicts a pod that is subject to PDBs.
-fn evict(store: &Store, target: &Target, how: &Deletion) -> Result<(), Status> {
+fn evict(store: &Store, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
     let pod = read_pod(store, target)?;
-    let budgets = budgets_of(store, &pod);
+    let budgets = matching_budgets(store, &pod);
     let budget = match budgets.as_slice() {
-        [] => return delete_marked(store, target, how.clone()),
-        [one] => one,
+        [] => return mark_and_delete(store, target, options.clone()),
+        [only] => only,
         _ => {
             return Err(Status::new(
                 500,
@@ -109,27 +115,27 @@ fn evict(store: &Store, target: &Target, how: &Deletion) -> Result<(), Status> {
             ));
         }
     };
-    if !is_ready(&pod) && unready_may_go(budget) {
-        let guarded = Deletion {
+    if !is_ready(&pod) && allows_unready_eviction(budget) {
+        let guarded = DeleteOptions {
             resource_version: Some(meta::text(&pod, "resourceVersion").to_owned()),
-            ..how.clone()
+            ..options.clone()
         };
-        return delete_marked(store, target, guarded).map_err(|status| {
+        return mark_and_delete(store, target, guarded).map_err(|status| {
             // Report a conflict on the server's own precondition as retryable.
-            let own = status.code == 409 && how.resource_version.is_none();
-            if own { still_processed(meta::name(budget)) } else { status }
+            let is_own_precondition = status.code == 409 && options.resource_version.is_none();
+            if is_own_precondition { stale_budget_error(meta::name(budget)) } else { status }
         });
     }
-    take_from(store, budget, meta::name(&pod), how.dry_run)?;
-    delete_marked(store, target, how.clone())
+    consume_disruption(store, budget, meta::name(&pod), options.dry_run)?;
+    mark_and_delete(store, target, options.clone())
 }
 
-fn budgets_of(store: &Store, pod: &Value) -> Vec<Object> {
+fn matching_budgets(store: &Store, pod: &Value) -> Vec<Object> {
     let labels = &pod["metadata"]["labels"];
     store
         .list(&POD_DISRUPTION_BUDGETS, Some(meta::namespace(pod)))
         .into_iter()
-        .filter(|budget| object_accepts(&budget["spec"]["selector"], labels).unwrap_or(false))
+        .filter(|budget| matches_label_selector(&budget["spec"]["selector"], labels).unwrap_or(false))
         .collect()
 }
 
@@ -139,76 +145,80 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 /// Returns `true` if an unready pod may be evicted without consuming a disruption.
-fn unready_may_go(budget: &Value) -> bool {
-    let (current, desired) = (count(budget, "currentHealthy"), count(budget, "desiredHealthy"));
+fn allows_unready_eviction(budget: &Value) -> bool {
+    let (current, desired) = (status_count(budget, "currentHealthy"), status_count(budget, "desiredHealthy"));
     let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
     always || (current >= desired && desired > 0)
 }
 
-fn count(budget: &Value, field: &str) -> i64 {
+fn status_count(budget: &Value, field: &str) -> i64 {
     budget["status"][field].as_i64().unwrap_or(0)
 }
 
 /// Consumes one of the PDB's allowed disruptions (`checkAndDecrement`).
-fn take_from(store: &Store, budget: &Object, pod: &str, dry_run: bool) -> Result<(), Status> {
+fn consume_disruption(store: &Store, budget: &Object, pod: &str, dry_run: bool) -> Result<(), Status> {
     let (namespace, name) = (meta::namespace(budget), meta::name(budget));
     let now = store.now();
-    let step = |budget: &mut Value| {
-        check(budget)?;
-        let left = count(budget, "disruptionsAllowed") - 1;
-        budget["status"]["disruptionsAllowed"] = json!(left);
-        if left == 0 {
+    let decrement = |budget: &mut Value| {
+        check_disruption_allowed(budget)?;
+        let remaining = status_count(budget, "disruptionsAllowed") - 1;
+        budget["status"]["disruptionsAllowed"] = json!(remaining);
+        if remaining == 0 {
             mark_insufficient(budget, &now);
         }
-        let mut waiting = budget["status"]["disruptedPods"].take();
-        if !waiting.is_object() {
-            waiting = json!({});
+        let mut disrupted = budget["status"]["disruptedPods"].take();
+        if !disrupted.is_object() {
+            disrupted = json!({});
         }
-        waiting[pod] = json!(now);
-        budget["status"]["disruptedPods"] = waiting;
+        disrupted[pod] = json!(now);
+        budget["status"]["disruptedPods"] = disrupted;
         Ok(())
     };
     if dry_run {
-        store.preview_modify(&POD_DISRUPTION_BUDGETS, namespace, name, step).map(drop)
+        store.dry_run_modify(&POD_DISRUPTION_BUDGETS, namespace, name, decrement).map(drop)
     } else {
-        store.try_modify(&POD_DISRUPTION_BUDGETS, namespace, name, step).map(drop)
+        store.try_modify(&POD_DISRUPTION_BUDGETS, namespace, name, decrement).map(drop)
     }
 }
 
-fn check(budget: &Value) -> Result<(), Status> {
+fn check_disruption_allowed(budget: &Value) -> Result<(), Status> {
     let name = meta::name(budget);
     let generation = budget["metadata"]["generation"].as_i64().unwrap_or(0);
-    if count(budget, "observedGeneration") < generation {
-        return Err(still_processed(name));
+    if status_count(budget, "observedGeneration") < generation {
+        return Err(stale_budget_error(name));
     }
-    let allowed = count(budget, "disruptionsAllowed");
+    let allowed = status_count(budget, "disruptionsAllowed");
     if allowed < 0 {
-        return Err(refused(name, "pdb disruptions allowed is negative"));
+        return Err(forbidden_error(name, "pdb disruptions allowed is negative"));
     }
-    let waiting = budget["status"]["disruptedPods"].as_object().map_or(0, serde_json::Map::len);
-    if waiting > MOST_DISRUPTED {
-        let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
-        return Err(refused(name, why));
+    let disrupted = budget["status"]["disruptedPods"].as_object().map_or(0, serde_json::Map::len);
+    if disrupted > MAX_DISRUPTED_PODS {
+        let message = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
+        return Err(forbidden_error(name, message));
     }
-    if allowed == 0 { Err(violated(&why_none_allowed(budget))) } else { Ok(()) }
+    if allowed == 0 { Err(violation_error(&describe_violation(budget))) } else { Ok(()) }
 }
 
-fn refused(name: &str, why: &str) -> Status {
+fn forbidden_error(name: &str, message: &str) -> Status {
     Status {
         details: Some(json!({ "name": name, "group": "policy", "kind": "poddisruptionbudget" })),
-        ..Status::new(403, "Forbidden", format!("poddisruptionbudget.policy {name:?} is forbidden: {why}"))
+        ..Status::new(
+            403,
+            "Forbidden",
+            format!("poddisruptionbudget.policy {name:?} is forbidden: {message}"),
+        )
     }
 }
 
-fn why_none_allowed(budget: &Value) -> String {
+fn describe_violation(budget: &Value) -> String {
     let name = meta::name(budget);
     let conditions = budget["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
     let condition = conditions.iter().find(|c| c["type"] == "DisruptionAllowed" && c["status"] == "False");
-    let said = condition
+    let detail = condition
         .map(|c| (c["reason"].as_str().unwrap_or_default(), c["message"].as_str().unwrap_or_default()))
         .filter(|(_, message)| !message.is_empty());
-    let (current, desired) = (count(budget, "currentHealthy"), count(budget, "desiredHealthy"));
-    match said {
+    let (current, desired) = (status_count(budget, "currentHealthy"), status_count(budget, "desiredHealthy"));
+    match detail {
         Some(("SyncFailed", message)) => {
             format!(
                 "The disruption budget {name} does not allow evicting pods currently because it failed sync: {message}"
@@ -226,14 +236,14 @@ fn why_none_allowed(budget: &Value) -> String {
     }
 }
 
-fn violated(why: &str) -> Status {
+fn violation_error(message: &str) -> Status {
     Status::new(429, "TooManyRequests", "Cannot evict pod as it would violate the pod's disruption budget.")
-        .cause("DisruptionBudget", why, None)
+        .with_cause("DisruptionBudget", message, None)
 }
 
-fn still_processed(name: &str) -> Status {
-    violated(&format!("The disruption budget {name} is still being processed by the server."))
-        .retry_after(RETRY_SECONDS)
+fn stale_budget_error(name: &str) -> Status {
+    violation_error(&format!("The disruption budget {name} is still being processed by the server."))
+        .with_retry_after(RETRY_SECONDS)
 }
 
 fn mark_insufficient(budget: &mut Value, now: &str) {
@@ -265,12 +275,12 @@ fn set_condition(status: &mut Value, mut condition: Value) {
 /// Adds the `DisruptionTarget` condition to the pod and deletes it (`addConditionAndDeletePod`).
 ///
 /// The client's preconditions are checked only here, after the disruption has been consumed.
-fn delete_marked(store: &Store, target: &Target, mut how: Deletion) -> Result<(), Status> {
+fn mark_and_delete(store: &Store, target: &Target, mut options: DeleteOptions) -> Result<(), Status> {
     let (namespace, name) = (target.namespace(), target.name());
-    if !how.dry_run {
+    if !options.dry_run {
         let now = store.now();
         let marked = store.try_modify(&PODS, namespace, name, |pod| {
-            how.check(&PODS, pod)?;
+            options.check_preconditions(&PODS, pod)?;
             let condition = json!({
                 "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
                 "message": "Eviction API: evicting", "lastTransitionTime": now,
@@ -279,9 +289,9 @@ fn delete_marked(store: &Store, target: &Target, mut how: Deletion) -> Result<()
             set_condition(&mut pod["status"], condition);
             Ok(())
         })?;
-        if how.resource_version.is_some() {
-            how.resource_version = Some(meta::text(&marked, "resourceVersion").to_owned());
+        if options.resource_version.is_some() {
+            options.resource_version = Some(meta::text(&marked, "resourceVersion").to_owned());
         }
     }
-    store.delete(&PODS, namespace, name, &how).map(drop)
+    store.delete(&PODS, namespace, name, &options).map(drop)
 }

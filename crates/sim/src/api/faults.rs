@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::access::Attributes;
 use super::request::Call;
 use super::webhook::Webhook;
-use super::{Refusal, answer};
+use super::{Rejection, response};
 use crate::store::{Status, meta};
 
 /// The state of connections to the server.
@@ -41,7 +41,7 @@ pub struct Dropped;
 /// characters.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Matching {
+pub struct RequestFilter {
     /// The verbs to match, such as `get`, `list`, `watch`, `create`, `patch` or `delete`.
     pub verbs: Vec<String>,
     /// The plural resource name and any subresource, such as `nodes` or `pods/eviction`.
@@ -53,16 +53,17 @@ pub struct Matching {
     pub path: Option<String>,
 }
 
-impl Matching {
+impl RequestFilter {
     /// Returns `true` if the request matches every field that is set.
-    pub(super) fn accepts(&self, what: &Attributes) -> bool {
-        let fits = |pattern: &Option<String>, text: &str| pattern.as_deref().is_none_or(|p| glob(p, text));
-        (self.verbs.is_empty() || self.verbs.iter().any(|verb| verb == "*" || *verb == what.verb))
-            && fits(&self.resource, &what.resource())
-            && fits(&self.namespace, &what.namespace)
-            && fits(&self.name, &what.name)
-            && fits(&self.user, &what.user)
-            && fits(&self.path, &what.path)
+    pub(super) fn matches(&self, attributes: &Attributes) -> bool {
+        let field_matches =
+            |pattern: &Option<String>, text: &str| pattern.as_deref().is_none_or(|p| matches_glob(p, text));
+        (self.verbs.is_empty() || self.verbs.iter().any(|verb| verb == "*" || *verb == attributes.verb))
+            && field_matches(&self.resource, &attributes.resource())
+            && field_matches(&self.namespace, &attributes.namespace)
+            && field_matches(&self.name, &attributes.name)
+            && field_matches(&self.user, &attributes.user)
+            && field_matches(&self.path, &attributes.path)
     }
 }
 
@@ -85,58 +86,58 @@ pub enum Effect {
 /// A fault and the requests that it applies to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
-    pub matching: Matching,
+    pub matching: RequestFilter,
     pub effect: Effect,
     /// How many times the rule applies, or `None` for no limit.
     pub times: Option<u32>,
     /// How long the rule applies, or `None` for no limit.
-    pub lasts: Option<Duration>,
+    pub duration: Option<Duration>,
 }
 
 impl Rule {
     /// Creates a rule that never expires.
-    pub fn always(matching: Matching, effect: Effect) -> Rule {
-        Rule { matching, effect, times: None, lasts: None }
+    pub fn always(matching: RequestFilter, effect: Effect) -> Rule {
+        Rule { matching, effect, times: None, duration: None }
     }
 }
 
 /// Degraded behavior of a Service that is reached through the API server's proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ailment {
+pub struct ServiceFault {
     /// The latency added to each response.
     pub latency: Duration,
     /// The percentage of requests that fail.
-    pub failing: u32,
+    pub failure_percent: u32,
     pub code: u16,
 }
 
 #[derive(Debug)]
-struct Active {
+struct ActiveRule {
     rule: Rule,
-    left: Option<u32>,
-    ends: Option<Instant>,
+    remaining: Option<u32>,
+    expires_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
-struct Script {
-    rules: Vec<Active>,
+struct FaultState {
+    rules: Vec<ActiveRule>,
     webhooks: Vec<Webhook>,
     /// Service faults and their expiry, keyed by namespace and name.
-    ailments: BTreeMap<(String, String), (Ailment, Option<Instant>)>,
+    service_faults: BTreeMap<(String, String), (ServiceFault, Option<Instant>)>,
     /// Incremented on each connection change, so that an old timer cannot undo a newer change.
-    turn: u64,
+    generation: u64,
 }
 
 /// A handle to the active faults. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Faults {
-    script: Arc<Mutex<Script>>,
+    state: Arc<Mutex<FaultState>>,
     connection: Arc<watch::Sender<Connection>>,
 }
 
 impl Default for Faults {
     fn default() -> Faults {
-        Faults { script: Arc::default(), connection: Arc::new(watch::Sender::new(Connection::Open)) }
+        Faults { state: Arc::default(), connection: Arc::new(watch::Sender::new(Connection::Open)) }
     }
 }
 
@@ -145,8 +146,8 @@ impl Faults {
         Faults::default()
     }
 
-    fn script(&self) -> MutexGuard<'_, Script> {
-        self.script.lock()
+    fn lock_state(&self) -> MutexGuard<'_, FaultState> {
+        self.state.lock()
     }
 
     /// Subscribes to the connection state.
@@ -156,18 +157,18 @@ impl Faults {
 
     /// Sets the connection state until it is changed again.
     pub fn set_connection(&self, state: Connection) {
-        self.script().turn += 1;
+        self.lock_state().generation += 1;
         self.connection.send_replace(state);
     }
 
     /// Sets the connection state for `duration`. Must be called within a Tokio runtime.
-    pub fn set_connection_for(&self, state: Connection, lasts: Duration) {
+    pub fn set_connection_for(&self, state: Connection, duration: Duration) {
         self.set_connection(state);
-        let turn = self.script().turn;
+        let generation = self.lock_state().generation;
         let faults = self.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(lasts).await;
-            if faults.script().turn == turn {
+            tokio::time::sleep(duration).await;
+            if faults.lock_state().generation == generation {
                 faults.set_connection(Connection::Open);
             }
         });
@@ -175,77 +176,89 @@ impl Faults {
 
     /// Adds a rule. If several rules match a request, their delays add up and the first other effect wins.
     pub fn add(&self, rule: Rule) {
-        let ends = rule.lasts.map(|lasts| Instant::now() + lasts);
-        let left = rule.times;
-        self.script().rules.push(Active { rule, left, ends });
+        let expires_at = rule.duration.map(|duration| Instant::now() + duration);
+        let remaining = rule.times;
+        self.lock_state().rules.push(ActiveRule { rule, remaining, expires_at });
     }
 
     /// Denies the matching requests with a 403.
-    pub fn forbid(&self, matching: Matching) {
+    pub fn forbid(&self, matching: RequestFilter) {
         self.add(Rule::always(matching, Effect::Forbid));
     }
 
     /// Adds an admission webhook or policy.
-    pub fn deny(&self, webhook: Webhook) {
-        self.script().webhooks.push(webhook);
+    pub fn add_webhook(&self, webhook: Webhook) {
+        self.lock_state().webhooks.push(webhook);
     }
 
     /// Degrades a Service for `duration`, or indefinitely if it is `None`.
-    pub fn ail(&self, namespace: &str, name: &str, ailment: Ailment, lasts: Option<Duration>) {
-        let ends = lasts.map(|lasts| Instant::now() + lasts);
-        self.script().ailments.insert((namespace.to_owned(), name.to_owned()), (ailment, ends));
+    pub fn set_service_fault(
+        &self,
+        namespace: &str,
+        name: &str,
+        fault: ServiceFault,
+        duration: Option<Duration>,
+    ) {
+        let expires_at = duration.map(|duration| Instant::now() + duration);
+        self.lock_state().service_faults.insert((namespace.to_owned(), name.to_owned()), (fault, expires_at));
     }
 
     /// Returns a Service's current fault, or the default if it has none.
-    pub(super) fn ailment(&self, namespace: &str, name: &str) -> Ailment {
-        let script = self.script();
-        let found = script.ailments.get(&(namespace.to_owned(), name.to_owned()));
-        let lasting = found.filter(|(_, ends)| ends.is_none_or(|ends| ends > Instant::now()));
-        lasting.map(|(ailment, _)| ailment.clone()).unwrap_or_default()
+    pub(super) fn service_fault(&self, namespace: &str, name: &str) -> ServiceFault {
+        let state = self.lock_state();
+        let found = state.service_faults.get(&(namespace.to_owned(), name.to_owned()));
+        let active =
+            found.filter(|(_, expires_at)| expires_at.is_none_or(|expires_at| expires_at > Instant::now()));
+        active.map(|(fault, _)| fault.clone()).unwrap_or_default()
     }
 
     /// Removes all rules, webhooks, Service faults and connection faults.
     pub fn clear(&self) {
         {
-            let mut script = self.script();
-            script.ailments.clear();
-            script.rules.clear();
-            script.webhooks.clear();
+            let mut state = self.lock_state();
+            state.service_faults.clear();
+            state.rules.clear();
+            state.webhooks.clear();
         }
         self.set_connection(Connection::Open);
     }
 
     /// Returns `true` if a `Forbid` rule matches, consuming one of its uses.
-    pub(super) fn forbids(&self, what: &Attributes) -> bool {
-        self.take(what, |effect| *effect == Effect::Forbid).is_some()
+    pub(super) fn forbids(&self, attributes: &Attributes) -> bool {
+        self.take_effect(attributes, |effect| *effect == Effect::Forbid).is_some()
     }
 
     /// Returns the effect of the first active, matching rule that `predicate` accepts, consuming one of its uses.
-    fn take(&self, what: &Attributes, wanted: impl Fn(&Effect) -> bool) -> Option<Effect> {
+    fn take_effect(&self, attributes: &Attributes, predicate: impl Fn(&Effect) -> bool) -> Option<Effect> {
         let now = Instant::now();
-        let mut script = self.script();
-        script.rules.retain(|a| a.left != Some(0) && a.ends.is_none_or(|ends| now < ends));
-        let found =
-            script.rules.iter_mut().find(|a| wanted(&a.rule.effect) && a.rule.matching.accepts(what))?;
-        if let Some(left) = &mut found.left {
-            *left -= 1;
+        let mut state = self.lock_state();
+        state
+            .rules
+            .retain(|a| a.remaining != Some(0) && a.expires_at.is_none_or(|expires_at| now < expires_at));
+        let found = state
+            .rules
+            .iter_mut()
+            .find(|a| predicate(&a.rule.effect) && a.rule.matching.matches(attributes))?;
+        if let Some(remaining) = &mut found.remaining {
+            *remaining -= 1;
         }
         Some(found.rule.effect.clone())
     }
 
-    fn delay(&self, what: &Attributes) -> Duration {
+    fn take_delay(&self, attributes: &Attributes) -> Duration {
         let now = Instant::now();
-        let mut script = self.script();
+        let mut state = self.lock_state();
         let mut sum = 0;
-        for active in &mut script.rules {
-            let live = active.left != Some(0) && active.ends.is_none_or(|ends| now < ends);
+        for active in &mut state.rules {
+            let live =
+                active.remaining != Some(0) && active.expires_at.is_none_or(|expires_at| now < expires_at);
             if let Effect::DelayMs(millis) = active.rule.effect
                 && live
-                && active.rule.matching.accepts(what)
+                && active.rule.matching.matches(attributes)
             {
                 sum += millis;
-                if let Some(left) = &mut active.left {
-                    *left -= 1;
+                if let Some(remaining) = &mut active.remaining {
+                    *remaining -= 1;
                 }
             }
         }
@@ -253,25 +266,25 @@ impl Faults {
     }
 
     /// Applies connection faults, delays and injected errors before the request is handled.
-    pub(super) async fn meet(&self, call: &Call) -> Result<(), Refusal> {
+    pub(super) async fn intercept(&self, call: &Call) -> Result<(), Rejection> {
         let mut connection = self.connection();
         let hung = *connection.borrow() == Connection::Hanging;
         if hung {
             let _ = connection.wait_for(|state| *state != Connection::Hanging).await;
         }
         if *connection.borrow() == Connection::Down {
-            return Err(Refusal::Raw(dropped()));
+            return Err(Rejection::Raw(dropped()));
         }
-        let what = Attributes::of(call);
-        let delay = self.delay(&what);
+        let attributes = Attributes::from_call(call);
+        let delay = self.take_delay(&attributes);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        match self.take(&what, |effect| !matches!(effect, Effect::Forbid | Effect::DelayMs(_))) {
+        match self.take_effect(&attributes, |effect| !matches!(effect, Effect::Forbid | Effect::DelayMs(_))) {
             None | Some(Effect::Forbid | Effect::DelayMs(_)) => Ok(()),
-            Some(Effect::Throttle(seconds)) => Err(Refusal::Raw(throttled(seconds))),
-            Some(Effect::Fail(code)) => Err(failure(code, &what).into()),
-            Some(Effect::Drop) => Err(Refusal::Raw(dropped())),
+            Some(Effect::Throttle(seconds)) => Err(Rejection::Raw(throttled(seconds))),
+            Some(Effect::Fail(code)) => Err(status_for_code(code, &attributes).into()),
+            Some(Effect::Drop) => Err(Rejection::Raw(dropped())),
             Some(Effect::Hang) => {
                 std::future::pending::<()>().await;
                 Ok(())
@@ -281,30 +294,34 @@ impl Faults {
 
     /// Fails with a 403 if the user's role or a rule forbids the request.
     pub(super) fn authorize(&self, call: &Call) -> Result<(), Status> {
-        let what = Attributes::of(call);
-        if super::roles::forbid(&what) || self.forbids(&what) { Err(what.forbidden()) } else { Ok(()) }
+        let attributes = Attributes::from_call(call);
+        if super::roles::is_forbidden(&attributes) || self.forbids(&attributes) {
+            Err(attributes.forbidden())
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the webhooks that review a change, in order, up to the first that denies it. Consumes one use of each.
-    pub(super) fn asked(&self, what: &Attributes, labels: &Value) -> Vec<Webhook> {
-        let mut script = self.script();
-        let mut asked = Vec::new();
-        for webhook in script.webhooks.iter_mut().filter(|webhook| webhook.is_asked(what, labels)) {
-            asked.push(webhook.clone());
-            if let Some(left) = &mut webhook.times {
-                *left -= 1;
+    pub(super) fn take_webhooks(&self, attributes: &Attributes, labels: &Value) -> Vec<Webhook> {
+        let mut state = self.lock_state();
+        let mut webhooks = Vec::new();
+        for webhook in state.webhooks.iter_mut().filter(|webhook| webhook.matches(attributes, labels)) {
+            webhooks.push(webhook.clone());
+            if let Some(remaining) = &mut webhook.times {
+                *remaining -= 1;
             }
             if !webhook.passes && webhook.moves.is_none() {
                 break;
             }
         }
-        asked
+        webhooks
     }
 }
 
 /// Builds the 429 response of API Priority and Fairness, which is plain text rather than a `Status`.
 fn throttled(seconds: u32) -> Response {
-    let mut response = answer::text(429, "Too many requests, please try again later.\n");
+    let mut response = response::text(429, "Too many requests, please try again later.\n");
     let headers = response.headers_mut();
     headers.insert("retry-after", HeaderValue::from(seconds));
     for name in ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"] {
@@ -316,22 +333,22 @@ fn throttled(seconds: u32) -> Response {
 }
 
 fn dropped() -> Response {
-    let mut response = answer::text(503, "connection lost\n");
+    let mut response = response::text(503, "connection lost\n");
     response.extensions_mut().insert(Dropped);
     response
 }
 
-fn failure(code: u16, what: &Attributes) -> Status {
+fn status_for_code(code: u16, attributes: &Attributes) -> Status {
     match code {
         401 => Status::new(401, "Unauthorized", "Unauthorized"),
-        403 => what.forbidden(),
+        403 => attributes.forbidden(),
         409 => Status::new(
             409,
             "Conflict",
             format!(
                 "Operation cannot be fulfilled on {} {:?}: the object has been modified; please apply your changes to \
                  the latest version and try again",
-                what.plural, what.name
+                attributes.plural, attributes.name
             ),
         ),
         429 => Status::new(429, "TooManyRequests", "the server has received too many requests"),
@@ -343,14 +360,14 @@ fn failure(code: u16, what: &Attributes) -> Status {
 }
 
 /// Returns `true` if `text` matches `pattern`, in which `*` matches any sequence of characters.
-pub(super) fn glob(pattern: &str, text: &str) -> bool {
+pub(super) fn matches_glob(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut text) = text.strip_prefix(first) else { return false };
     let parts: Vec<&str> = rest.split('*').collect();
     let Some((last, middle)) = parts.split_last() else { return true };
     for part in middle {
         match text.find(part) {
-            Some(at) => text = &text[at + part.len()..],
+            Some(index) => text = &text[index + part.len()..],
             None => return false,
         }
     }
@@ -374,35 +391,35 @@ mod tests {
     }
 
     #[test]
-    fn patterns() {
+    fn glob_matches_wildcards() {
         for (pattern, text) in
             [("*", ""), ("a*c", "abc"), ("*prod*", "x-prod-y"), ("a", "a"), ("a*b*c", "a1b2c")]
         {
-            assert!(glob(pattern, text), "{pattern} {text}");
+            assert!(matches_glob(pattern, text), "{pattern} {text}");
         }
         for (pattern, text) in [("a*c", "ab"), ("a", "ab"), ("ab*ba", "aba"), ("*x", "y")] {
-            assert!(!glob(pattern, text), "{pattern} {text}");
+            assert!(!matches_glob(pattern, text), "{pattern} {text}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rules_end_by_count_and_by_time() {
+    async fn rules_expire_by_count_and_time() {
         let faults = Faults::new();
-        let matching = Matching { resource: Some("pods/eviction".into()), ..Matching::default() };
-        let always = |effect: &Effect| *effect == Effect::Hang;
+        let matching = RequestFilter { resource: Some("pods/eviction".into()), ..RequestFilter::default() };
+        let is_hang = |effect: &Effect| *effect == Effect::Hang;
         faults.add(Rule { times: Some(2), ..Rule::always(matching.clone(), Effect::Hang) });
-        assert!(faults.take(&eviction(), always).is_some());
-        assert!(faults.take(&eviction(), always).is_some());
-        assert!(faults.take(&eviction(), always).is_none());
-        let lasts = Some(Duration::from_secs(5));
-        faults.add(Rule { lasts, ..Rule::always(matching, Effect::Hang) });
-        assert!(faults.take(&eviction(), always).is_some());
+        assert!(faults.take_effect(&eviction(), is_hang).is_some());
+        assert!(faults.take_effect(&eviction(), is_hang).is_some());
+        assert!(faults.take_effect(&eviction(), is_hang).is_none());
+        let duration = Some(Duration::from_secs(5));
+        faults.add(Rule { duration, ..Rule::always(matching, Effect::Hang) });
+        assert!(faults.take_effect(&eviction(), is_hang).is_some());
         tokio::time::advance(Duration::from_secs(6)).await;
-        assert!(faults.take(&eviction(), always).is_none());
+        assert!(faults.take_effect(&eviction(), is_hang).is_none());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_fault_ends_unless_a_newer_one_came() {
+    async fn connection_fault_expires_unless_superseded() {
         let faults = Faults::new();
         let mut connection = faults.connection();
         faults.set_connection_for(Connection::Down, Duration::from_secs(5));

@@ -8,7 +8,7 @@ use super::strategic::{ListKind, list_kind};
 use crate::store::{Resource, meta};
 
 /// Metadata fields that no manager owns.
-const SYSTEM: &[&str] = &[
+const SYSTEM_FIELDS: &[&str] = &[
     "name",
     "namespace",
     "uid",
@@ -33,9 +33,9 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Creates the writer for a request other than an apply.
-    pub(super) fn of(call: &Call, subresource: Option<&str>, time: String) -> Writer {
+    pub(super) fn from_call(call: &Call, subresource: Option<&str>, time: String) -> Writer {
         let subresource = subresource.unwrap_or_default().to_owned();
-        Writer { manager: call.manager(), operation: "Update", subresource, time }
+        Writer { manager: call.field_manager(), operation: "Update", subresource, time }
     }
 
     /// Returns `true` if the `managedFields` entry belongs to this writer.
@@ -45,9 +45,9 @@ impl Writer {
             && entry["subresource"].as_str().unwrap_or_default() == self.subresource
     }
 
-    fn entry(&self, r: &Resource, fields: &Value) -> Value {
+    fn entry(&self, resource: &Resource, fields: &Value) -> Value {
         let mut entry = json!({
-            "manager": self.manager, "operation": self.operation, "apiVersion": r.api_version(), "time": self.time,
+            "manager": self.manager, "operation": self.operation, "apiVersion": resource.api_version(), "time": self.time,
             "fieldsType": "FieldsV1", "fieldsV1": fields,
         });
         if !self.subresource.is_empty() {
@@ -59,7 +59,7 @@ impl Writer {
 
 fn is_system(depth: usize, parent: &str, field: &str) -> bool {
     (depth == 0 && matches!(field, "apiVersion" | "kind"))
-        || (depth == 1 && parent == "metadata" && SYSTEM.contains(&field))
+        || (depth == 1 && parent == "metadata" && SYSTEM_FIELDS.contains(&field))
 }
 
 fn element_name(key: &str, element: &Value) -> String {
@@ -67,18 +67,18 @@ fn element_name(key: &str, element: &Value) -> String {
 }
 
 /// Returns the set of all fields in `value`, which is `depth` levels below the object's root.
-fn set_at(value: &Value, depth: usize, parent: &str, name: &str) -> Value {
+fn field_set_at(value: &Value, depth: usize, parent: &str, name: &str) -> Value {
     match value {
         Value::Object(map) => map
             .iter()
             .filter(|(field, _)| !is_system(depth, name, field))
-            .map(|(field, inner)| (format!("f:{field}"), set_at(inner, depth + 1, name, field)))
+            .map(|(field, inner)| (format!("f:{field}"), field_set_at(inner, depth + 1, name, field)))
             .collect(),
         Value::Array(list) => match list_kind(parent, name) {
             ListKind::Keyed(key) => list
                 .iter()
                 .map(|element| {
-                    let mut fields = set_at(element, depth + 1, name, name);
+                    let mut fields = field_set_at(element, depth + 1, name, name);
                     fields["."] = json!({});
                     (element_name(key, element), fields)
                 })
@@ -91,8 +91,8 @@ fn set_at(value: &Value, depth: usize, parent: &str, name: &str) -> Value {
 }
 
 /// Returns the set of all fields in `object`, except system fields.
-pub(super) fn all_of(object: &Value) -> Value {
-    without_empty_metadata(set_at(object, 0, "", ""))
+pub(super) fn field_set(object: &Value) -> Value {
+    without_empty_metadata(field_set_at(object, 0, "", ""))
 }
 
 fn without_empty_metadata(mut set: Value) -> Value {
@@ -107,14 +107,14 @@ fn changed_at(old: &Value, new: &Value, depth: usize, parent: &str, name: &str) 
     let mut set = Map::new();
     let mut compare = |label: String, before: Option<&Value>, after: &Value, parent: &str, field: &str| {
         let Some(before) = before.filter(|before| !before.is_null()) else {
-            set.insert(label, set_at(after, depth + 1, parent, field));
+            set.insert(label, field_set_at(after, depth + 1, parent, field));
             return;
         };
         if before == after {
             return;
         }
         let inner = changed_at(before, after, depth + 1, parent, field);
-        let leaf = !splits(before, after, parent, field);
+        let leaf = !is_granular(before, after, parent, field);
         if leaf || !inner.is_empty() {
             set.insert(label, Value::Object(inner));
         }
@@ -128,8 +128,8 @@ fn changed_at(old: &Value, new: &Value, depth: usize, parent: &str, name: &str) 
         (Value::Array(before), Value::Array(after)) => match list_kind(parent, name) {
             ListKind::Keyed(key) => {
                 for element in after {
-                    let twin = before.iter().find(|b| b.get(key) == element.get(key));
-                    compare(element_name(key, element), twin, element, name, name);
+                    let counterpart = before.iter().find(|b| b.get(key) == element.get(key));
+                    compare(element_name(key, element), counterpart, element, name, name);
                 }
             }
             ListKind::Set => {
@@ -145,7 +145,7 @@ fn changed_at(old: &Value, new: &Value, depth: usize, parent: &str, name: &str) 
 }
 
 /// Returns `true` if the values are compared field by field rather than as a whole.
-fn splits(before: &Value, after: &Value, parent: &str, field: &str) -> bool {
+fn is_granular(before: &Value, after: &Value, parent: &str, field: &str) -> bool {
     match (before, after) {
         (Value::Object(_), Value::Object(_)) => true,
         (Value::Array(_), Value::Array(_)) => list_kind(parent, field) != ListKind::Atomic,
@@ -161,37 +161,37 @@ pub(super) fn changed(old: &Value, new: &Value) -> Value {
 /// Returns the union of two field sets.
 pub(super) fn union(a: &Value, b: &Value) -> Value {
     let (Some(left), Some(right)) = (a.as_object(), b.as_object()) else { return json!({}) };
-    let mut all = left.clone();
+    let mut result = left.clone();
     for (name, inner) in right {
-        let merged = all.get(name).map_or_else(|| inner.clone(), |own| union(own, inner));
-        all.insert(name.clone(), merged);
+        let merged = result.get(name).map_or_else(|| inner.clone(), |existing| union(existing, inner));
+        result.insert(name.clone(), merged);
     }
-    Value::Object(all)
+    Value::Object(result)
 }
 
 /// Returns the fields of `a` that are not in `b`. A shared parent keeps its remaining children.
-pub(super) fn minus(a: &Value, b: &Value) -> Value {
+pub(super) fn difference(a: &Value, b: &Value) -> Value {
     let (Some(left), Some(right)) = (a.as_object(), b.as_object()) else { return a.clone() };
     left.iter()
         .filter_map(|(name, inner)| {
             let Some(other) = right.get(name) else { return Some((name.clone(), inner.clone())) };
-            let rest = minus(inner, other);
-            let left_over = rest.as_object().is_some_and(|map| !map.is_empty());
-            left_over.then(|| (name.clone(), rest))
+            let rest = difference(inner, other);
+            let has_remainder = rest.as_object().is_some_and(|map| !map.is_empty());
+            has_remainder.then(|| (name.clone(), rest))
         })
         .collect()
 }
 
 /// Returns the intersection of two field sets.
-pub(super) fn common(a: &Value, b: &Value) -> Value {
+pub(super) fn intersection(a: &Value, b: &Value) -> Value {
     let (Some(left), Some(right)) = (a.as_object(), b.as_object()) else { return json!({}) };
     left.iter()
         .filter_map(|(name, inner)| {
             let other = right.get(name)?;
-            let shared = common(inner, other);
+            let shared = intersection(inner, other);
             let leaf = is_leaf(inner) || is_leaf(other);
-            let some = shared.as_object().is_some_and(|map| !map.is_empty());
-            (leaf || some).then(|| (name.clone(), shared))
+            let has_shared = shared.as_object().is_some_and(|map| !map.is_empty());
+            (leaf || has_shared).then(|| (name.clone(), shared))
         })
         .collect()
 }
@@ -202,37 +202,38 @@ fn is_leaf(set: &Value) -> bool {
 
 /// Updates the `managedFields` of `new` after a write other than an apply. The writer takes ownership of the fields it
 /// changed.
-pub(super) fn track(r: &Resource, old: &Value, new: &mut Value, writer: &Writer) {
-    let kept = old["metadata"]["managedFields"].clone();
-    let reset = new["metadata"]["managedFields"].as_array().is_some_and(|all| {
-        !kept.is_null() && (all.is_empty() || all.iter().all(|e| e.as_object().is_some_and(Map::is_empty)))
+pub(super) fn track_update(resource: &Resource, old: &Value, new: &mut Value, writer: &Writer) {
+    let previous = old["metadata"]["managedFields"].clone();
+    let reset = new["metadata"]["managedFields"].as_array().is_some_and(|submitted| {
+        !previous.is_null()
+            && (submitted.is_empty() || submitted.iter().all(|e| e.as_object().is_some_and(Map::is_empty)))
     });
-    let mut entries = if reset { Vec::new() } else { kept.as_array().cloned().unwrap_or_default() };
-    let mut mine = changed(old, new);
-    if r.status
+    let mut entries = if reset { Vec::new() } else { previous.as_array().cloned().unwrap_or_default() };
+    let mut written = changed(old, new);
+    if resource.status
         && writer.subresource.is_empty()
-        && let Some(fields) = mine.as_object_mut()
+        && let Some(fields) = written.as_object_mut()
     {
         // The status belongs to whoever writes `/status`, even if the server set its initial value.
         fields.remove("f:status");
     }
-    if !is_leaf(&mine) && !reset {
+    if !is_leaf(&written) && !reset {
         let before = entries.iter().find(|entry| writer.owns(entry)).map(|entry| entry["fieldsV1"].clone());
-        let owned = before.map_or_else(|| mine.clone(), |before| union(&before, &mine));
+        let owned = before.map_or_else(|| written.clone(), |before| union(&before, &written));
         entries.retain(|entry| !writer.owns(entry));
         for entry in &mut entries {
-            entry["fieldsV1"] = minus(&entry["fieldsV1"], &mine);
+            entry["fieldsV1"] = difference(&entry["fieldsV1"], &written);
         }
-        entries.push(writer.entry(r, &owned));
+        entries.push(writer.entry(resource, &owned));
     }
-    store(new, entries);
+    set_managed_fields(new, entries);
 }
 
 /// Sets `managedFields`, dropping removed fields and empty entries.
-fn store(object: &mut Value, mut entries: Vec<Value>) {
-    let existing = all_of(object);
+fn set_managed_fields(object: &mut Value, mut entries: Vec<Value>) {
+    let existing = field_set(object);
     for entry in &mut entries {
-        let fields = common(&entry["fieldsV1"], &existing);
+        let fields = intersection(&entry["fieldsV1"], &existing);
         entry["fieldsV1"] = fields;
     }
     entries.retain(|entry| !is_leaf(&entry["fieldsV1"]));
@@ -247,7 +248,7 @@ fn store(object: &mut Value, mut entries: Vec<Value>) {
 /// Updates `managedFields` after an apply. The writer owns exactly `applied`, and other managers lose the `forced`
 /// fields.
 pub(super) fn track_apply(
-    r: &Resource,
+    resource: &Resource,
     old: &Value,
     new: &mut Value,
     writer: &Writer,
@@ -257,13 +258,13 @@ pub(super) fn track_apply(
     let mut entries = old["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
     let same = entries.iter().any(|entry| writer.owns(entry) && entry["fieldsV1"] == *applied);
     for entry in entries.iter_mut().filter(|entry| !writer.owns(entry)) {
-        entry["fieldsV1"] = minus(&entry["fieldsV1"], forced);
+        entry["fieldsV1"] = difference(&entry["fieldsV1"], forced);
     }
     if !same || changed(old, new) != json!({}) {
         entries.retain(|entry| !writer.owns(entry));
-        entries.push(writer.entry(r, applied));
+        entries.push(writer.entry(resource, applied));
     }
-    store(new, entries);
+    set_managed_fields(new, entries);
 }
 
 #[cfg(test)]
@@ -281,18 +282,18 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_owned_by_its_writer() {
+    fn writer_takes_ownership_of_changed_fields() {
         let old = json!({ "metadata": { "name": "n" }, "spec": { "podCIDR": "x" } });
         let mut new = old.clone();
         new["spec"]["unschedulable"] = json!(true);
-        track(&NODES, &old, &mut new, &writer("kubectl"));
+        track_update(&NODES, &old, &mut new, &writer("kubectl"));
         let entry = &new["metadata"]["managedFields"][0];
         assert_eq!(entry["manager"], "kubectl");
         assert_eq!(entry["fieldsV1"], json!({ "f:spec": { "f:unschedulable": {} } }));
 
         let mut again = new.clone();
         again["spec"]["unschedulable"] = json!(false);
-        track(&NODES, &new, &mut again, &writer("pitstop"));
+        track_update(&NODES, &new, &mut again, &writer("pitstop"));
         let entries = again["metadata"]["managedFields"].as_array().unwrap();
         assert_eq!(entries.len(), 1);
         assert_eq!(entries[0]["manager"], "pitstop");
@@ -311,11 +312,11 @@ mod tests {
     }
 
     #[test]
-    fn sets_add_and_subtract() {
+    fn field_set_operations() {
         let a = json!({ "f:x": {}, "f:y": { "f:z": {}, "f:w": {} } });
         let b = json!({ "f:y": { "f:z": {} } });
-        assert_eq!(minus(&a, &b), json!({ "f:x": {}, "f:y": { "f:w": {} } }));
-        assert_eq!(common(&a, &b), b);
+        assert_eq!(difference(&a, &b), json!({ "f:x": {}, "f:y": { "f:w": {} } }));
+        assert_eq!(intersection(&a, &b), b);
         assert_eq!(union(&b, &json!({ "f:x": {}, "f:y": { "f:w": {} } })), a);
     }
 }

@@ -28,11 +28,11 @@ use super::Api;
 use super::request::{Call, Target};
 use crate::store::Status;
 use crate::store::resources::PODS;
-use crate::wire::{Dial, refused};
+use crate::wire::{Dial, connection_refused};
 
 const PROTOCOL: &str = "v4.channel.k8s.io";
 /// The maximum number of bytes read from a port at a time.
-const CHUNK: usize = 16 * 1024;
+const CHUNK_SIZE: usize = 16 * 1024;
 
 /// The listeners on each node's loopback interface, keyed by node and port. Clones share state.
 #[derive(Clone, Default)]
@@ -47,68 +47,69 @@ impl fmt::Debug for Loopbacks {
 impl Loopbacks {
     /// Registers listeners for `ports` on `node`.
     pub fn listen(&self, node: &str, ports: &BTreeMap<u16, Dial>) {
-        let mut known = self.0.lock();
-        known.extend(ports.iter().map(|(port, dial)| ((node.to_owned(), *port), Arc::clone(dial))));
+        let mut listeners = self.0.lock();
+        listeners.extend(ports.iter().map(|(port, dial)| ((node.to_owned(), *port), Arc::clone(dial))));
     }
 
     fn dial(&self, node: &str, port: u16) -> io::Result<DuplexStream> {
         let key = (node.to_owned(), port);
         let dial = self.0.lock().get(&key).cloned();
-        dial.map_or_else(|| Err(refused()), |dial| dial())
+        dial.map_or_else(|| Err(connection_refused()), |dial| dial())
     }
 }
 
 /// A guard held by each user of an upgraded connection.
 #[derive(Clone, Debug)]
-pub struct Held {
-    _end: mpsc::Sender<()>,
+pub struct ConnectionGuard {
+    _sender: mpsc::Sender<()>,
 }
 
-impl Held {
+impl ConnectionGuard {
     /// Returns a guard and a receiver that closes once every clone of the guard is dropped.
     pub fn new() -> (Self, mpsc::Receiver<()>) {
         let (sender, receiver) = mpsc::channel(1);
-        (Self { _end: sender }, receiver)
+        (Self { _sender: sender }, receiver)
     }
 }
 
 /// Upgrades the request to a WebSocket and forwards the requested ports. Only host-network pods are reachable.
-pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
+pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let pod = api
         .store
         .get(&PODS, target.namespace(), target.name())
         .ok_or_else(|| Status::not_found(&PODS, target.name()))?;
     let offered = call.header("sec-websocket-protocol").unwrap_or_default();
-    let is_spoken = offered.split(',').any(|protocol| protocol.trim() == PROTOCOL);
-    let key = call.header("sec-websocket-key").filter(|_| is_spoken);
-    let (Some(key), Some((upgrade, held))) = (key, call.take_upgrade()) else {
+    let is_supported = offered.split(',').any(|protocol| protocol.trim() == PROTOCOL);
+    let key = call.header("sec-websocket-key").filter(|_| is_supported);
+    let (Some(key), Some((upgrade, guard))) = (key, call.take_upgrade()) else {
         return Err(Status::bad_request(format!("unable to upgrade: only {PROTOCOL} is spoken here")));
     };
-    let given = call.param("ports").unwrap_or_default();
-    let ports: Vec<u16> = given.split(',').filter_map(|port| port.parse().ok()).collect();
+    let ports_param = call.param("ports").unwrap_or_default();
+    let ports: Vec<u16> = ports_param.split(',').filter_map(|port| port.parse().ok()).collect();
     if ports.is_empty() {
         return Err(Status::bad_request("query parameter \"port\" is required"));
     }
     let text = |pointer: &str| pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     let node = text("/spec/nodeName");
-    if !api.options.network.reaches(&node) {
+    if !api.options.network.is_reachable(&node) {
         let message = format!(
             "error dialing backend: dial tcp {}:10250: connect: no route to host",
             text("/status/hostIP")
         );
         return Err(Status::new(500, "InternalError", message));
     }
-    let is_on_host = pod["spec"]["hostNetwork"] == true;
-    let dial =
-        |port: &u16| if is_on_host { api.options.loopbacks.dial(&node, *port) } else { Err(refused()) };
+    let is_host_network = pod["spec"]["hostNetwork"] == true;
+    let dial = |port: &u16| {
+        if is_host_network { api.options.loopbacks.dial(&node, *port) } else { Err(connection_refused()) }
+    };
     let streams: Vec<(u16, io::Result<DuplexStream>)> =
         ports.iter().map(|port| (*port, dial(port))).collect();
     tokio::spawn(async move {
         if let Ok(upgraded) = upgrade.await {
             let socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
-            carry(socket, streams).await;
+            relay(socket, streams).await;
         }
-        drop(held);
+        drop(guard);
     });
     let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()));
     let mut response = Response::new(Body::empty());
@@ -125,7 +126,7 @@ pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response
 }
 
 /// Relays data until the client disconnects or every port has closed.
-async fn carry(
+async fn relay(
     socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>,
     streams: Vec<(u16, io::Result<DuplexStream>)>,
 ) {
@@ -140,7 +141,7 @@ async fn carry(
         match stream {
             Ok(stream) => {
                 let (reader, writer) = tokio::io::split(stream);
-                tokio::spawn(read(reader, channel, sender.clone()));
+                tokio::spawn(read_port(reader, channel, sender.clone()));
                 writers.push(Some(writer));
             }
             Err(error) => {
@@ -177,8 +178,8 @@ async fn carry(
     let _ = sink.send(Message::Close(None)).await;
 }
 
-async fn read(mut reader: ReadHalf<DuplexStream>, channel: u8, frames: mpsc::Sender<Bytes>) {
-    let mut chunk = vec![0; CHUNK];
+async fn read_port(mut reader: ReadHalf<DuplexStream>, channel: u8, frames: mpsc::Sender<Bytes>) {
+    let mut chunk = vec![0; CHUNK_SIZE];
     while let Ok(count @ 1..) = reader.read(&mut chunk).await {
         if frames.send(frame(channel, &chunk[..count])).await.is_err() {
             return;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use axum::response::Response;
 
 use super::request::Call;
-use super::{Api, answer};
+use super::{Api, response};
 
 /// The checks that a v1.33 server lists, in order. `readyz` adds `etcd-readiness`, `informer-sync` and `shutdown`.
 const CHECKS: &[&str] = &[
@@ -42,9 +42,9 @@ const CHECKS: &[&str] = &[
 ];
 
 /// Handles a health path such as `readyz` or `livez/ping`.
-pub(super) fn answer(api: &Api, path: &str, call: &Call) -> Response {
+pub(super) fn handle(api: &Api, path: &str, call: &Call) -> Response {
     let (kind, single) = path.split_once('/').unwrap_or((path, ""));
-    let works = |check: &str| api.has_quorum() || !matches!(check, "etcd" | "etcd-readiness");
+    let passes = |check: &str| api.has_quorum() || !matches!(check, "etcd" | "etcd-readiness");
     let mut checks: Vec<&str> = CHECKS.to_vec();
     if kind == "readyz" {
         checks.insert(3, "etcd-readiness");
@@ -53,9 +53,9 @@ pub(super) fn answer(api: &Api, path: &str, call: &Call) -> Response {
     }
     if !single.is_empty() {
         return match checks.iter().find(|check| **check == single) {
-            None => answer::text(404, "404 page not found\n"),
-            Some(check) if works(check) => answer::text(200, "ok"),
-            Some(_) => answer::text(500, "internal server error: reason withheld\n"),
+            None => response::text(404, "404 page not found\n"),
+            Some(check) if passes(check) => response::text(200, "ok"),
+            Some(_) => response::text(500, "internal server error: reason withheld\n"),
         };
     }
     let mut lines = String::new();
@@ -64,7 +64,7 @@ pub(super) fn answer(api: &Api, path: &str, call: &Call) -> Response {
         let excluded = call.param("exclude") == Some(check);
         let line = if excluded {
             writeln!(lines, "[+]{check} excluded: ok")
-        } else if works(check) {
+        } else if passes(check) {
             writeln!(lines, "[+]{check} ok")
         } else {
             healthy = false;
@@ -74,8 +74,8 @@ pub(super) fn answer(api: &Api, path: &str, call: &Call) -> Response {
         let _ = line;
     }
     match (healthy, call.flag("verbose")) {
-        (true, false) => answer::text(200, "ok"),
-        (true, true) => answer::text(200, format!("{lines}{kind} check passed\n")),
-        (false, _) => answer::text(500, format!("{lines}{kind} check failed\n")),
+        (true, false) => response::text(200, "ok"),
+        (true, true) => response::text(200, format!("{lines}{kind} check passed\n")),
+        (false, _) => response::text(500, format!("{lines}{kind} check failed\n")),
     }
 }

@@ -16,18 +16,18 @@ use serde_json::Value;
 
 use super::faults::Connection;
 use super::request::{Call, Target};
-use super::{Api, answer};
+use super::{Api, response};
 use crate::store::resources::PODS;
 use crate::store::{Object, Status, clock};
 use crate::world::fingerprint;
 use crate::world::pods::LOG;
 
 /// The time between log lines, in seconds.
-const EVERY: i64 = 2;
+const LINE_INTERVAL_SECS: i64 = 2;
 /// The number of lines that survive log rotation.
-const KEPT: i64 = 5000;
+const MAX_LINES: i64 = 5000;
 /// The log lines of containers for which the scenario specifies none.
-const USUAL: [&str; 5] = [
+const DEFAULT_LINES: [&str; 5] = [
     "level=info msg=\"request served\" path=/healthz status=200",
     "level=info msg=\"request served\" path=/api/items status=200",
     "level=info msg=\"request served\" path=/api/items status=201",
@@ -37,16 +37,16 @@ const USUAL: [&str; 5] = [
 
 /// One execution of a container.
 #[derive(Clone, Debug, PartialEq)]
-struct Run {
+struct ContainerRun {
     container: String,
     started: Timestamp,
     /// The finish time and exit code, or `None` if the container is still running.
     ended: Option<(Timestamp, i64)>,
-    words: Vec<String>,
+    custom_lines: Vec<String>,
 }
 
 #[derive(Debug, Default)]
-struct Wanted {
+struct LogOptions {
     since: Option<Timestamp>,
     tail: Option<i64>,
     timestamps: bool,
@@ -54,34 +54,34 @@ struct Wanted {
 }
 
 /// Responds with a container's log, streaming new lines if `follow` is set.
-pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
+pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let pod = read_pod(api, target)?;
-    let container = container_of(&pod, target.name(), call.param("container"))?;
+    let container = select_container(&pod, target.name(), call.param("container"))?;
     let node = text(&pod, "/spec/nodeName").to_owned();
     if node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", target.name())));
     }
-    if !api.options.network.reaches(&node) {
+    if !api.options.network.is_reachable(&node) {
         let host = text(&pod, "/status/hostIP");
-        let place = format!("{}/{}/{container}", target.namespace(), target.name());
-        let why = format!(
-            "Get \"https://{host}:10250/containerLogs/{place}\": dial tcp {host}:10250: connect: no route to host"
+        let log_path = format!("{}/{}/{container}", target.namespace(), target.name());
+        let message = format!(
+            "Get \"https://{host}:10250/containerLogs/{log_path}\": dial tcp {host}:10250: connect: no route to host"
         );
-        return Err(Status::new(500, "", why));
+        return Err(Status::new(500, "", message));
     }
-    let run = run_of(&pod, &container, has_flag(call, "previous"))?;
+    let run = select_run(&pod, &container, has_flag(call, "previous"))?;
     let now = api.store.clock().timestamp();
-    let wanted = Wanted::of(call, now)?;
-    let (text, next) = run.written(now, &wanted);
+    let options = LogOptions::from_call(call, now)?;
+    let (text, next) = run.read_log(now, &options);
     if !has_flag(call, "follow") || run.ended.is_some() {
-        return Ok(answer::text(200, text));
+        return Ok(response::text(200, text));
     }
     let follower =
-        Follower { api: api.clone(), target: target.clone(), run, next, timestamps: wanted.timestamps };
+        Follower { api: api.clone(), target: target.clone(), run, next, timestamps: options.timestamps };
     let later =
         stream::unfold(follower, async |mut follower| follower.next().await.map(|line| (line, follower)));
     let first = stream::iter([Ok::<Bytes, io::Error>(Bytes::from(text))]);
-    Ok(answer::build(200, "text/plain", Body::from_stream(first.chain(later))))
+    Ok(response::build(200, "text/plain", Body::from_stream(first.chain(later))))
 }
 
 fn has_flag(call: &Call, name: &str) -> bool {
@@ -98,33 +98,35 @@ fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
 }
 
 /// Returns the requested container's name, defaulting to the pod's only container.
-fn container_of(pod: &Value, name: &str, asked: Option<&str>) -> Result<String, Status> {
+fn select_container(pod: &Value, name: &str, requested: Option<&str>) -> Result<String, Status> {
     let names = |list: &str| -> Vec<String> {
-        let all = pod["spec"][list].as_array().into_iter().flatten();
-        all.map(|container| text(container, "/name").to_owned()).collect()
+        let containers = pod["spec"][list].as_array().into_iter().flatten();
+        containers.map(|container| text(container, "/name").to_owned()).collect()
     };
     let (main, init) = (names("containers"), names("initContainers"));
-    match (asked, main.as_slice()) {
-        (Some(asked), _) if main.iter().chain(&init).any(|known| known == asked) => Ok(asked.to_owned()),
-        (Some(asked), _) => {
-            Err(Status::bad_request(format!("container {asked} is not valid for pod {name}")))
+    match (requested, main.as_slice()) {
+        (Some(requested), _) if main.iter().chain(&init).any(|candidate| candidate == requested) => {
+            Ok(requested.to_owned())
+        }
+        (Some(requested), _) => {
+            Err(Status::bad_request(format!("container {requested} is not valid for pod {name}")))
         }
         (None, [only]) => Ok(only.clone()),
         (None, _) => {
-            let mut why = format!(
+            let mut message = format!(
                 "a container name must be specified for pod {name}, choose one of: [{}]",
                 main.join(" ")
             );
             if !init.is_empty() {
-                why.push_str(&format!(" or one of the init containers: [{}]", init.join(" ")));
+                message.push_str(&format!(" or one of the init containers: [{}]", init.join(" ")));
             }
-            Err(Status::bad_request(why))
+            Err(Status::bad_request(message))
         }
     }
 }
 
 /// Returns the container's most recent run, or the one before it if `previous` is set.
-fn run_of(pod: &Value, container: &str, previous: bool) -> Result<Run, Status> {
+fn select_run(pod: &Value, container: &str, previous: bool) -> Result<ContainerRun, Status> {
     let name = text(pod, "/metadata/name");
     let statuses = ["containerStatuses", "initContainerStatuses"];
     let status = statuses
@@ -134,20 +136,21 @@ fn run_of(pod: &Value, container: &str, previous: bool) -> Result<Run, Status> {
         .cloned()
         .unwrap_or_default();
     let (last, state) = (&status["lastState"]["terminated"], &status["state"]);
-    let words = || {
-        let given = pod["metadata"]["annotations"][LOG].as_str().unwrap_or_default();
-        given.lines().map(str::to_owned).collect()
+    let custom_lines = || {
+        let annotation = pod["metadata"]["annotations"][LOG].as_str().unwrap_or_default();
+        annotation.lines().map(str::to_owned).collect()
     };
-    let run = |of: &Value| {
-        let time = |field: &str| of[field].as_str().and_then(clock::parse);
+    let run = |container_state: &Value| {
+        let time = |field: &str| container_state[field].as_str().and_then(clock::parse);
         let started = time("startedAt")?;
-        let ended = time("finishedAt").map(|at| (at, of["exitCode"].as_i64().unwrap_or_default()));
-        Some(Run { container: container.to_owned(), started, ended, words: words() })
+        let ended =
+            time("finishedAt").map(|at| (at, container_state["exitCode"].as_i64().unwrap_or_default()));
+        Some(ContainerRun { container: container.to_owned(), started, ended, custom_lines: custom_lines() })
     };
     if previous {
         return run(last).ok_or_else(|| {
-            let why = format!("previous terminated container {container:?} in pod {name:?} not found");
-            Status::bad_request(why)
+            let message = format!("previous terminated container {container:?} in pod {name:?} not found");
+            Status::bad_request(message)
         });
     }
     run(&state["running"]).or_else(|| run(&state["terminated"])).or_else(|| run(last)).ok_or_else(|| {
@@ -156,8 +159,8 @@ fn run_of(pod: &Value, container: &str, previous: bool) -> Result<Run, Status> {
     })
 }
 
-impl Wanted {
-    fn of(call: &Call, now: Timestamp) -> Result<Wanted, Status> {
+impl LogOptions {
+    fn from_call(call: &Call, now: Timestamp) -> Result<LogOptions, Status> {
         let number = |name: &str| match call.param(name) {
             None => Ok(None),
             Some(text) => match text.parse::<i64>() {
@@ -165,8 +168,8 @@ impl Wanted {
                 _ => Err(Status::bad_request(format!("{name}: Invalid value: {text:?}: must be 0 or more"))),
             },
         };
-        let since = number("sinceSeconds")?.map(|seconds| clock::shifted(now, -seconds));
-        Ok(Wanted {
+        let since = number("sinceSeconds")?.map(|seconds| clock::add_seconds(now, -seconds));
+        Ok(LogOptions {
             since: since.or_else(|| call.param("sinceTime").and_then(clock::parse)),
             tail: number("tailLines")?,
             timestamps: has_flag(call, "timestamps"),
@@ -175,25 +178,25 @@ impl Wanted {
     }
 }
 
-impl Run {
-    fn moment(&self, line: i64) -> Timestamp {
-        clock::shifted(self.started, line * EVERY)
+impl ContainerRun {
+    fn line_time(&self, line: i64) -> Timestamp {
+        clock::add_seconds(self.started, line * LINE_INTERVAL_SECS)
     }
 
     /// Returns the log as of `now` and the number of the next line.
-    fn written(&self, now: Timestamp, wanted: &Wanted) -> (String, i64) {
+    fn read_log(&self, now: Timestamp, options: &LogOptions) -> (String, i64) {
         let until = self.ended.map_or(now, |(at, _)| at);
-        let next = until.duration_since(self.started).as_secs().max(0) / EVERY + 1;
-        let mut first = (next - KEPT).max(0);
-        if let Some(since) = wanted.since {
+        let next = until.duration_since(self.started).as_secs().max(0) / LINE_INTERVAL_SECS + 1;
+        let mut first = (next - MAX_LINES).max(0);
+        if let Some(since) = options.since {
             let before = since.duration_since(self.started).as_secs().max(0);
-            first = first.max((before + EVERY - 1) / EVERY);
+            first = first.max((before + LINE_INTERVAL_SECS - 1) / LINE_INTERVAL_SECS);
         }
-        if let Some(tail) = wanted.tail {
+        if let Some(tail) = options.tail {
             first = first.max(next - tail);
         }
-        let mut text: String = (first..next).map(|line| self.line(line, next, wanted.timestamps)).collect();
-        if let Some(limit) = wanted.limit.filter(|limit| *limit < text.len()) {
+        let mut text: String = (first..next).map(|line| self.line(line, next, options.timestamps)).collect();
+        if let Some(limit) = options.limit.filter(|limit| *limit < text.len()) {
             text.truncate(text.floor_char_boundary(limit));
         }
         (text, next)
@@ -201,21 +204,21 @@ impl Run {
 
     fn line(&self, line: i64, next: i64, timestamps: bool) -> String {
         let failure = self.ended.filter(|(_, code)| *code != 0 && line == next - 1);
-        let count = if self.words.is_empty() { USUAL.len() } else { self.words.len() };
-        let place = usize::try_from(line).unwrap_or_default();
-        let words = match failure {
+        let count = if self.custom_lines.is_empty() { DEFAULT_LINES.len() } else { self.custom_lines.len() };
+        let index = usize::try_from(line).unwrap_or_default();
+        let message = match failure {
             Some((_, code)) => format!("level=fatal msg=\"{} ends\" code={code}", self.container),
-            None if !self.words.is_empty() => self.words[place % count].clone(),
+            None if !self.custom_lines.is_empty() => self.custom_lines[index % count].clone(),
             None if line == 0 => format!("level=info msg=\"{} starts\"", self.container),
             None => {
-                let turn = fingerprint(&format!("{}{line}", self.container));
-                USUAL[usize::try_from(turn).unwrap_or_default() % count].to_owned()
+                let hash = fingerprint(&format!("{}{line}", self.container));
+                DEFAULT_LINES[usize::try_from(hash).unwrap_or_default() % count].to_owned()
             }
         };
         if timestamps {
-            format!("{} {words}\n", clock::micros(self.moment(line)))
+            format!("{} {message}\n", clock::format_micros(self.line_time(line)))
         } else {
-            format!("{words}\n")
+            format!("{message}\n")
         }
     }
 }
@@ -224,7 +227,7 @@ impl Run {
 struct Follower {
     api: Api,
     target: Target,
-    run: Run,
+    run: ContainerRun,
     next: i64,
     timestamps: bool,
 }
@@ -232,7 +235,7 @@ struct Follower {
 impl Follower {
     /// Waits for the next line. Returns `None` if the container has ended, the pod is gone or its node is unreachable.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
-        let due = self.run.moment(self.next).duration_since(self.api.store.clock().timestamp());
+        let due = self.run.line_time(self.next).duration_since(self.api.store.clock().timestamp());
         let mut connection = self.api.faults.connection();
         tokio::select! {
             _ = connection.wait_for(|state| *state == Connection::Down) => {
@@ -241,9 +244,9 @@ impl Follower {
             () = tokio::time::sleep(Duration::try_from(due).unwrap_or_default()) => {}
         }
         let pod = self.api.store.get(&PODS, self.target.namespace(), self.target.name())?;
-        let is_same = run_of(&pod, &self.run.container, false).is_ok_and(|run| run == self.run);
-        let is_reached = self.api.options.network.reaches(text(&pod, "/spec/nodeName"));
-        if !is_same || !is_reached {
+        let is_same = select_run(&pod, &self.run.container, false).is_ok_and(|run| run == self.run);
+        let is_reachable = self.api.options.network.is_reachable(text(&pod, "/spec/nodeName"));
+        if !is_same || !is_reachable {
             return None;
         }
         self.next += 1;

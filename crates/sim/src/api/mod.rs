@@ -6,7 +6,6 @@
 
 mod access;
 mod admission;
-mod answer;
 mod apply;
 mod control;
 mod create;
@@ -27,12 +26,13 @@ mod protobuf;
 mod proxy;
 mod read;
 mod request;
+mod request_counter;
+mod response;
 mod roles;
 mod scale;
 pub mod selector;
 mod strategic;
 mod table;
-mod tally;
 #[cfg(test)]
 mod tests;
 mod typed;
@@ -49,15 +49,15 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use tokio::sync::watch as signal;
 
-use super::store::{Audit, Status, Store};
+use super::store::{AuditEntry, Status, Store};
 pub use control::Provisioner;
 pub use endpoint::Endpoint;
 pub use faults::Faults;
-pub use forward::{Held, Loopbacks};
+pub use forward::{ConnectionGuard, Loopbacks};
 pub use proxy::Network;
-use request::{Call, Place};
+use request::{Call, Route};
 pub use request::{Server, UserInfo};
-pub use tally::Counted;
+pub use request_counter::RequestCount;
 
 /// The `/metrics` output, which reports requests to deprecated APIs. Any `kubectl get endpoints` produces this series.
 const METRICS: &str = "# TYPE apiserver_requested_deprecated_apis gauge\n\
@@ -75,7 +75,7 @@ pub struct Options {
     /// How long a request waits for etcd before it fails.
     pub etcd_timeout: Duration,
     /// The interval between bookmarks on watches that allow them.
-    pub bookmark_every: Duration,
+    pub bookmark_interval: Duration,
     /// The network between the API server and the pods behind Services.
     pub network: Network,
     /// The targets of port-forwards to host-network pods.
@@ -91,7 +91,7 @@ impl Default for Options {
             quorum: None,
             writable: None,
             etcd_timeout: Duration::from_secs(7),
-            bookmark_every: Duration::from_mins(1),
+            bookmark_interval: Duration::from_mins(1),
             network: Network::default(),
             loopbacks: Loopbacks::default(),
             provisioner: Provisioner::default(),
@@ -105,8 +105,8 @@ pub struct Api {
     store: Store,
     faults: Faults,
     options: Arc<Options>,
-    chunks: Arc<paging::Chunks>,
-    tally: tally::Tally,
+    list_snapshots: Arc<paging::ListSnapshots>,
+    tally: request_counter::RequestCounter,
 }
 
 impl Api {
@@ -115,8 +115,8 @@ impl Api {
             store,
             faults,
             options: Arc::new(options),
-            chunks: Arc::default(),
-            tally: tally::Tally::default(),
+            list_snapshots: Arc::default(),
+            tally: request_counter::RequestCounter::default(),
         }
     }
 
@@ -130,8 +130,8 @@ impl Api {
     }
 
     /// Returns the request counts so far, grouped by client, request and status code.
-    pub fn tally(&self) -> Vec<Counted> {
-        self.tally.all()
+    pub fn request_counts(&self) -> Vec<RequestCount> {
+        self.tally.snapshot()
     }
 
     pub fn faults(&self) -> &Faults {
@@ -141,7 +141,7 @@ impl Api {
     /// Returns the server as a router. The `UserInfo` request extension identifies the caller, who defaults to
     /// `kubernetes-admin`.
     pub fn router(&self) -> Router {
-        Router::new().fallback(answer_request).with_state(self.clone())
+        Router::new().fallback(handle_request).with_state(self.clone())
     }
 
     /// Returns the server as an in-memory service whose connections can fail.
@@ -154,7 +154,7 @@ impl Api {
     }
 
     /// Waits for etcd to have quorum, failing after `etcd_timeout`.
-    async fn reach_etcd(&self) -> Result<(), Status> {
+    async fn wait_for_etcd(&self) -> Result<(), Status> {
         let Some(mut quorum) = self.options.quorum.clone() else { return Ok(()) };
         let reached = tokio::time::timeout(self.options.etcd_timeout, quorum.wait_for(|has| *has)).await;
         match reached {
@@ -164,19 +164,19 @@ impl Api {
     }
 }
 
-async fn answer_request(State(api): State<Api>, request: Request) -> Response {
-    let call = match Call::read(request, &api.store.kinds()).await {
+async fn handle_request(State(api): State<Api>, request: Request) -> Response {
+    let call = match Call::from_request(request, &api.store.kinds()).await {
         Ok(call) => call,
-        Err(status) => return answer::failure(&status),
+        Err(status) => return response::failure(&status),
     };
-    let result = match &call.place {
-        Place::Control(rest) => return control::answer(&api, &call, rest),
+    let result = match &call.route {
+        Route::Control(rest) => return control::handle(&api, &call, rest),
         _ => respond(&api, &call).await,
     };
-    let code = code(&result);
-    api.tally.count(&call, code);
-    note(&api, &call, &result, code);
-    let mut response = result.unwrap_or_else(Refusal::into_response);
+    let code = status_code(&result);
+    api.tally.record(&call, code);
+    record_audit(&api, &call, &result, code);
+    let mut response = result.unwrap_or_else(Rejection::into_response);
     // Use the simulation's clock, which a test may have advanced.
     let date = api.store.clock().timestamp().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     if let Ok(date) = date.parse() {
@@ -186,55 +186,55 @@ async fn answer_request(State(api): State<Api>, request: Request) -> Response {
 }
 
 /// An error response.
-enum Refusal {
+enum Rejection {
     Status(Box<Status>),
     /// A response that is not a `Status`, such as the 429 from API Priority and Fairness.
     Raw(Response),
 }
 
-impl From<Status> for Refusal {
-    fn from(status: Status) -> Refusal {
-        Refusal::Status(Box::new(status))
+impl From<Status> for Rejection {
+    fn from(status: Status) -> Rejection {
+        Rejection::Status(Box::new(status))
     }
 }
 
-impl Refusal {
+impl Rejection {
     fn into_response(self) -> Response {
         match self {
-            Refusal::Status(status) => answer::failure(&status),
-            Refusal::Raw(response) => response,
+            Rejection::Status(status) => response::failure(&status),
+            Rejection::Raw(response) => response,
         }
     }
 }
 
-async fn respond(api: &Api, call: &Call) -> Result<Response, Refusal> {
-    api.faults.meet(call).await?;
-    if call.server.is_early {
-        return Err(access::Attributes::of(call).forbidden().into());
+async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
+    api.faults.intercept(call).await?;
+    if call.server.is_starting {
+        return Err(access::Attributes::from_call(call).forbidden().into());
     }
-    match &call.place {
-        Place::Health(check) => return Ok(health::answer(api, check, call)),
-        Place::Discovery => return discovery::answer(api, call).map_err(Refusal::from),
-        Place::OpenApi(rest) => {
-            return openapi::answer(&api.store.kinds(), rest, call).map_err(Refusal::from);
+    match &call.route {
+        Route::Health(check) => return Ok(health::handle(api, check, call)),
+        Route::Discovery => return discovery::handle(api, call).map_err(Rejection::from),
+        Route::OpenApi(rest) => {
+            return openapi::handle(&api.store.kinds(), rest, call).map_err(Rejection::from);
         }
-        Place::Review(kind) => return access::review(api, call, kind).map_err(Refusal::from),
-        Place::Unknown if call.path == "/metrics" => {
+        Route::Review(kind) => return access::review(api, call, kind).map_err(Rejection::from),
+        Route::Unknown if call.path == "/metrics" => {
             let start: u32 = call.server.node.bytes().map(u32::from).sum();
-            return Ok(answer::text(200, format!("{METRICS}process_start_time_seconds {start}\n")));
+            return Ok(response::text(200, format!("{METRICS}process_start_time_seconds {start}\n")));
         }
-        Place::Unknown => return Ok(answer::text(404, "404 page not found\n")),
-        Place::NoResource => return Err(Status::no_such_path().into()),
-        Place::Proxy(to) => {
+        Route::Unknown => return Ok(response::text(404, "404 page not found\n")),
+        Route::NoResource => return Err(Status::no_such_path().into()),
+        Route::Proxy(target_service) => {
             api.faults.authorize(call)?;
-            return proxy::answer(api, call, to).await.map_err(Refusal::from);
+            return proxy::handle(api, call, target_service).await.map_err(Rejection::from);
         }
-        Place::Objects(_) | Place::Control(_) => {}
+        Route::Objects(_) | Route::Control(_) => {}
     }
-    let Place::Objects(target) = &call.place else { return Err(Status::no_such_path().into()) };
+    let Route::Objects(target) = &call.route else { return Err(Status::no_such_path().into()) };
     api.faults.authorize(call)?;
     if !(call.is_watch() || call.reads_from_cache()) {
-        api.reach_etcd().await?;
+        api.wait_for_etcd().await?;
     }
     let stores = matches!(call.verb, "create" | "update" | "patch")
         && target.subresource.as_deref() != Some("portforward");
@@ -242,10 +242,10 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Refusal> {
         return Err(Status::new(500, "", "etcdserver: mvcc: database space exceeded").into());
     }
     let result = match (call.verb, target.subresource.as_deref()) {
-        ("get" | "create", Some("portforward")) => forward::answer(api, call, target),
+        ("get" | "create", Some("portforward")) => forward::handle(api, call, target),
         ("create", Some("eviction")) => eviction::create(api, call, target).await,
-        ("get" | "update" | "patch", Some("scale")) => scale::answer(api, call, target),
-        ("get", Some("log")) => logs::answer(api, call, target),
+        ("get" | "update" | "patch", Some("scale")) => scale::handle(api, call, target),
+        ("get", Some("log")) => logs::handle(api, call, target),
         ("get", None | Some("status")) => read::get(api, call, target),
         ("list", None) => read::list(api, call, target),
         ("watch", None) => watch::watch(api, call, target),
@@ -256,7 +256,7 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Refusal> {
         ("deletecollection", None) => deletion::delete_collection(api, call, target),
         _ => Err(method_not_allowed()),
     };
-    result.map_err(Refusal::from)
+    result.map_err(Rejection::from)
 }
 
 fn method_not_allowed() -> Status {
@@ -270,30 +270,30 @@ fn method_not_allowed() -> Status {
     }
 }
 
-fn code(result: &Result<Response, Refusal>) -> u16 {
+fn status_code(result: &Result<Response, Rejection>) -> u16 {
     match result {
-        Ok(response) | Err(Refusal::Raw(response)) => response.status().as_u16(),
-        Err(Refusal::Status(status)) => status.code,
+        Ok(response) | Err(Rejection::Raw(response)) => response.status().as_u16(),
+        Err(Rejection::Status(status)) => status.code,
     }
 }
 
-fn note(api: &Api, call: &Call, result: &Result<Response, Refusal>, code: u16) {
-    if !call.changes_something() {
+fn record_audit(api: &Api, call: &Call, result: &Result<Response, Rejection>, code: u16) {
+    if !call.is_mutating() {
         return;
     }
     let message = match result {
-        Ok(_) | Err(Refusal::Raw(_)) => String::new(),
-        Err(Refusal::Status(status)) => status.message.clone(),
+        Ok(_) | Err(Rejection::Raw(_)) => String::new(),
+        Err(Rejection::Status(status)) => status.message.clone(),
     };
-    api.store.audit(Audit {
+    api.store.record_audit(AuditEntry {
         time: api.store.now_micro(),
         verb: call.verb.to_owned(),
         path: call.path.clone(),
         query: call.raw_query.clone(),
         user: call.user.name.clone(),
-        agent: call.agent().to_owned(),
+        agent: call.user_agent().to_owned(),
         code,
         message,
-        body: call.logged_body(),
+        body: call.audit_body(),
     });
 }

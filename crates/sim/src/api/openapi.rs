@@ -4,16 +4,20 @@
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 
-use super::answer;
 use super::request::Call;
+use super::response;
 use crate::store::{Kinds, Resource, Status};
 
-fn document_of(r: &Resource) -> String {
-    if r.group.is_empty() { format!("api/{}", r.version) } else { format!("apis/{}/{}", r.group, r.version) }
+fn document_name(resource: &Resource) -> String {
+    if resource.group.is_empty() {
+        format!("api/{}", resource.version)
+    } else {
+        format!("apis/{}/{}", resource.group, resource.version)
+    }
 }
 
 /// Handles a path under `/openapi/`.
-pub(super) fn answer(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response, Status> {
+pub(super) fn handle(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response, Status> {
     let accept = call.header("accept").unwrap_or_default();
     // A client that accepts only protobuf gets the real server's error for an unsupported media type.
     if accept.contains("protobuf") && !accept.contains("json") && !accept.contains("*/*") {
@@ -27,36 +31,36 @@ pub(super) fn answer(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response,
         "v3" => {
             let paths: Map<String, Value> = kinds
                 .all()
-                .map(|r| {
-                    let name = document_of(r);
+                .map(|resource| {
+                    let name = document_name(resource);
                     let url = format!("/openapi/v3/{name}?hash=0");
                     (name, json!({ "serverRelativeURL": url }))
                 })
                 .collect();
-            Ok(answer::json(200, &json!({ "paths": paths })))
+            Ok(response::json(200, &json!({ "paths": paths })))
         }
         other => {
             let name = other.strip_prefix("v3/").ok_or_else(Status::no_such_path)?;
-            document(kinds, name).map(|document| answer::json(200, &document))
+            build_document(kinds, name).map(|document| response::json(200, &document))
         }
     }
 }
 
-fn document(kinds: &Kinds, name: &str) -> Result<Value, Status> {
+fn build_document(kinds: &Kinds, name: &str) -> Result<Value, Status> {
     let mut paths = Map::new();
-    for r in kinds.all().filter(|r| document_of(r) == name) {
+    for resource in kinds.all().filter(|resource| document_name(resource) == name) {
         let parameter = |name: &str| json!({ "name": name, "in": "query", "schema": { "type": "string", "uniqueItems": true } });
         let operation = |verb: &str| {
             json!({
-                "operationId": format!("{verb}{}", r.kind),
+                "operationId": format!("{verb}{}", resource.kind),
                 "parameters": [parameter("dryRun"), parameter("fieldManager"), parameter("fieldValidation")],
                 "responses": { "200": { "description": "OK" } },
                 "x-kubernetes-action": verb,
-                "x-kubernetes-group-version-kind": { "group": r.group, "version": r.version, "kind": r.kind },
+                "x-kubernetes-group-version-kind": { "group": resource.group, "version": resource.version, "kind": resource.kind },
             })
         };
         paths.insert(
-            r.path("{namespace}", "{name}"),
+            resource.path("{namespace}", "{name}"),
             json!({ "patch": operation("patch"), "put": operation("put") }),
         );
     }

@@ -17,13 +17,13 @@ use super::selector::Selection;
 use crate::store::{FieldError, Object, Status, meta};
 
 /// How long a continue token stays valid, matching etcd's compaction interval.
-const LASTS: Duration = Duration::from_mins(5);
+const CONTINUE_TTL: Duration = Duration::from_mins(5);
 /// The maximum number of paginated lists that are retained.
-const KEPT: usize = 64;
+const MAX_SNAPSHOTS: usize = 64;
 
 /// Snapshots of the lists that clients are still paging through.
 #[derive(Debug, Default)]
-pub(super) struct Chunks {
+pub(super) struct ListSnapshots {
     /// The last assigned ID and the snapshots, oldest first.
     open: Mutex<(u64, VecDeque<Snapshot>)>,
 }
@@ -33,7 +33,7 @@ struct Snapshot {
     id: u64,
     revision: u64,
     items: Arc<Vec<Object>>,
-    ends: Instant,
+    expires_at: Instant,
 }
 
 /// One page of a list.
@@ -42,12 +42,12 @@ pub(super) struct Page {
     pub(super) revision: u64,
     pub(super) items: Vec<Object>,
     /// The token for the next page, or `None` on the last page.
-    pub(super) more: Option<String>,
+    pub(super) continue_token: Option<String>,
     pub(super) remaining: Option<usize>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Token {
+struct ContinueToken {
     v: String,
     /// The list's revision, or -1 to continue from the current state.
     rv: i64,
@@ -59,25 +59,25 @@ struct Token {
     offset: usize,
 }
 
-impl Token {
-    fn text(&self) -> String {
+impl ContinueToken {
+    fn encode(&self) -> String {
         URL_SAFE_NO_PAD.encode(json!(self).to_string())
     }
 
-    fn read(text: &str) -> Result<Token, Status> {
+    fn decode(text: &str) -> Result<ContinueToken, Status> {
         let bad = || Status::bad_request("continue key is not valid: invalid encoding");
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| bad())?;
         serde_json::from_slice(&bytes).map_err(|_| bad())
     }
 }
 
-impl Chunks {
-    fn keep(&self, revision: u64, items: Arc<Vec<Object>>) -> u64 {
+impl ListSnapshots {
+    fn insert(&self, revision: u64, items: Arc<Vec<Object>>) -> u64 {
         let mut open = self.open.lock();
         open.0 += 1;
         let id = open.0;
-        open.1.push_back(Snapshot { id, revision, items, ends: Instant::now() + LASTS });
-        if open.1.len() > KEPT {
+        open.1.push_back(Snapshot { id, revision, items, expires_at: Instant::now() + CONTINUE_TTL });
+        if open.1.len() > MAX_SNAPSHOTS {
             open.1.pop_front();
         }
         id
@@ -86,12 +86,12 @@ impl Chunks {
     fn find(&self, id: u64) -> Option<Snapshot> {
         let open = self.open.lock();
         let now = Instant::now();
-        open.1.iter().find(|s| s.id == id && now < s.ends).cloned()
+        open.1.iter().find(|s| s.id == id && now < s.expires_at).cloned()
     }
 }
 
 /// Parses a `resourceVersion` query parameter.
-pub(super) fn revision_of(text: &str) -> Result<u64, Status> {
+pub(super) fn parse_revision(text: &str) -> Result<u64, Status> {
     text.parse().map_err(|_| {
         Status::bad_request(format!(
             "resourceVersion: Invalid value: {text:?}: strconv.ParseUint: parsing {text:?}: invalid syntax"
@@ -100,10 +100,14 @@ pub(super) fn revision_of(text: &str) -> Result<u64, Status> {
 }
 
 /// Builds the 504 error for a revision in the future.
-pub(super) fn too_large(asked: u64, current: u64) -> Status {
-    Status::new(504, "Timeout", format!("Timeout: Too large resource version: {asked}, current: {current}"))
-        .cause("ResourceVersionTooLarge", "Too large resource version", None)
-        .retry_after(1)
+pub(super) fn revision_too_large(requested: u64, current: u64) -> Status {
+    Status::new(
+        504,
+        "Timeout",
+        format!("Timeout: Too large resource version: {requested}, current: {current}"),
+    )
+    .with_cause("ResourceVersionTooLarge", "Too large resource version", None)
+    .with_retry_after(1)
 }
 
 /// Builds the 422 error for invalid list options.
@@ -116,14 +120,15 @@ pub(super) fn invalid_options(error: &FieldError) -> Status {
     Status { details: Some(details), ..Status::new(422, "Invalid", message) }
 }
 
-fn check_match(call: &Call) -> Result<(), Status> {
-    let forbidden = |why: &str| Err(invalid_options(&FieldError::forbidden("resourceVersionMatch", why)));
+fn validate_version_match(call: &Call) -> Result<(), Status> {
+    let forbidden =
+        |message: &str| Err(invalid_options(&FieldError::forbidden("resourceVersionMatch", message)));
     if call.has_param("sendInitialEvents") {
-        let why = "sendInitialEvents is forbidden for list";
-        return Err(invalid_options(&FieldError::forbidden("sendInitialEvents", why)));
+        let message = "sendInitialEvents is forbidden for list";
+        return Err(invalid_options(&FieldError::forbidden("sendInitialEvents", message)));
     }
-    let Some(how) = call.param("resourceVersionMatch") else { return Ok(()) };
-    match (how, call.param("resourceVersion")) {
+    let Some(mode) = call.param("resourceVersionMatch") else { return Ok(()) };
+    match (mode, call.param("resourceVersion")) {
         (_, None) => forbidden("resourceVersionMatch is forbidden unless resourceVersion is provided"),
         _ if call.param("continue").is_some() => {
             forbidden("resourceVersionMatch is forbidden when continue is provided")
@@ -141,8 +146,13 @@ fn check_match(call: &Call) -> Result<(), Status> {
 }
 
 /// Returns the page of the list that the request selects.
-pub(super) fn page(api: &Api, call: &Call, target: &Target, selection: &Selection) -> Result<Page, Status> {
-    check_match(call)?;
+pub(super) fn list_page(
+    api: &Api,
+    call: &Call,
+    target: &Target,
+    selection: &Selection,
+) -> Result<Page, Status> {
+    validate_version_match(call)?;
     let limit = match call.param("limit") {
         Some(text) => text.parse::<usize>().map_err(|_| Status::bad_request("limit: not a number"))?,
         None => 0,
@@ -153,44 +163,44 @@ pub(super) fn page(api: &Api, call: &Call, target: &Target, selection: &Selectio
                 "specifying resource version is not allowed when using continue",
             ));
         }
-        return resume(api, target, selection, &Token::read(token)?, limit);
+        return resume(api, target, selection, &ContinueToken::decode(token)?, limit);
     }
-    let (revision, items) = at_revision(api, call, target)?;
+    let (revision, items) = list_at_revision(api, call, target)?;
     let items = select(items, target, selection);
     // Revision "0" is served from the watch cache, which does not paginate.
     let limit = if call.param("resourceVersion") == Some("0") { 0 } else { limit };
-    Ok(cut(api, revision, &Arc::new(items), 0, 0, limit, selection))
+    Ok(paginate(api, revision, &Arc::new(items), 0, 0, limit, selection))
 }
 
-fn at_revision(api: &Api, call: &Call, target: &Target) -> Result<(u64, Vec<Object>), Status> {
+fn list_at_revision(api: &Api, call: &Call, target: &Target) -> Result<(u64, Vec<Object>), Status> {
     let namespace = target.namespace.as_deref();
-    let (current, items) = api.store.list_at(target.stored, namespace);
+    let (current, items) = api.store.list_with_revision(target.stored, namespace);
     let Some(text) = call.param("resourceVersion") else { return Ok((current, items)) };
-    let asked = revision_of(text)?;
-    if asked > current {
-        return Err(too_large(asked, current));
+    let requested = parse_revision(text)?;
+    if requested > current {
+        return Err(revision_too_large(requested, current));
     }
     let exact = match call.param("resourceVersionMatch") {
-        Some(how) => how == "Exact",
-        None => call.param("limit").is_some() && asked > 0,
+        Some(mode) => mode == "Exact",
+        None => call.param("limit").is_some() && requested > 0,
     };
     if !exact {
         return Ok((current, items));
     }
     let gone = || Status::expired("The resourceVersion for the provided list is too old.");
-    let items = api.store.list_exact(target.stored, namespace, asked).map_err(|_| gone())?;
-    Ok((asked, items))
+    let items = api.store.list_exact(target.stored, namespace, requested).map_err(|_| gone())?;
+    Ok((requested, items))
 }
 
 fn select(items: Vec<Object>, target: &Target, selection: &Selection) -> Vec<Object> {
-    items.into_iter().filter(|object| selection.accepts(target.stored, object)).collect()
+    items.into_iter().filter(|object| selection.matches(target.stored, object)).collect()
 }
 
 fn key(object: &Object) -> (&str, &str) {
     (meta::namespace(object), meta::name(object))
 }
 
-fn cut(
+fn paginate(
     api: &Api,
     revision: u64,
     items: &Arc<Vec<Object>>,
@@ -201,47 +211,56 @@ fn cut(
 ) -> Page {
     let rest = items.get(offset..).unwrap_or_default();
     if limit == 0 || rest.len() <= limit {
-        return Page { revision, items: rest.to_vec(), more: None, remaining: None };
+        return Page { revision, items: rest.to_vec(), continue_token: None, remaining: None };
     }
     let part = rest[..limit].to_vec();
     let remaining = selection.is_everything().then_some(rest.len() - limit);
     let start = part.last().map(|o| format!("{}/{}", meta::namespace(o), meta::name(o))).unwrap_or_default();
-    let id = if id == 0 { api.chunks.keep(revision, items.clone()) } else { id };
+    let id = if id == 0 { api.list_snapshots.insert(revision, items.clone()) } else { id };
     let rv = i64::try_from(revision).unwrap_or(i64::MAX);
-    let token = Token { v: "meta.k8s.io/v1".to_owned(), rv, start, id, offset: offset + limit };
-    Page { revision, items: part, more: Some(token.text()), remaining }
+    let token = ContinueToken { v: "meta.k8s.io/v1".to_owned(), rv, start, id, offset: offset + limit };
+    Page { revision, items: part, continue_token: Some(token.encode()), remaining }
 }
 
 fn resume(
     api: &Api,
     target: &Target,
     selection: &Selection,
-    token: &Token,
+    token: &ContinueToken,
     limit: usize,
 ) -> Result<Page, Status> {
     if token.rv < 0 {
-        let (revision, items) = api.store.list_at(target.stored, target.namespace.as_deref());
+        let (revision, items) = api.store.list_with_revision(target.stored, target.namespace.as_deref());
         let (namespace, name) = token.start.split_once('/').unwrap_or_default();
         let items = items.into_iter().filter(|object| key(object) > (namespace, name)).collect();
-        return Ok(cut(api, revision, &Arc::new(select(items, target, selection)), 0, 0, limit, selection));
+        return Ok(paginate(
+            api,
+            revision,
+            &Arc::new(select(items, target, selection)),
+            0,
+            0,
+            limit,
+            selection,
+        ));
     }
-    let kept = api.chunks.find(token.id).filter(|s| api.store.check_since(s.revision).is_ok());
-    match kept {
-        Some(s) => Ok(cut(api, s.revision, &s.items, s.id, token.offset, limit, selection)),
-        None => Err(expired(token)),
+    let snapshot =
+        api.list_snapshots.find(token.id).filter(|s| api.store.check_not_compacted(s.revision).is_ok());
+    match snapshot {
+        Some(s) => Ok(paginate(api, s.revision, &s.items, s.id, token.offset, limit, selection)),
+        None => Err(expired_token_error(token)),
     }
 }
 
 /// Builds the 410 error, with a token for continuing inconsistently (`handleErrorInconsistent` in
 /// `storage/continue.go`).
-fn expired(token: &Token) -> Status {
-    let fresh = Token { v: token.v.clone(), rv: -1, start: token.start.clone(), id: 0, offset: 0 };
+fn expired_token_error(token: &ContinueToken) -> Status {
+    let fresh = ContinueToken { v: token.v.clone(), rv: -1, start: token.start.clone(), id: 0, offset: 0 };
     let mut status = Status::expired(
         "The provided continue parameter is too old to display a consistent list result. You can start a new list \
          without the continue parameter, or use the continue token in this response to retrieve the remainder of the \
          results. Continuing with the provided token results in an inconsistent list - objects that were created, \
          modified, or deleted between the time the first chunk was returned and now may show up in the list.",
     );
-    status.metadata = Some(json!({ "continue": fresh.text() }));
+    status.metadata = Some(json!({ "continue": fresh.encode() }));
     status
 }

@@ -18,7 +18,7 @@ pub(super) enum PatchKind {
 
 impl PatchKind {
     /// Determines the format from the request's content type. Fails with a 415 if it is unsupported.
-    pub(super) fn of(call: &Call) -> Result<PatchKind, Status> {
+    pub(super) fn from_call(call: &Call) -> Result<PatchKind, Status> {
         match call.content_type() {
             "application/json-patch+json" => Ok(PatchKind::Json),
             "application/merge-patch+json" => Ok(PatchKind::Merge),
@@ -41,7 +41,12 @@ impl PatchKind {
 }
 
 /// Returns `current` with the patch in `body` applied. Server-side apply is handled separately.
-pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8]) -> Result<Value, Status> {
+pub(super) fn apply_patch(
+    kind: PatchKind,
+    resource: &Resource,
+    current: &Value,
+    body: &[u8],
+) -> Result<Value, Status> {
     let bad = |error: &dyn std::fmt::Display| Status::bad_request(format!("error decoding patch: {error}"));
     let patch: Value = serde_json::from_slice(body).map_err(|error| bad(&error))?;
     let mut next = current.clone();
@@ -49,7 +54,7 @@ pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8
         PatchKind::Json => {
             let operations: json_patch::Patch = serde_json::from_value(patch).map_err(|error| bad(&error))?;
             json_patch::patch(&mut next, &operations)
-                .map_err(|error| rejected(r, current, &error.to_string()))?;
+                .map_err(|error| rejected(resource, current, &error.to_string()))?;
         }
         PatchKind::Merge | PatchKind::Apply => {
             if !patch.is_object() {
@@ -60,8 +65,8 @@ pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8
         PatchKind::Strategic => {
             strategic::merge(&mut next, &patch).map_err(Status::bad_request)?;
             // This is the only map with `patchStrategy: replace`.
-            if *r == POD_DISRUPTION_BUDGETS && patch["spec"]["selector"].is_object() {
-                next["spec"]["selector"] = strategic::plain(&patch["spec"]["selector"]);
+            if *resource == POD_DISRUPTION_BUDGETS && patch["spec"]["selector"].is_object() {
+                next["spec"]["selector"] = strategic::strip_directives(&patch["spec"]["selector"]);
             }
         }
     }
@@ -70,10 +75,10 @@ pub(super) fn patched(kind: PatchKind, r: &Resource, current: &Value, body: &[u8
 
 /// Builds the 422 error for a JSON patch that cannot be applied, including a failed `test` (`NewGenericServerResponse`
 /// in `patch.go`).
-fn rejected(r: &Resource, current: &Value, why: &str) -> Status {
+fn rejected(resource: &Resource, current: &Value, message: &str) -> Status {
     let details = json!({
-        "group": r.group, "kind": r.plural, "name": current["metadata"]["name"],
-        "causes": [{ "reason": "UnexpectedServerResponse", "message": why }],
+        "group": resource.group, "kind": resource.plural, "name": current["metadata"]["name"],
+        "causes": [{ "reason": "UnexpectedServerResponse", "message": message }],
     });
     Status {
         details: Some(details),

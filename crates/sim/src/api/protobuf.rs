@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 /// The encoding and meaning of a field.
 #[derive(Clone, Copy)]
-enum Type {
+enum FieldType {
     Text,
     Bool,
     /// An integer that is kept even if it is zero.
@@ -26,9 +26,9 @@ enum Type {
 }
 
 /// A message schema: the number, JSON name and type of each field.
-struct Message(&'static [(u64, &'static str, Type)]);
+struct Message(&'static [(u64, &'static str, FieldType)]);
 
-use Type::{Bool, Count, Ignored, Int, IntOrString, Many, One, Text, TextMap, Texts};
+use FieldType::{Bool, Count, Ignored, Int, IntOrString, Many, One, Text, TextMap, Texts};
 
 static METADATA: Message = Message(&[
     (1, "name", Text),
@@ -172,7 +172,7 @@ static PORT: Message = Message(&[
 static VARIABLE: Message = Message(&[(1, "name", Text), (2, "value", Text)]);
 static RESOURCES: Message = Message(&[]);
 
-fn message_of(kind: &str) -> Option<&'static Message> {
+fn schema_for(kind: &str) -> Option<&'static Message> {
     Some(match kind {
         "Namespace" => &NAMESPACE,
         "ConfigMap" => &CONFIG_MAP,
@@ -195,10 +195,10 @@ pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
     let unknown =
         body.strip_prefix(b"k8s\0").ok_or("provided data does not appear to be a protobuf message")?;
     let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), &[][..]);
-    for field in fields(unknown)? {
+    for field in parse_fields(unknown)? {
         match field {
             (1, Wire::Bytes(meta)) => {
-                for field in fields(meta)? {
+                for field in parse_fields(meta)? {
                     match field {
                         (1, Wire::Bytes(text)) => api_version = utf8(text)?,
                         (2, Wire::Bytes(text)) => kind = utf8(text)?,
@@ -211,8 +211,8 @@ pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
         }
     }
     let message =
-        message_of(&kind).ok_or_else(|| format!("{kind} in protobuf is not supported here, send JSON"))?;
-    let mut object = Value::Object(read(message, raw, &kind)?);
+        schema_for(&kind).ok_or_else(|| format!("{kind} in protobuf is not supported here, send JSON"))?;
+    let mut object = Value::Object(decode_message(message, raw, &kind)?);
     object["apiVersion"] = json!(api_version);
     object["kind"] = json!(kind);
     Ok(object)
@@ -224,30 +224,30 @@ enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
-fn fields(mut data: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, String> {
-    let mut all = Vec::new();
+fn parse_fields(mut data: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, String> {
+    let mut fields = Vec::new();
     while !data.is_empty() {
-        let tag = number(&mut data)?;
+        let tag = read_varint(&mut data)?;
         let content = match tag & 7 {
-            0 => Wire::Number(number(&mut data)?),
+            0 => Wire::Number(read_varint(&mut data)?),
             2 => {
-                let length = usize::try_from(number(&mut data)?).map_err(|_| truncated())?;
+                let length = usize::try_from(read_varint(&mut data)?).map_err(|_| truncated())?;
                 let (bytes, rest) = data.split_at_checked(length).ok_or_else(truncated)?;
                 data = rest;
                 Wire::Bytes(bytes)
             }
             other => return Err(format!("protobuf wire type {other} is not supported here")),
         };
-        all.push((tag >> 3, content));
+        fields.push((tag >> 3, content));
     }
-    Ok(all)
+    Ok(fields)
 }
 
 fn truncated() -> String {
     "unexpected EOF".to_owned()
 }
 
-fn number(data: &mut &[u8]) -> Result<u64, String> {
+fn read_varint(data: &mut &[u8]) -> Result<u64, String> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = data.split_first().ok_or_else(truncated)?;
@@ -264,29 +264,29 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
     String::from_utf8(bytes.to_vec()).map_err(|_| "string field contains invalid UTF-8".to_owned())
 }
 
-fn read(message: &Message, data: &[u8], place: &str) -> Result<Map<String, Value>, String> {
+fn decode_message(message: &Message, data: &[u8], parent_path: &str) -> Result<Map<String, Value>, String> {
     let mut object = Map::new();
-    for (tag, content) in fields(data)? {
+    for (tag, content) in parse_fields(data)? {
         let Some((_, name, kind)) = message.0.iter().find(|(number, ..)| *number == tag) else {
             // Go encodes unset fields as empty messages.
             if matches!(content, Wire::Bytes([]) | Wire::Number(0)) {
                 continue;
             }
-            return Err(format!("field {tag} of {place} in protobuf is not supported here, send JSON"));
+            return Err(format!("field {tag} of {parent_path} in protobuf is not supported here, send JSON"));
         };
-        take(&mut object, name, *kind, &content, place)?;
+        decode_field(&mut object, name, *kind, &content, parent_path)?;
     }
     Ok(object)
 }
 
-fn take(
+fn decode_field(
     object: &mut Map<String, Value>,
     name: &str,
-    kind: Type,
+    kind: FieldType,
     content: &Wire<'_>,
-    place: &str,
+    parent_path: &str,
 ) -> Result<(), String> {
-    let path = || format!("{place}.{name}");
+    let path = || format!("{parent_path}.{name}");
     match (kind, content) {
         (Ignored, _) | (Text, Wire::Bytes([])) | (Count, Wire::Number(0)) => {}
         (Text, Wire::Bytes(bytes)) => {
@@ -300,14 +300,14 @@ fn take(
         }
         (Texts, Wire::Bytes(bytes)) => push(object, name, json!(utf8(bytes)?)),
         (Many(message), Wire::Bytes(bytes)) => {
-            push(object, name, Value::Object(read(message, bytes, &path())?));
+            push(object, name, Value::Object(decode_message(message, bytes, &path())?));
         }
         (One(message), Wire::Bytes(bytes)) => {
-            object.insert(name.to_owned(), Value::Object(read(message, bytes, &path())?));
+            object.insert(name.to_owned(), Value::Object(decode_message(message, bytes, &path())?));
         }
         (TextMap, Wire::Bytes(bytes)) => {
             let (mut key, mut value) = (String::new(), String::new());
-            for field in fields(bytes)? {
+            for field in parse_fields(bytes)? {
                 match field {
                     (1, Wire::Bytes(text)) => key = utf8(text)?,
                     (2, Wire::Bytes(text)) => value = utf8(text)?,
@@ -319,7 +319,7 @@ fn take(
         }
         (IntOrString, Wire::Bytes(bytes)) => {
             let (mut is_text, mut int, mut text) = (false, 0, String::new());
-            for field in fields(bytes)? {
+            for field in parse_fields(bytes)? {
                 match field {
                     (1, Wire::Number(kind)) => is_text = kind == 1,
                     (2, Wire::Number(value)) => int = value.cast_signed(),
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_is_read() {
+    fn decodes_pod_disruption_budget() {
         let label = [bytes(1, b"app"), bytes(2, b"web")].concat();
         let spec = [bytes(1, &[8, 0, 16, 2, 26, 0]), bytes(2, &bytes(1, &label))].concat();
         let raw = [bytes(1, &bytes(1, b"b")), bytes(2, &spec), bytes(3, &[8, 0])].concat();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused() {
+    fn rejects_unknown_or_malformed_messages() {
         assert!(decode(b"{}").is_err());
         assert!(decode(&envelope("Pod", &[])).unwrap_err().contains("Pod in protobuf is not supported"));
         assert!(decode(&envelope("Namespace", &bytes(9, b"x"))).unwrap_err().contains("field 9"));

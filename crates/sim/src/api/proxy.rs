@@ -12,18 +12,18 @@ use axum::response::Response;
 use serde_json::Value;
 
 use super::request::Call;
-use super::{Api, answer};
+use super::{Api, response};
 use crate::store::resources::{ENDPOINT_SLICES, SERVICES};
 use crate::store::{Object, Status};
 
 /// A healthy pod's minimum latency. Jitter adds up to the same amount again.
-const USUAL: Duration = Duration::from_millis(4);
+const BASE_LATENCY: Duration = Duration::from_millis(4);
 /// How long it takes to fail a connection to a node that is off.
-const NO_ROUTE: Duration = Duration::from_secs(3);
+const NO_ROUTE_DELAY: Duration = Duration::from_secs(3);
 
 /// The Service in a proxy path, written as `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Proxied {
+pub(super) struct ProxyTarget {
     pub(super) namespace: String,
     pub(super) service: String,
     /// The port's name or number. May be empty if the Service has only one port.
@@ -32,9 +32,9 @@ pub(super) struct Proxied {
     pub(super) path: String,
 }
 
-impl Proxied {
+impl ProxyTarget {
     /// Parses the Service segment of a proxy path, or returns `None` if it is invalid (`SplitSchemeNamePort`).
-    pub(super) fn read(namespace: &str, name: &str, path: &[&str]) -> Option<Proxied> {
+    pub(super) fn parse(namespace: &str, name: &str, path: &[&str]) -> Option<ProxyTarget> {
         let parts: Vec<&str> = name.split(':').collect();
         let (scheme, service, port) = match parts.as_slice() {
             [service] => ("", *service, ""),
@@ -42,8 +42,8 @@ impl Proxied {
             [scheme, service, port] => (*scheme, *service, *port),
             _ => return None,
         };
-        let is_sound = !service.is_empty() && matches!(scheme, "" | "http" | "https");
-        is_sound.then(|| Proxied {
+        let is_valid = !service.is_empty() && matches!(scheme, "" | "http" | "https");
+        is_valid.then(|| ProxyTarget {
             namespace: namespace.to_owned(),
             service: service.to_owned(),
             port: port.to_owned(),
@@ -55,10 +55,10 @@ impl Proxied {
 /// The simulated network: which nodes are reachable, and the speed of simulated time.
 #[derive(Clone)]
 pub struct Network {
-    reaches: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    is_reachable: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     pace: crate::pace::Pace,
     /// Counts proxied requests, for round-robin balancing and deterministic jitter.
-    turn: Arc<AtomicUsize>,
+    request_count: Arc<AtomicUsize>,
 }
 
 impl fmt::Debug for Network {
@@ -75,78 +75,85 @@ impl Default for Network {
 
 impl Network {
     /// Creates a network in which a node is reachable if `is_reachable` returns `true` for it.
-    pub fn new(reaches: impl Fn(&str) -> bool + Send + Sync + 'static, pace: crate::pace::Pace) -> Self {
-        Self { reaches: Arc::new(reaches), pace, turn: Arc::default() }
+    pub fn new(is_reachable: impl Fn(&str) -> bool + Send + Sync + 'static, pace: crate::pace::Pace) -> Self {
+        Self { is_reachable: Arc::new(is_reachable), pace, request_count: Arc::default() }
     }
 
     /// Returns `true` if the API server can reach `node`.
-    pub(super) fn reaches(&self, node: &str) -> bool {
-        (self.reaches)(node)
+    pub(super) fn is_reachable(&self, node: &str) -> bool {
+        (self.is_reachable)(node)
     }
 }
 
 /// Responds as one of the Service's ready pods, chosen round-robin.
-pub(super) async fn answer(api: &Api, call: &Call, to: &Proxied) -> Result<Response, Status> {
+pub(super) async fn handle(api: &Api, call: &Call, target: &ProxyTarget) -> Result<Response, Status> {
     let service = api
         .store
-        .get(&SERVICES, &to.namespace, &to.service)
-        .ok_or_else(|| Status::not_found(&SERVICES, &to.service))?;
-    if !has_port(&service, &to.port) {
-        return Err(unavailable(format!("no service port {:?} found for service {:?}", to.port, to.service)));
+        .get(&SERVICES, &target.namespace, &target.service)
+        .ok_or_else(|| Status::not_found(&SERVICES, &target.service))?;
+    if !has_port(&service, &target.port) {
+        return Err(unavailable(format!(
+            "no service port {:?} found for service {:?}",
+            target.port, target.service
+        )));
     }
-    let endpoints = ready_endpoints(api, to);
+    let endpoints = ready_endpoints(api, target);
     let network = &api.options.network;
-    let turn = network.turn.fetch_add(1, Ordering::Relaxed);
-    let Some(endpoint) = endpoints.get(turn % endpoints.len().max(1)) else {
-        return Err(unavailable(format!("no endpoints available for service {:?}", to.service)));
+    let request_index = network.request_count.fetch_add(1, Ordering::Relaxed);
+    let Some(endpoint) = endpoints.get(request_index % endpoints.len().max(1)) else {
+        return Err(unavailable(format!("no endpoints available for service {:?}", target.service)));
     };
     let (node, address) = (text(endpoint, "/nodeName"), text(endpoint, "/addresses/0"));
-    if !(network.reaches)(node) {
-        tokio::time::sleep(network.pace.of(NO_ROUTE)).await;
+    if !(network.is_reachable)(node) {
+        tokio::time::sleep(network.pace.scale(NO_ROUTE_DELAY)).await;
         let port = service["spec"]["ports"][0]["port"].as_u64().unwrap_or(80);
         return Err(unavailable(format!(
             "error trying to reach service: dial tcp {address}:{port}: connect: no route to host"
         )));
     }
-    let ailment = api.faults.ailment(&to.namespace, &to.service);
+    let fault = api.faults.service_fault(&target.namespace, &target.service);
     // The jitter looks random but is the same in every run.
-    let spread = u32::try_from(turn.wrapping_mul(7919) % 100).unwrap_or_default();
-    let latency = network.pace.of(USUAL + USUAL * spread / 100) + ailment.latency;
+    let jitter = u32::try_from(request_index.wrapping_mul(7919) % 100).unwrap_or_default();
+    let latency = network.pace.scale(BASE_LATENCY + BASE_LATENCY * jitter / 100) + fault.latency;
     tokio::time::sleep(latency).await;
-    let unlucky = u32::try_from(turn.wrapping_mul(37) % 100).unwrap_or_default();
-    if unlucky < ailment.failing {
-        return Ok(answer::text(ailment.code, format!("{} fails\n", text(endpoint, "/targetRef/name"))));
+    let percentile = u32::try_from(request_index.wrapping_mul(37) % 100).unwrap_or_default();
+    if percentile < fault.failure_percent {
+        return Ok(response::text(fault.code, format!("{} fails\n", text(endpoint, "/targetRef/name"))));
     }
     let body = if call.method == http::Method::HEAD {
         String::new()
     } else {
-        format!("{} on {node} answers {}\n", text(endpoint, "/targetRef/name"), to.path)
+        format!("{} on {node} answers {}\n", text(endpoint, "/targetRef/name"), target.path)
     };
-    Ok(answer::text(200, body))
+    Ok(response::text(200, body))
 }
 
 fn unavailable(message: String) -> Status {
     Status::new(503, "ServiceUnavailable", message)
 }
 
-fn has_port(service: &Value, wanted: &str) -> bool {
+fn has_port(service: &Value, requested: &str) -> bool {
     let ports = service["spec"]["ports"].as_array().map(Vec::as_slice).unwrap_or_default();
-    match wanted {
+    match requested {
         "" => ports.len() == 1,
-        _ => ports.iter().any(|port| port["name"] == wanted || is_number(&port["port"], wanted)),
+        _ => ports
+            .iter()
+            .any(|port| port["name"] == requested || matches_port_number(&port["port"], requested)),
     }
 }
 
-fn is_number(port: &Value, wanted: &str) -> bool {
-    wanted.parse::<u64>().is_ok_and(|wanted| port.as_u64() == Some(wanted))
+fn matches_port_number(port: &Value, requested: &str) -> bool {
+    requested.parse::<u64>().is_ok_and(|requested| port.as_u64() == Some(requested))
 }
 
-fn ready_endpoints(api: &Api, to: &Proxied) -> Vec<Value> {
-    let is_of =
-        |slice: &&Object| slice["metadata"]["labels"]["kubernetes.io/service-name"] == to.service.as_str();
-    let slices = api.store.list(&ENDPOINT_SLICES, Some(&to.namespace));
-    let all = slices.iter().filter(is_of).filter_map(|slice| slice["endpoints"].as_array().cloned());
-    all.flatten().filter(|endpoint| endpoint["conditions"]["ready"] == true).collect()
+fn ready_endpoints(api: &Api, target: &ProxyTarget) -> Vec<Value> {
+    let belongs_to_service = |slice: &&Object| {
+        slice["metadata"]["labels"]["kubernetes.io/service-name"] == target.service.as_str()
+    };
+    let slices = api.store.list(&ENDPOINT_SLICES, Some(&target.namespace));
+    let endpoints =
+        slices.iter().filter(belongs_to_service).filter_map(|slice| slice["endpoints"].as_array().cloned());
+    endpoints.flatten().filter(|endpoint| endpoint["conditions"]["ready"] == true).collect()
 }
 
 fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
@@ -158,12 +165,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_carry_a_scheme_and_a_port() {
-        let read = |name: &str| Proxied::read("shop", name, &["healthz"]).map(|to| (to.service, to.port));
-        assert_eq!(read("web"), Some(("web".into(), String::new())));
-        assert_eq!(read("web:8080"), Some(("web".into(), "8080".into())));
-        assert_eq!(read("https:web:main"), Some(("web".into(), "main".into())));
-        assert_eq!(read("ftp:web:21"), None);
-        assert_eq!(read(":"), None);
+    fn parses_scheme_name_and_port() {
+        let parse = |name: &str| {
+            ProxyTarget::parse("shop", name, &["healthz"]).map(|target| (target.service, target.port))
+        };
+        assert_eq!(parse("web"), Some(("web".into(), String::new())));
+        assert_eq!(parse("web:8080"), Some(("web".into(), "8080".into())));
+        assert_eq!(parse("https:web:main"), Some(("web".into(), "main".into())));
+        assert_eq!(parse("ftp:web:21"), None);
+        assert_eq!(parse(":"), None);
     }
 }

@@ -5,9 +5,9 @@ use axum::response::Response;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
 
-use super::answer::{self, Form};
 use super::paging::{self, Page};
 use super::request::{Call, Target};
+use super::response::{self, Representation};
 use super::selector::Selection;
 use super::{Api, events, table};
 use crate::store::{Object, Status};
@@ -18,26 +18,32 @@ pub(super) fn get(api: &Api, call: &Call, target: &Target) -> Result<Response, S
         .store
         .get(target.stored, target.namespace(), target.name())
         .ok_or_else(|| Status::not_found(target.served, target.name()))?;
-    Ok(object_answer(api, call, target, 200, &object))
+    Ok(object_response(api, call, target, 200, &object))
 }
 
 /// Builds a response with `object` in the representation that the client requested.
-pub(super) fn object_answer(api: &Api, call: &Call, target: &Target, code: u16, object: &Value) -> Response {
-    let shown = events::shown(target, object);
-    match answer::form(call) {
-        Form::Object => answer::json(code, &shown),
-        Form::Partial => answer::json(code, &answer::partial(&shown)),
-        Form::Table => {
+pub(super) fn object_response(
+    api: &Api,
+    call: &Call,
+    target: &Target,
+    code: u16,
+    object: &Value,
+) -> Response {
+    let served = events::to_served(target, object);
+    match response::negotiate(call) {
+        Representation::Object => response::json(code, &served),
+        Representation::Partial => response::json(code, &response::partial(&served)),
+        Representation::Table => {
             let revision = object["metadata"]["resourceVersion"].clone();
-            let options = table::Options::of(call);
-            let table = table::table(
+            let options = table::Options::from_call(call);
+            let table = table::build_table(
                 api,
                 target,
                 std::slice::from_ref(object),
                 &options,
                 &json!({ "resourceVersion": revision }),
             );
-            answer::json(code, &table)
+            response::json(code, &table)
         }
     }
 }
@@ -45,32 +51,32 @@ pub(super) fn object_answer(api: &Api, call: &Call, target: &Target, code: u16, 
 /// Handles a `list` request.
 pub(super) fn list(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let selection = Selection::new(call.param("labelSelector"), call.param("fieldSelector"), target)?;
-    let page = paging::page(api, call, target, &selection)?;
-    Ok(list_answer(api, call, target, &page))
+    let page = paging::list_page(api, call, target, &selection)?;
+    Ok(list_response(api, call, target, &page))
 }
 
 /// Builds a response with `page` in the representation that the client requested.
-pub(super) fn list_answer(api: &Api, call: &Call, target: &Target, page: &Page) -> Response {
+pub(super) fn list_response(api: &Api, call: &Call, target: &Target, page: &Page) -> Response {
     let mut metadata = json!({ "resourceVersion": page.revision.to_string() });
-    if let Some(more) = &page.more {
-        metadata["continue"] = json!(more);
+    if let Some(token) = &page.continue_token {
+        metadata["continue"] = json!(token);
     }
     if let Some(remaining) = page.remaining {
         metadata["remainingItemCount"] = json!(remaining);
     }
-    let form = answer::form(call);
-    if form == Form::Table {
-        return answer::json(
+    let representation = response::negotiate(call);
+    if representation == Representation::Table {
+        return response::json(
             200,
-            &table::table(api, target, &page.items, &table::Options::of(call), &metadata),
+            &table::build_table(api, target, &page.items, &table::Options::from_call(call), &metadata),
         );
     }
-    let (kind, api_version) = answer::list_kind(target.served, form);
-    let items = page.items.iter().map(|object| Item { object, target, form }).collect();
+    let (kind, api_version) = response::list_kind(target.served, representation);
+    let items = page.items.iter().map(|object| Item { object, target, representation }).collect();
     let list = List { kind, api_version, metadata, items };
     match serde_json::to_string(&list) {
-        Ok(text) => answer::build(200, "application/json", Body::from(text)),
-        Err(error) => answer::failure(&Status::internal(error)),
+        Ok(text) => response::build(200, "application/json", Body::from(text)),
+        Err(error) => response::failure(&Status::internal(error)),
     }
 }
 
@@ -87,17 +93,17 @@ struct List<'a> {
 struct Item<'a> {
     object: &'a Object,
     target: &'a Target,
-    form: Form,
+    representation: Representation,
 }
 
 impl Serialize for Item<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let shown = events::shown(self.target, self.object);
-        if self.form == Form::Partial {
-            return answer::partial(&shown).serialize(serializer);
+        let served = events::to_served(self.target, self.object);
+        if self.representation == Representation::Partial {
+            return response::partial(&served).serialize(serializer);
         }
         let mut map = serializer.serialize_map(None)?;
-        for (field, value) in shown.as_object().into_iter().flatten() {
+        for (field, value) in served.as_object().into_iter().flatten() {
             if field != "kind" && field != "apiVersion" {
                 map.serialize_entry(field, value)?;
             }

@@ -7,16 +7,16 @@ use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::forward::Held;
+use super::forward::ConnectionGuard;
 use super::protobuf;
-use super::proxy::Proxied;
+use super::proxy::ProxyTarget;
 use crate::store::resources::{self, EVENTS, EVENTS_V1};
 use crate::store::{Kinds, Resource, Status};
 
 /// The content type of protobuf bodies.
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// The request body limit, matching the real API server's.
-const LARGEST_BODY: usize = 3 * 1024 * 1024;
+const MAX_BODY_BYTES: usize = 3 * 1024 * 1024;
 
 /// The authenticated user. A listener adds it to the request's extensions after verifying a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Default for UserInfo {
 pub struct Server {
     pub node: String,
     /// Whether the server has just started and still denies every request.
-    pub is_early: bool,
+    pub is_starting: bool,
 }
 
 /// The object or collection that a path refers to.
@@ -70,14 +70,14 @@ impl Target {
 
 /// The handler that a request path maps to.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum Route {
     Objects(Target),
     Discovery,
     OpenApi(String),
     Health(String),
     Review(String),
     /// A Service reached through the API server's proxy.
-    Proxy(Proxied),
+    Proxy(ProxyTarget),
     Control(String),
     /// The group and version exist but have no such resource.
     NoResource,
@@ -95,27 +95,27 @@ pub(super) struct Call {
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     pub(super) user: UserInfo,
-    pub(super) place: Place,
+    pub(super) route: Route,
     pub(super) server: Server,
-    upgrade: Mutex<Option<(OnUpgrade, Option<Held>)>>,
+    upgrade: Mutex<Option<(OnUpgrade, Option<ConnectionGuard>)>>,
 }
 
 impl Call {
     /// Reads and parses `request`, honoring impersonation headers.
-    pub(super) async fn read(request: Request, kinds: &Kinds) -> Result<Call, Status> {
+    pub(super) async fn from_request(request: Request, kinds: &Kinds) -> Result<Call, Status> {
         let (mut parts, body) = request.into_parts();
-        let held = parts.extensions.remove::<Held>();
-        let upgrade = parts.extensions.remove::<OnUpgrade>().map(|upgrade| (upgrade, held));
+        let guard = parts.extensions.remove::<ConnectionGuard>();
+        let upgrade = parts.extensions.remove::<OnUpgrade>().map(|upgrade| (upgrade, guard));
         let path = parts.uri.path().to_owned();
         let raw_query = parts.uri.query().unwrap_or_default().to_owned();
         let query = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&parts.uri)
             .map_err(|error| Status::bad_request(error.to_string()))?
             .0;
-        let body = axum::body::to_bytes(body, LARGEST_BODY).await.map_err(|_| {
+        let body = axum::body::to_bytes(body, MAX_BODY_BYTES).await.map_err(|_| {
             Status::new(
                 413,
                 "RequestEntityTooLarge",
-                format!("Request entity too large: limit is {LARGEST_BODY}"),
+                format!("Request entity too large: limit is {MAX_BODY_BYTES}"),
             )
         })?;
         let mut user: UserInfo = parts.extensions.get().cloned().unwrap_or_default();
@@ -124,7 +124,7 @@ impl Call {
             let groups = groups.filter_map(|g| g.to_str().ok()).map(str::to_owned).collect();
             user = UserInfo { name: name.to_owned(), groups };
         }
-        let place = locate(&path, kinds);
+        let route = resolve_route(&path, kinds);
         let mut call = Call {
             verb: "",
             method: parts.method,
@@ -134,21 +134,21 @@ impl Call {
             headers: parts.headers,
             body,
             user,
-            place,
+            route,
             server: parts.extensions.remove().unwrap_or_default(),
             upgrade: Mutex::new(upgrade),
         };
-        call.verb = call.verb_of()?;
+        call.verb = call.resolve_verb()?;
         Ok(call)
     }
 
     /// Takes the pending connection upgrade. Returns `None` if there is none or it was already taken.
-    pub(super) fn take_upgrade(&self) -> Option<(OnUpgrade, Option<Held>)> {
+    pub(super) fn take_upgrade(&self) -> Option<(OnUpgrade, Option<ConnectionGuard>)> {
         self.upgrade.lock().take()
     }
 
-    fn verb_of(&self) -> Result<&'static str, Status> {
-        if let Place::Proxy(_) = &self.place {
+    fn resolve_verb(&self) -> Result<&'static str, Status> {
+        if let Route::Proxy(_) = &self.route {
             return Ok(match self.method {
                 Method::POST => "create",
                 Method::PUT => "update",
@@ -157,7 +157,7 @@ impl Call {
                 _ => "get",
             });
         }
-        let Place::Objects(target) = &self.place else { return Ok("get") };
+        let Route::Objects(target) = &self.route else { return Ok("get") };
         Ok(match (&self.method, &target.name) {
             (&Method::GET | &Method::HEAD, _) if self.flag("watch") => "watch",
             (&Method::GET | &Method::HEAD, Some(_)) => "get",
@@ -205,8 +205,8 @@ impl Call {
     }
 
     /// Returns `true` if the request modifies objects.
-    pub(super) fn changes_something(&self) -> bool {
-        matches!(self.place, Place::Objects(_))
+    pub(super) fn is_mutating(&self) -> bool {
+        matches!(self.route, Route::Objects(_))
             && matches!(self.verb, "create" | "update" | "patch" | "delete" | "deletecollection")
     }
 
@@ -216,13 +216,13 @@ impl Call {
     }
 
     /// Returns the `User-Agent`, or an empty string if there is none.
-    pub(super) fn agent(&self) -> &str {
+    pub(super) fn user_agent(&self) -> &str {
         self.header("user-agent").unwrap_or_default()
     }
 
     /// Returns the `fieldManager` parameter, defaulting to the user agent up to its first slash.
-    pub(super) fn manager(&self) -> String {
-        let agent = self.agent().split('/').next().unwrap_or_default();
+    pub(super) fn field_manager(&self) -> String {
+        let agent = self.user_agent().split('/').next().unwrap_or_default();
         let manager = self.param("fieldManager").unwrap_or(agent);
         if manager.is_empty() { "unknown".to_owned() } else { manager.chars().take(128).collect() }
     }
@@ -238,35 +238,36 @@ impl Call {
 
     /// Returns the body's content type without parameters, defaulting to JSON.
     pub(super) fn content_type(&self) -> &str {
-        let given = self.header(header::CONTENT_TYPE.as_str()).unwrap_or_default();
-        match given.split(';').next().map(str::trim) {
+        let media_type = self.header(header::CONTENT_TYPE.as_str()).unwrap_or_default();
+        match media_type.split(';').next().map(str::trim) {
             None | Some("") => "application/json",
             Some(kind) => kind,
         }
     }
 
     /// Returns the body for the audit log, or null if it cannot be parsed.
-    pub(super) fn logged_body(&self) -> Value {
-        let read = if self.content_type() == PROTOBUF { self.json().ok() } else { parse(&self.body).ok() };
-        read.unwrap_or_default()
+    pub(super) fn audit_body(&self) -> Value {
+        let parsed =
+            if self.content_type() == PROTOBUF { self.json().ok() } else { parse_json(&self.body).ok() };
+        parsed.unwrap_or_default()
     }
 
     /// Decodes a JSON or protobuf body. Fails with a 415 for other formats and a 400 for malformed JSON.
     pub(super) fn json(&self) -> Result<Value, Status> {
         if self.content_type() == PROTOBUF {
-            return protobuf::decode(&self.body).map_err(|why| {
-                Status::new(415, "UnsupportedMediaType", format!("the body could not be read: {why}"))
+            return protobuf::decode(&self.body).map_err(|error| {
+                Status::new(415, "UnsupportedMediaType", format!("the body could not be read: {error}"))
             });
         }
         if self.content_type() != "application/json" {
             return Err(unsupported_media(self.content_type()));
         }
-        parse(&self.body)
+        parse_json(&self.body)
     }
 }
 
 /// Parses JSON, failing with a 400 if it is malformed.
-pub(super) fn parse(body: &[u8]) -> Result<Value, Status> {
+pub(super) fn parse_json(body: &[u8]) -> Result<Value, Status> {
     serde_json::from_slice(body).map_err(|error| {
         Status::bad_request(format!(
             "the object provided is unrecognized (must be of type Object): couldn't get version/kind; json parse \
@@ -275,13 +276,13 @@ pub(super) fn parse(body: &[u8]) -> Result<Value, Status> {
     })
 }
 
-fn unsupported_media(given: &str) -> Status {
+fn unsupported_media(media_type: &str) -> Status {
     Status::new(
         415,
         "UnsupportedMediaType",
         format!(
             "the body of the request was in an unknown format - accepted media types include: application/json (got \
-             {given})"
+             {media_type})"
         ),
     )
 }
@@ -309,23 +310,23 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-fn locate(path: &str, kinds: &Kinds) -> Place {
+fn resolve_route(path: &str, kinds: &Kinds) -> Route {
     let trimmed = path.trim_matches('/');
     let segments: Vec<&str> = trimmed.split('/').collect();
     match segments.as_slice() {
-        ["version" | "api" | "apis"] | ["api", "v1"] | ["apis", _] | ["apis", _, _] => Place::Discovery,
-        ["healthz" | "livez" | "readyz", ..] => Place::Health(trimmed.to_owned()),
-        ["openapi", rest @ ..] => Place::OpenApi(rest.join("/")),
-        ["sim", rest @ ..] => Place::Control(rest.join("/")),
+        ["version" | "api" | "apis"] | ["api", "v1"] | ["apis", _] | ["apis", _, _] => Route::Discovery,
+        ["healthz" | "livez" | "readyz", ..] => Route::Health(trimmed.to_owned()),
+        ["openapi", rest @ ..] => Route::OpenApi(rest.join("/")),
+        ["sim", rest @ ..] => Route::Control(rest.join("/")),
         ["apis", "authorization.k8s.io" | "authentication.k8s.io", "v1", kind] => {
-            Place::Review((*kind).to_owned())
+            Route::Review((*kind).to_owned())
         }
         ["api", "v1", "namespaces", namespace, "services", name, "proxy", rest @ ..] => {
-            Proxied::read(namespace, name, rest).map_or(Place::NoResource, Place::Proxy)
+            ProxyTarget::parse(namespace, name, rest).map_or(Route::NoResource, Route::Proxy)
         }
-        ["api", version, rest @ ..] => locate_object(kinds, "", version, rest),
-        ["apis", group, version, rest @ ..] => locate_object(kinds, group, version, rest),
-        _ => Place::Unknown,
+        ["api", version, rest @ ..] => resolve_object_route(kinds, "", version, rest),
+        ["apis", group, version, rest @ ..] => resolve_object_route(kinds, group, version, rest),
+        _ => Route::Unknown,
     }
 }
 
@@ -342,10 +343,10 @@ fn percent_decode(segment: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn locate_object(kinds: &Kinds, group: &str, version: &str, rest: &[&str]) -> Place {
-    let known = kinds.all().any(|r| r.group == group && r.version == version);
-    if !known {
-        return Place::Unknown;
+fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]) -> Route {
+    let is_served = kinds.all().any(|r| r.group == group && r.version == version);
+    if !is_served {
+        return Route::Unknown;
     }
     let (namespace, rest) = match rest {
         ["namespaces", namespace, plural, rest @ ..] if !matches!(*plural, "status" | "finalize") => {
@@ -357,42 +358,42 @@ fn locate_object(kinds: &Kinds, group: &str, version: &str, rest: &[&str]) -> Pl
         [plural] => (*plural, None, None),
         [plural, name] => (*plural, Some(percent_decode(name)), None),
         [plural, name, sub] => (*plural, Some(percent_decode(name)), Some((*sub).to_owned())),
-        _ => return Place::NoResource,
+        _ => return Route::NoResource,
     };
-    let Some(served) = kinds.find(group, version, plural) else { return Place::NoResource };
+    let Some(served) = kinds.find(group, version, plural) else { return Route::NoResource };
     let misplaced =
         if served.namespaced { name.is_some() && namespace.is_none() } else { namespace.is_some() };
-    let known_sub = match subresource.as_deref() {
+    let has_subresource = match subresource.as_deref() {
         None => true,
         Some("status") => served.status,
         Some("scale") => served.scale,
         Some("eviction" | "log" | "portforward") => *served == resources::PODS,
         Some(_) => false,
     };
-    if misplaced || !known_sub {
-        return Place::NoResource;
+    if misplaced || !has_subresource {
+        return Route::NoResource;
     }
     let stored = if *served == EVENTS_V1 { &EVENTS } else { served };
-    Place::Objects(Target { served, stored, namespace, name, subresource })
+    Route::Objects(Target { served, stored, namespace, name, subresource })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn locate(path: &str) -> Place {
-        super::locate(path, &Kinds::default())
+    fn resolve_route(path: &str) -> Route {
+        super::resolve_route(path, &Kinds::default())
     }
 
     fn target(path: &str) -> Target {
-        match locate(path) {
-            Place::Objects(target) => target,
+        match resolve_route(path) {
+            Route::Objects(target) => target,
             other => panic!("{path} leads to {other:?}"),
         }
     }
 
     #[test]
-    fn paths_lead_to_objects() {
+    fn routes_object_paths() {
         let pod = target("/api/v1/namespaces/a/pods/x/eviction");
         assert_eq!((pod.namespace(), pod.name()), ("a", "x"));
         assert_eq!(pod.subresource.as_deref(), Some("eviction"));
@@ -412,15 +413,15 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_told_apart() {
-        assert!(matches!(locate("/api/v1/nothing"), Place::NoResource));
-        assert!(matches!(locate("/api/v1/pods/x"), Place::NoResource));
-        assert!(matches!(locate("/api/v1/nodes/x/scale"), Place::NoResource));
-        assert!(matches!(locate("/apis/no.such/v1/things"), Place::Unknown));
-        assert!(matches!(locate("/api/v1"), Place::Discovery));
-        assert!(matches!(locate("/readyz/etcd"), Place::Health(_)));
-        assert!(matches!(locate("/sim/faults"), Place::Control(_)));
-        assert!(matches!(locate("/api/v1/namespaces/a/services/web:80/proxy/"), Place::Proxy(_)));
-        assert!(matches!(locate("/api/v1/namespaces/a/services/a:b:c:d/proxy"), Place::NoResource));
+    fn routes_non_object_paths() {
+        assert!(matches!(resolve_route("/api/v1/nothing"), Route::NoResource));
+        assert!(matches!(resolve_route("/api/v1/pods/x"), Route::NoResource));
+        assert!(matches!(resolve_route("/api/v1/nodes/x/scale"), Route::NoResource));
+        assert!(matches!(resolve_route("/apis/no.such/v1/things"), Route::Unknown));
+        assert!(matches!(resolve_route("/api/v1"), Route::Discovery));
+        assert!(matches!(resolve_route("/readyz/etcd"), Route::Health(_)));
+        assert!(matches!(resolve_route("/sim/faults"), Route::Control(_)));
+        assert!(matches!(resolve_route("/api/v1/namespaces/a/services/web:80/proxy/"), Route::Proxy(_)));
+        assert!(matches!(resolve_route("/api/v1/namespaces/a/services/a:b:c:d/proxy"), Route::NoResource));
     }
 }

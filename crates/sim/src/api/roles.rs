@@ -39,47 +39,47 @@ struct Rule {
 /// Returns the manifest's roles, or none if it cannot be parsed. A unit test reports the parse error.
 fn roles() -> &'static [Role] {
     static ROLES: OnceLock<Vec<Role>> = OnceLock::new();
-    ROLES.get_or_init(|| read().unwrap_or_default())
+    ROLES.get_or_init(|| parse_roles().unwrap_or_default())
 }
 
-fn read() -> Result<Vec<Role>, String> {
-    let all: Vec<Role> = serde_saphyr::from_multiple(MANIFEST).map_err(|error| error.to_string())?;
-    Ok(all.into_iter().filter(|role| matches!(role.kind.as_str(), "ClusterRole" | "Role")).collect())
+fn parse_roles() -> Result<Vec<Role>, String> {
+    let documents: Vec<Role> = serde_saphyr::from_multiple(MANIFEST).map_err(|error| error.to_string())?;
+    Ok(documents.into_iter().filter(|role| matches!(role.kind.as_str(), "ClusterRole" | "Role")).collect())
 }
 
 /// Returns `true` if the user's roles do not allow the request. All users other than `viewer` and `operator` are
 /// unrestricted.
-pub(super) fn forbid(what: &Attributes) -> bool {
-    let bound: &[&str] = match what.user.as_str() {
+pub(super) fn is_forbidden(request: &Attributes) -> bool {
+    let bound: &[&str] = match request.user.as_str() {
         "viewer" => &["pitstop-viewer"],
         "operator" => &["pitstop-viewer", "pitstop-operator"],
         _ => return false,
     };
     // Non-resource paths are open to all authenticated users (`system:discovery`, `system:public-info-viewer`).
-    if what.plural.is_empty() {
+    if request.plural.is_empty() {
         return false;
     }
-    let mut mine = roles().iter().filter(|role| bound.contains(&role.metadata.name.as_str()));
-    !mine.any(|role| role.allows(what))
+    let mut bound_roles = roles().iter().filter(|role| bound.contains(&role.metadata.name.as_str()));
+    !bound_roles.any(|role| role.allows(request))
 }
 
 impl Role {
-    fn allows(&self, what: &Attributes) -> bool {
-        let is_here = self.kind == "ClusterRole" || self.metadata.namespace == what.namespace;
-        is_here && self.rules.iter().any(|rule| rule.allows(what))
+    fn allows(&self, request: &Attributes) -> bool {
+        let is_in_scope = self.kind == "ClusterRole" || self.metadata.namespace == request.namespace;
+        is_in_scope && self.rules.iter().any(|rule| rule.allows(request))
     }
 }
 
 impl Rule {
     /// Matches a request as the RBAC authorizer does (`rbac/v1/evaluation_helpers.go`).
-    fn allows(&self, what: &Attributes) -> bool {
-        let has = |list: &[String], wanted: &str| list.iter().any(|item| item == "*" || item == wanted);
+    fn allows(&self, request: &Attributes) -> bool {
+        let has = |list: &[String], value: &str| list.iter().any(|item| item == "*" || item == value);
         // A request without a name applies to all objects, so a rule limited to names does not match it.
-        let is_named = self.resource_names.is_empty() || self.resource_names.contains(&what.name);
-        has(&self.verbs, &what.verb)
-            && has(&self.api_groups, &what.group)
-            && has(&self.resources, &what.resource())
-            && is_named
+        let name_matches = self.resource_names.is_empty() || self.resource_names.contains(&request.name);
+        has(&self.verbs, &request.verb)
+            && has(&self.api_groups, &request.group)
+            && has(&self.resources, &request.resource())
+            && name_matches
     }
 }
 
@@ -88,11 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manifest_is_read_and_the_viewer_writes_nothing() {
-        let roles = read().unwrap();
-        let of = |name: &str| roles.iter().filter(|role| role.metadata.name == name).collect::<Vec<_>>();
-        assert_eq!((of("pitstop-viewer").len(), of("pitstop-operator").len()), (1, 2), "{roles:?}");
-        for role in of("pitstop-viewer") {
+    fn viewer_is_read_only_and_operator_is_limited_to_own_lease() {
+        let roles = parse_roles().unwrap();
+        let named = |name: &str| roles.iter().filter(|role| role.metadata.name == name).collect::<Vec<_>>();
+        assert_eq!((named("pitstop-viewer").len(), named("pitstop-operator").len()), (1, 2), "{roles:?}");
+        for role in named("pitstop-viewer") {
             let verbs = role.rules.iter().flat_map(|rule| &rule.verbs);
             assert!(verbs.clone().all(|verb| ["get", "list", "watch"].contains(&verb.as_str())), "{role:?}");
             let mut resources = role.rules.iter().flat_map(|rule| &rule.resources);
@@ -107,11 +107,11 @@ mod tests {
             user: user.into(),
             ..Attributes::default()
         };
-        assert!(!forbid(&lease("operator", "patch", "pitstop", "kube-system")));
-        assert!(forbid(&lease("operator", "patch", "kube-scheduler", "kube-system")));
-        assert!(forbid(&lease("operator", "patch", "pitstop", "default")));
-        assert!(forbid(&lease("viewer", "patch", "pitstop", "kube-system")));
-        assert!(!forbid(&lease("viewer", "get", "pitstop", "kube-system")));
-        assert!(!forbid(&lease("somebody", "patch", "pitstop", "kube-system")));
+        assert!(!is_forbidden(&lease("operator", "patch", "pitstop", "kube-system")));
+        assert!(is_forbidden(&lease("operator", "patch", "kube-scheduler", "kube-system")));
+        assert!(is_forbidden(&lease("operator", "patch", "pitstop", "default")));
+        assert!(is_forbidden(&lease("viewer", "patch", "pitstop", "kube-system")));
+        assert!(!is_forbidden(&lease("viewer", "get", "pitstop", "kube-system")));
+        assert!(!is_forbidden(&lease("somebody", "patch", "pitstop", "kube-system")));
     }
 }

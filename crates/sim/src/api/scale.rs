@@ -4,13 +4,13 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::fields::Writer;
-use super::patch::{PatchKind, patched};
+use super::patch::{PatchKind, apply_patch};
 use super::request::{Call, Target};
-use super::{Api, answer, selector, webhook, write};
+use super::{Api, response, selector, webhook, write};
 use crate::store::{FieldError, Object, Status, meta};
 
 /// Handles a `get`, `update` or `patch` of a Scale.
-pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
+pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let read = || {
         api.store
             .get(target.stored, target.namespace(), target.name())
@@ -20,25 +20,27 @@ pub(super) fn answer(api: &Api, call: &Call, target: &Target) -> Result<Response
         "get" => read()?,
         "update" => {
             let body = call.json()?;
-            change(api, call, target, |_| Ok(body))?
+            update_scale(api, call, target, |_| Ok(body))?
         }
         _ => {
-            let kind = PatchKind::of(call)?;
-            change(api, call, target, |current| patched(kind, target.served, &scale_of(current), &call.body))?
+            let kind = PatchKind::from_call(call)?;
+            update_scale(api, call, target, |current| {
+                apply_patch(kind, target.served, &to_scale(current), &call.body)
+            })?
         }
     };
-    Ok(answer::json(200, &scale_of(&written)))
+    Ok(response::json(200, &to_scale(&written)))
 }
 
-fn change(
+fn update_scale(
     api: &Api,
     call: &Call,
     target: &Target,
     next: impl FnOnce(&Value) -> Result<Value, Status>,
 ) -> Result<Object, Status> {
     let dry_run = call.dry_run("UpdateOptions")?;
-    webhook::review(api, call, target, dry_run)?;
-    let writer = Writer::of(call, Some("scale"), api.store.now());
+    webhook::admit(api, call, target, dry_run)?;
+    let writer = Writer::from_call(call, Some("scale"), api.store.now());
     write::commit(api, target, dry_run, |current| {
         let scale = next(current)?;
         let (version, name) = (meta::text(&scale, "resourceVersion"), target.name());
@@ -46,7 +48,7 @@ fn change(
             return Err(Status::modified(target.served, name));
         }
         let replicas = &scale["spec"]["replicas"];
-        let wanted = match replicas {
+        let desired = match replicas {
             Value::Null => 0,
             other => other.as_i64().ok_or_else(|| {
                 Status::bad_request(format!(
@@ -54,23 +56,23 @@ fn change(
                 ))
             })?,
         };
-        if wanted < 0 {
+        if desired < 0 {
             let error = FieldError::invalid("spec.replicas", replicas, "must be greater than or equal to 0");
             return Err(Status::invalid(target.served, name, &[error]));
         }
         let mut object = current.clone();
-        object["spec"]["replicas"] = json!(wanted);
-        Ok(write::tracked(target.stored, current, object, &writer))
+        object["spec"]["replicas"] = json!(desired);
+        Ok(write::with_managed_fields(target.stored, current, object, &writer))
     })
 }
 
-fn scale_of(object: &Value) -> Value {
+fn to_scale(object: &Value) -> Value {
     let selector = &object["spec"]["selector"];
     // A ReplicationController's selector is a plain label map.
     let selector = if selector["matchLabels"].is_null() && selector["matchExpressions"].is_null() {
-        selector::object_text(&json!({ "matchLabels": selector }))
+        selector::format_label_selector(&json!({ "matchLabels": selector }))
     } else {
-        selector::object_text(selector)
+        selector::format_label_selector(selector)
     };
     let metadata = &object["metadata"];
     json!({

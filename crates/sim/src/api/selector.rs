@@ -13,13 +13,13 @@ enum Requirement {
     In(String, Vec<String>),
     NotIn(String, Vec<String>),
     Exists(String),
-    Missing(String),
-    Above(String, i64),
-    Below(String, i64),
+    DoesNotExist(String),
+    GreaterThan(String, i64),
+    LessThan(String, i64),
 }
 
 impl Requirement {
-    fn accepts(&self, labels: &Value) -> bool {
+    fn matches(&self, labels: &Value) -> bool {
         let number = |key: &String| labels[key].as_str().and_then(|value| value.parse::<i64>().ok());
         match self {
             Requirement::In(key, values) => {
@@ -29,9 +29,9 @@ impl Requirement {
                 !labels[key].as_str().is_some_and(|v| values.iter().any(|w| w == v))
             }
             Requirement::Exists(key) => labels.get(key).is_some(),
-            Requirement::Missing(key) => labels.get(key).is_none(),
-            Requirement::Above(key, bound) => number(key).is_some_and(|value| value > *bound),
-            Requirement::Below(key, bound) => number(key).is_some_and(|value| value < *bound),
+            Requirement::DoesNotExist(key) => labels.get(key).is_none(),
+            Requirement::GreaterThan(key, bound) => number(key).is_some_and(|value| value > *bound),
+            Requirement::LessThan(key, bound) => number(key).is_some_and(|value| value < *bound),
         }
     }
 }
@@ -47,27 +47,27 @@ impl LabelSelector {
         for part in split_outside_parentheses(text) {
             let part = part.trim();
             if !part.is_empty() {
-                requirements.push(requirement(part)?);
+                requirements.push(parse_requirement(part)?);
             }
         }
         Ok(LabelSelector(requirements))
     }
 
     /// Returns `true` if `labels`, a JSON object or null, satisfies every requirement.
-    pub fn accepts(&self, labels: &Value) -> bool {
-        self.0.iter().all(|requirement| requirement.accepts(labels))
+    pub fn matches(&self, labels: &Value) -> bool {
+        self.0.iter().all(|requirement| requirement.matches(labels))
     }
 }
 
 fn split_outside_parentheses(text: &str) -> Vec<&str> {
     let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_i32);
-    for (at, letter) in text.char_indices() {
-        match letter {
+    for (index, ch) in text.char_indices() {
+        match ch {
             '(' => depth += 1,
             ')' => depth -= 1,
             ',' if depth == 0 => {
-                parts.push(&text[start..at]);
-                start = at + 1;
+                parts.push(&text[start..index]);
+                start = index + 1;
             }
             _ => {}
         }
@@ -76,28 +76,32 @@ fn split_outside_parentheses(text: &str) -> Vec<&str> {
     parts
 }
 
-fn requirement(part: &str) -> Result<Requirement, String> {
+fn parse_requirement(part: &str) -> Result<Requirement, String> {
     if let Some(key) = part.strip_prefix('!') {
-        return Ok(Requirement::Missing(label_key(key)?));
+        return Ok(Requirement::DoesNotExist(parse_label_key(key)?));
     }
-    for (sign, positive) in [("!=", false), ("==", true), ("=", true)] {
-        if let Some((key, value)) = part.split_once(sign) {
-            let (key, values) = (label_key(key)?, vec![label_value(value)?]);
+    for (operator, positive) in [("!=", false), ("==", true), ("=", true)] {
+        if let Some((key, value)) = part.split_once(operator) {
+            let (key, values) = (parse_label_key(key)?, vec![parse_label_value(value)?]);
             return Ok(if positive { Requirement::In(key, values) } else { Requirement::NotIn(key, values) });
         }
     }
-    for (sign, above) in [('>', true), ('<', false)] {
-        if let Some((key, value)) = part.split_once(sign) {
+    for (operator, above) in [('>', true), ('<', false)] {
+        if let Some((key, value)) = part.split_once(operator) {
             let bound = value.trim().parse().map_err(|_| {
                 format!("unable to parse requirement: values[0][{}]: Invalid value: {value:?}: for 'Gt', 'Lt' operators, the value must be an integer", key.trim())
             })?;
-            let key = label_key(key)?;
-            return Ok(if above { Requirement::Above(key, bound) } else { Requirement::Below(key, bound) });
+            let key = parse_label_key(key)?;
+            return Ok(if above {
+                Requirement::GreaterThan(key, bound)
+            } else {
+                Requirement::LessThan(key, bound)
+            });
         }
     }
-    let mut words = part.splitn(2, char::is_whitespace);
-    let key = label_key(words.next().unwrap_or_default())?;
-    let Some(rest) = words.next().map(str::trim) else { return Ok(Requirement::Exists(key)) };
+    let mut tokens = part.splitn(2, char::is_whitespace);
+    let key = parse_label_key(tokens.next().unwrap_or_default())?;
+    let Some(rest) = tokens.next().map(str::trim) else { return Ok(Requirement::Exists(key)) };
     let (negative, list) = match (rest.strip_prefix("notin"), rest.strip_prefix("in")) {
         (Some(list), _) => (true, list),
         (None, Some(list)) => (false, list),
@@ -110,17 +114,17 @@ fn requirement(part: &str) -> Result<Requirement, String> {
     let inner = list.trim().strip_prefix('(').and_then(|l| l.strip_suffix(')'));
     let inner = inner
         .ok_or_else(|| format!("unable to parse requirement: found '{}', expected: '('", list.trim()))?;
-    let values = inner.split(',').map(label_value).collect::<Result<Vec<_>, _>>()?;
+    let values = inner.split(',').map(parse_label_value).collect::<Result<Vec<_>, _>>()?;
     Ok(if negative { Requirement::NotIn(key, values) } else { Requirement::In(key, values) })
 }
 
-fn label_key(text: &str) -> Result<String, String> {
+fn parse_label_key(text: &str) -> Result<String, String> {
     let key = text.trim();
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
     if key.is_empty() {
         return Err("unable to parse requirement: found '', expected: identifier".to_owned());
     }
-    if !key.chars().all(fits) {
+    if !key.chars().all(is_allowed) {
         return Err(format!(
             "unable to parse requirement: <nil>: Invalid value: {key:?}: name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')"
         ));
@@ -128,10 +132,10 @@ fn label_key(text: &str) -> Result<String, String> {
     Ok(key.to_owned())
 }
 
-fn label_value(text: &str) -> Result<String, String> {
+fn parse_label_value(text: &str) -> Result<String, String> {
     let value = text.trim();
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    if value.chars().all(fits) && value.len() <= 63 {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if value.chars().all(is_allowed) && value.len() <= 63 {
         return Ok(value.to_owned());
     }
     Err(format!(
@@ -141,11 +145,12 @@ fn label_value(text: &str) -> Result<String, String> {
 
 /// Returns whether `labels` match a `LabelSelector` object. Null matches nothing and `{}` matches everything. Fails if
 /// the selector is malformed.
-pub fn object_accepts(selector: &Value, labels: &Value) -> Result<bool, String> {
+pub fn matches_label_selector(selector: &Value, labels: &Value) -> Result<bool, String> {
     let Some(selector) = selector.as_object() else { return Ok(false) };
-    let wanted = selector.get("matchLabels").and_then(Value::as_object);
-    let equal = wanted.is_none_or(|wanted| wanted.iter().all(|(key, value)| labels.get(key) == Some(value)));
-    let mut fits = equal;
+    let match_labels = selector.get("matchLabels").and_then(Value::as_object);
+    let equal = match_labels
+        .is_none_or(|match_labels| match_labels.iter().all(|(key, value)| labels.get(key) == Some(value)));
+    let mut is_match = equal;
     for expression in selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten() {
         let key = expression["key"].as_str().unwrap_or_default().to_owned();
         let values: Vec<String> = expression["values"]
@@ -156,16 +161,16 @@ pub fn object_accepts(selector: &Value, labels: &Value) -> Result<bool, String> 
             ("In", false) => Requirement::In(key, values),
             ("NotIn", false) => Requirement::NotIn(key, values),
             ("Exists", true) => Requirement::Exists(key),
-            ("DoesNotExist", true) => Requirement::Missing(key),
+            ("DoesNotExist", true) => Requirement::DoesNotExist(key),
             (other, _) => return Err(format!("{other:?} is not a valid label selector operator")),
         };
-        fits &= requirement.accepts(labels);
+        is_match &= requirement.matches(labels);
     }
-    Ok(fits)
+    Ok(is_match)
 }
 
 /// Formats a `LabelSelector` object as a string, as shown by `/scale` and in tables.
-pub(super) fn object_text(selector: &Value) -> String {
+pub(super) fn format_label_selector(selector: &Value) -> String {
     let mut parts: Vec<String> = Vec::new();
     for (key, value) in selector["matchLabels"].as_object().into_iter().flatten() {
         parts.push(format!("{key}={}", value.as_str().unwrap_or_default()));
@@ -188,7 +193,7 @@ pub(super) fn object_text(selector: &Value) -> String {
 struct FieldSelector(Vec<(String, bool, String)>);
 
 impl FieldSelector {
-    fn parse(text: &str, r: &'static Resource) -> Result<FieldSelector, String> {
+    fn parse(text: &str, resource: &'static Resource) -> Result<FieldSelector, String> {
         let mut terms = Vec::new();
         for term in text.split(',').filter(|term| !term.is_empty()) {
             let (field, equal, value) = if let Some((field, value)) = term.split_once("!=") {
@@ -200,23 +205,23 @@ impl FieldSelector {
             } else {
                 return Err(format!("invalid selector: '{text}'; can't understand '{term}'"));
             };
-            if !supports(r, field) {
-                return Err(unsupported(r, field));
+            if !supports(resource, field) {
+                return Err(unsupported_field_message(resource, field));
             }
             terms.push((field.to_owned(), equal, value.to_owned()));
         }
         Ok(FieldSelector(terms))
     }
 
-    fn accepts(&self, r: &Resource, object: &Value) -> bool {
-        self.0.iter().all(|(field, equal, value)| (field_of(r, object, field) == *value) == *equal)
+    fn matches(&self, resource: &Resource, object: &Value) -> bool {
+        self.0.iter().all(|(field, equal, value)| (field_value(resource, object, field) == *value) == *equal)
     }
 }
 
 /// Returns the selectable fields other than name and namespace (see `pkg/apis/core/v1/conversion.go`).
-fn own_fields(r: &Resource) -> &'static [&'static str] {
-    match r {
-        r if *r == PODS => &[
+fn selectable_fields(resource: &Resource) -> &'static [&'static str] {
+    match resource {
+        resource if *resource == PODS => &[
             "spec.nodeName",
             "spec.restartPolicy",
             "spec.schedulerName",
@@ -226,9 +231,9 @@ fn own_fields(r: &Resource) -> &'static [&'static str] {
             "status.podIP",
             "status.nominatedNodeName",
         ],
-        r if *r == NODES => &["spec.unschedulable"],
-        r if *r == NAMESPACES => &["status.phase"],
-        r if *r == EVENTS => &[
+        resource if *resource == NODES => &["spec.unschedulable"],
+        resource if *resource == NAMESPACES => &["status.phase"],
+        resource if *resource == EVENTS => &[
             "involvedObject.kind",
             "involvedObject.namespace",
             "involvedObject.name",
@@ -246,36 +251,36 @@ fn own_fields(r: &Resource) -> &'static [&'static str] {
             "regarding.uid",
             "reportingController",
         ],
-        r if *r == SECRETS => &["type"],
-        r if *r == JOBS => &["status.successful"],
-        r if *r == REPLICA_SETS || *r == REPLICATION_CONTROLLERS => &["status.replicas"],
+        resource if *resource == SECRETS => &["type"],
+        resource if *resource == JOBS => &["status.successful"],
+        resource if *resource == REPLICA_SETS || *resource == REPLICATION_CONTROLLERS => &["status.replicas"],
         _ => &[],
     }
 }
 
-fn supports(r: &Resource, field: &str) -> bool {
+fn supports(resource: &Resource, field: &str) -> bool {
     field == "metadata.name"
-        || (field == "metadata.namespace" && r.namespaced)
-        || own_fields(r).contains(&field)
+        || (field == "metadata.namespace" && resource.namespaced)
+        || selectable_fields(resource).contains(&field)
 }
 
-fn unsupported(r: &Resource, field: &str) -> String {
-    if own_fields(r).is_empty() {
+fn unsupported_field_message(resource: &Resource, field: &str) -> String {
+    if selectable_fields(resource).is_empty() {
         format!("{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")
     } else {
         format!("field label not supported: {field}")
     }
 }
 
-fn field_of(r: &Resource, object: &Value, field: &str) -> String {
+fn field_value(resource: &Resource, object: &Value, field: &str) -> String {
     let path = match field {
         "reportingComponent" | "reportingController" => {
-            let own = object["reportingComponent"].as_str().unwrap_or_default();
-            return if own.is_empty() { text_at(object, "source.component") } else { own.to_owned() };
+            let primary = object["reportingComponent"].as_str().unwrap_or_default();
+            return if primary.is_empty() { text_at(object, "source.component") } else { primary.to_owned() };
         }
         "source" => {
-            let own = text_at(object, "source.component");
-            return if own.is_empty() { text_at(object, "reportingComponent") } else { own };
+            let primary = text_at(object, "source.component");
+            return if primary.is_empty() { text_at(object, "reportingComponent") } else { primary };
         }
         "status.successful" => return number_text(&object["status"]["succeeded"]),
         "status.replicas" => return number_text(&object["status"]["replicas"]),
@@ -285,7 +290,7 @@ fn field_of(r: &Resource, object: &Value, field: &str) -> String {
         }
         other => other,
     };
-    if *r == EVENTS
+    if *resource == EVENTS
         && let Some(rest) = path.strip_prefix("regarding.")
     {
         return text_at(object, &format!("involvedObject.{rest}"));
@@ -329,10 +334,10 @@ impl Selection {
     }
 
     /// Returns `true` if `object` matches the name and both selectors.
-    pub(super) fn accepts(&self, r: &Resource, object: &Value) -> bool {
+    pub(super) fn matches(&self, resource: &Resource, object: &Value) -> bool {
         self.name.as_deref().is_none_or(|name| object["metadata"]["name"] == name)
-            && self.labels.accepts(&object["metadata"]["labels"])
-            && self.fields.accepts(r, object)
+            && self.labels.matches(&object["metadata"]["labels"])
+            && self.fields.matches(resource, object)
     }
 }
 
@@ -342,12 +347,12 @@ mod tests {
 
     use super::*;
 
-    fn accepts(selector: &str, labels: &Value) -> bool {
-        LabelSelector::parse(selector).unwrap().accepts(labels)
+    fn matches(selector: &str, labels: &Value) -> bool {
+        LabelSelector::parse(selector).unwrap().matches(labels)
     }
 
     #[test]
-    fn label_selectors_as_text() {
+    fn matches_string_label_selectors() {
         let labels = json!({ "app": "web", "tier": "front", "size": "3" });
         for yes in [
             "",
@@ -363,44 +368,45 @@ mod tests {
             "gone notin (x)",
             "gone!=x",
         ] {
-            assert!(accepts(yes, &labels), "{yes}");
+            assert!(matches(yes, &labels), "{yes}");
         }
         for no in
             ["app=db", "app!=web", "app in (db)", "app notin (web,db)", "gone", "!app", "size<3", "gone=x"]
         {
-            assert!(!accepts(no, &labels), "{no}");
+            assert!(!matches(no, &labels), "{no}");
         }
         for bad in ["a b", "=x", "a in x", "a=ö", "size>x"] {
             assert!(LabelSelector::parse(bad).is_err(), "{bad}");
         }
-        assert!(!accepts("app=web", &Value::Null));
+        assert!(!matches("app=web", &Value::Null));
     }
 
     #[test]
-    fn label_selectors_as_objects() {
+    fn matches_object_label_selectors() {
         let labels = json!({ "app": "web" });
-        assert_eq!(object_accepts(&Value::Null, &labels), Ok(false));
-        assert_eq!(object_accepts(&json!({}), &labels), Ok(true));
-        assert_eq!(object_accepts(&json!({ "matchLabels": { "app": "web" } }), &labels), Ok(true));
+        assert_eq!(matches_label_selector(&Value::Null, &labels), Ok(false));
+        assert_eq!(matches_label_selector(&json!({}), &labels), Ok(true));
+        assert_eq!(matches_label_selector(&json!({ "matchLabels": { "app": "web" } }), &labels), Ok(true));
         let inside = json!({ "matchExpressions": [{ "key": "app", "operator": "In", "values": ["web"] }] });
-        assert_eq!(object_accepts(&inside, &labels), Ok(true));
+        assert_eq!(matches_label_selector(&inside, &labels), Ok(true));
         let broken = json!({ "matchExpressions": [{ "key": "app", "operator": "Like", "values": ["w"] }] });
-        assert!(object_accepts(&broken, &labels).is_err());
-        assert_eq!(object_text(&inside), "app in (web)");
+        assert!(matches_label_selector(&broken, &labels).is_err());
+        assert_eq!(format_label_selector(&inside), "app in (web)");
     }
 
     #[test]
-    fn field_selectors_know_their_kind() {
+    fn field_selectors_depend_on_resource() {
         let pod = json!({ "metadata": { "name": "x", "namespace": "a" }, "spec": { "nodeName": "n" } });
-        let fields = |text: &str| FieldSelector::parse(text, &PODS).unwrap().accepts(&PODS, &pod);
+        let fields = |text: &str| FieldSelector::parse(text, &PODS).unwrap().matches(&PODS, &pod);
         assert!(fields("spec.nodeName=n,metadata.namespace!=b"));
         assert!(!fields("spec.nodeName!=n"));
         assert!(fields("status.phase="));
         assert_eq!(FieldSelector::parse("spec.x=1", &PODS).unwrap_err(), "field label not supported: spec.x");
         let node = json!({ "metadata": { "name": "n" }, "spec": { "unschedulable": true } });
-        assert!(FieldSelector::parse("spec.unschedulable=true", &NODES).unwrap().accepts(&NODES, &node));
+        assert!(FieldSelector::parse("spec.unschedulable=true", &NODES).unwrap().matches(&NODES, &node));
         let event = json!({ "involvedObject": { "name": "x" }, "source": { "component": "kubelet" } });
-        let of = |text: &str| FieldSelector::parse(text, &EVENTS).unwrap().accepts(&EVENTS, &event);
-        assert!(of("involvedObject.name=x,reportingComponent=kubelet,regarding.name=x"));
+        let matches_event =
+            |text: &str| FieldSelector::parse(text, &EVENTS).unwrap().matches(&EVENTS, &event);
+        assert!(matches_event("involvedObject.name=x,reportingComponent=kubelet,regarding.name=x"));
     }
 }

@@ -48,20 +48,20 @@ pub(super) fn list_kind(parent: &str, field: &str) -> ListKind {
     }
 }
 
-const DIRECTIVE: &str = "$patch";
-const RETAIN: &str = "$retainKeys";
-const ORDER: &str = "$setElementOrder/";
-const DELETE_FROM: &str = "$deleteFromPrimitiveList/";
+const PATCH_DIRECTIVE: &str = "$patch";
+const RETAIN_KEYS_DIRECTIVE: &str = "$retainKeys";
+const ORDER_PREFIX: &str = "$setElementOrder/";
+const DELETE_FROM_PREFIX: &str = "$deleteFromPrimitiveList/";
 
 /// Applies `patch` to `target`. Errors use the API server's messages.
 pub(super) fn merge(target: &mut Value, patch: &Value) -> Result<(), String> {
     let Some(patch) = patch.as_object() else {
         return Err("cannot unmarshal patch: not an object".to_owned());
     };
-    merge_map(map_of(target), patch, "")
+    merge_map(ensure_object(target), patch, "")
 }
 
-fn map_of(value: &mut Value) -> &mut Map<String, Value> {
+fn ensure_object(value: &mut Value) -> &mut Map<String, Value> {
     if !value.is_object() {
         *value = Value::Object(Map::new());
     }
@@ -72,11 +72,14 @@ fn map_of(value: &mut Value) -> &mut Map<String, Value> {
 }
 
 fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: &str) -> Result<(), String> {
-    match patch.get(DIRECTIVE).and_then(Value::as_str) {
+    match patch.get(PATCH_DIRECTIVE).and_then(Value::as_str) {
         None | Some("merge") => {}
         Some("replace") => {
-            *target =
-                patch.iter().filter(|(k, _)| *k != DIRECTIVE).map(|(k, v)| (k.clone(), plain(v))).collect();
+            *target = patch
+                .iter()
+                .filter(|(k, _)| *k != PATCH_DIRECTIVE)
+                .map(|(k, v)| (k.clone(), strip_directives(v)))
+                .collect();
             return Ok(());
         }
         Some("delete") => {
@@ -85,17 +88,17 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
         }
         Some(other) => return Err(format!("Unknown patch type found: {other}")),
     }
-    if let Some(kept) = patch.get(RETAIN).and_then(Value::as_array) {
-        target.retain(|key, _| kept.iter().any(|k| k == key));
+    if let Some(retained) = patch.get(RETAIN_KEYS_DIRECTIVE).and_then(Value::as_array) {
+        target.retain(|key, _| retained.iter().any(|k| k == key));
     }
     for (key, value) in patch {
-        if key == DIRECTIVE || key == RETAIN || key.starts_with(ORDER) {
+        if key == PATCH_DIRECTIVE || key == RETAIN_KEYS_DIRECTIVE || key.starts_with(ORDER_PREFIX) {
             continue;
         }
-        if let Some(field) = key.strip_prefix(DELETE_FROM) {
-            let gone = value.as_array().map(Vec::as_slice).unwrap_or_default();
+        if let Some(field) = key.strip_prefix(DELETE_FROM_PREFIX) {
+            let removed = value.as_array().map(Vec::as_slice).unwrap_or_default();
             if let Some(list) = target.get_mut(field).and_then(Value::as_array_mut) {
-                list.retain(|element| !gone.contains(element));
+                list.retain(|element| !removed.contains(element));
             }
             continue;
         }
@@ -105,11 +108,11 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
             }
             Value::Object(inner) => {
                 let slot = target.entry(key.clone()).or_insert(Value::Null);
-                merge_map(map_of(slot), inner, key)?;
+                merge_map(ensure_object(slot), inner, key)?;
             }
             Value::Array(inner) => {
                 let old = target.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
-                let order = patch.get(&format!("{ORDER}{key}")).and_then(Value::as_array);
+                let order = patch.get(&format!("{ORDER_PREFIX}{key}")).and_then(Value::as_array);
                 let merged = merge_list(&old, inner, name, key, order)?;
                 target.insert(key.clone(), Value::Array(merged));
             }
@@ -125,14 +128,14 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
 /// Applies `$setElementOrder` to the lists that the patch does not otherwise change.
 fn reorder(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: &str) {
     for (key, order) in patch {
-        let Some(field) = key.strip_prefix(ORDER).filter(|field| !patch.contains_key(*field)) else {
+        let Some(field) = key.strip_prefix(ORDER_PREFIX).filter(|field| !patch.contains_key(*field)) else {
             continue;
         };
         if let (Some(list), Some(order)) =
             (target.get_mut(field).and_then(Value::as_array_mut), order.as_array())
         {
             let before = list.clone();
-            *list = ordered(std::mem::take(list), &before, order, list_kind(name, field));
+            *list = apply_order(std::mem::take(list), &before, order, list_kind(name, field));
         }
     }
 }
@@ -145,13 +148,13 @@ fn merge_list(
     order: Option<&Vec<Value>>,
 ) -> Result<Vec<Value>, String> {
     let kind = list_kind(parent, field);
-    let replaces = |element: &&Value| element.get(DIRECTIVE).is_some_and(|d| d == "replace");
+    let replaces = |element: &&Value| element.get(PATCH_DIRECTIVE).is_some_and(|d| d == "replace");
     if patch.iter().any(|element| replaces(&element)) {
-        return Ok(patch.iter().filter(|element| !replaces(element)).map(plain).collect());
+        return Ok(patch.iter().filter(|element| !replaces(element)).map(strip_directives).collect());
     }
     let mut list = old.to_vec();
     match kind {
-        ListKind::Atomic => return Ok(patch.iter().map(plain).collect()),
+        ListKind::Atomic => return Ok(patch.iter().map(strip_directives).collect()),
         ListKind::Set => {
             for element in patch {
                 if !list.contains(element) {
@@ -166,7 +169,7 @@ fn merge_list(
         }
     }
     Ok(match order {
-        Some(order) => ordered(list, old, order, kind),
+        Some(order) => apply_order(list, old, order, kind),
         None => list,
     })
 }
@@ -178,12 +181,12 @@ fn merge_element(list: &mut Vec<Value>, element: &Value, key: &str, field: &str)
     let Some(id) = map.get(key) else {
         return Err(format!("map: {element} does not contain declared merge key: {key}"));
     };
-    if map.get(DIRECTIVE).is_some_and(|d| d == "delete") {
+    if map.get(PATCH_DIRECTIVE).is_some_and(|d| d == "delete") {
         list.retain(|existing| existing.get(key) != Some(id));
         return Ok(());
     }
     if let Some(existing) = list.iter_mut().find(|existing| existing.get(key) == Some(id)) {
-        return merge_map(map_of(existing), map, field);
+        return merge_map(ensure_object(existing), map, field);
     }
     let mut fresh = Map::new();
     merge_map(&mut fresh, map, field)?;
@@ -192,21 +195,21 @@ fn merge_element(list: &mut Vec<Value>, element: &Value, key: &str, field: &str)
 }
 
 /// Sorts the elements named in `order`. The others keep their position relative to their previous neighbors.
-fn ordered(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKind) -> Vec<Value> {
+fn apply_order(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKind) -> Vec<Value> {
     let id = |element: &Value| match kind {
         ListKind::Keyed(key) => element.get(key).cloned().unwrap_or_default(),
         ListKind::Atomic | ListKind::Set => element.clone(),
     };
-    let wanted: Vec<Value> = order.iter().map(id).collect();
-    let rank = |element: &Value| wanted.iter().position(|w| *w == id(element));
-    let old_place = |element: &Value| before.iter().position(|b| id(b) == id(element));
+    let ordered_ids: Vec<Value> = order.iter().map(id).collect();
+    let rank = |element: &Value| ordered_ids.iter().position(|w| *w == id(element));
+    let old_index = |element: &Value| before.iter().position(|b| id(b) == id(element));
     let (mut named, others): (Vec<Value>, Vec<Value>) = list.into_iter().partition(|e| rank(e).is_some());
     named.sort_by_key(|element| rank(element));
     let mut result = Vec::with_capacity(named.len() + others.len());
     let mut others = others.into_iter().peekable();
     for element in named {
-        if let Some(place) = old_place(&element) {
-            while let Some(other) = others.next_if(|o| old_place(o).is_some_and(|p| p < place)) {
+        if let Some(index) = old_index(&element) {
+            while let Some(other) = others.next_if(|o| old_index(o).is_some_and(|p| p < index)) {
                 result.push(other);
             }
         }
@@ -217,14 +220,14 @@ fn ordered(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKind) 
 }
 
 /// Returns `value` without directives and nulls.
-pub(super) fn plain(value: &Value) -> Value {
+pub(super) fn strip_directives(value: &Value) -> Value {
     match value {
         Value::Object(map) => map
             .iter()
             .filter(|(key, value)| !key.starts_with('$') && !value.is_null())
-            .map(|(key, value)| (key.clone(), plain(value)))
+            .map(|(key, value)| (key.clone(), strip_directives(value)))
             .collect(),
-        Value::Array(list) => list.iter().map(plain).collect(),
+        Value::Array(list) => list.iter().map(strip_directives).collect(),
         other => other.clone(),
     }
 }
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn keyed_lists_merge_by_key_and_atomic_ones_are_replaced() {
+    fn merges_keyed_lists_and_replaces_atomic_lists() {
         let pod = json!({ "spec": {
             "containers": [{ "name": "a", "image": "1", "env": [{ "name": "X", "value": "1" }] }, { "name": "b" }],
             "tolerations": [{ "key": "old" }],
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_and_owners_merge() {
+    fn merges_conditions_and_owner_references() {
         let node = json!({ "status": { "conditions": [{ "type": "Ready", "status": "True" }, { "type": "Disk" }] } });
         let patch = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
         let conditions = merged(node, &patch)["status"]["conditions"].clone();
@@ -283,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn directives() {
+    fn applies_directives() {
         let base = json!({ "spec": {
             "containers": [{ "name": "a" }, { "name": "b" }, { "name": "c" }], "strategy": { "type": "R", "rolling": 1 },
         }, "metadata": { "finalizers": ["x", "y"] } });
@@ -311,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_merge_key_is_an_error() {
+    fn rejects_missing_merge_key() {
         let mut pod = json!({ "spec": { "containers": [] } });
         let patch = json!({ "spec": { "containers": [{ "image": "x" }] } });
         assert!(merge(&mut pod, &patch).unwrap_err().contains("does not contain declared merge key: name"));

@@ -2,10 +2,10 @@
 
 mod custom;
 mod evictions;
+mod faults;
 mod kubectl;
 mod logs;
 mod reads;
-mod rules;
 mod watches;
 mod writes;
 
@@ -20,14 +20,14 @@ use crate::store::resources::{self, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, P
 use crate::store::{Store, meta};
 
 /// An API server whose store has the namespaces `a`, `default` and `kube-system`.
-pub(super) struct Bench {
+pub(super) struct TestServer {
     pub(super) api: Api,
     pub(super) store: Store,
 }
 
 /// A fully buffered HTTP response.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub(super) code: u16,
     /// The body parsed as JSON, or null if it is not JSON.
     pub(super) body: Value,
@@ -35,88 +35,94 @@ pub(super) struct Answer {
     pub(super) headers: HeaderMap,
 }
 
-impl Bench {
-    pub(super) fn new() -> Bench {
-        Bench::with(Options::default())
+impl TestServer {
+    pub(super) fn new() -> TestServer {
+        TestServer::with_options(Options::default())
     }
 
-    pub(super) fn with(options: Options) -> Bench {
+    pub(super) fn with_options(options: Options) -> TestServer {
         let store = Store::new();
         for name in ["a", "default", "kube-system"] {
             let namespace = json!({ "metadata": { "name": name }, "status": { "phase": "Active" } });
             store.create(&NAMESPACES, namespace).unwrap();
         }
         let api = Api::new(store.clone(), Faults::new(), options);
-        Bench { api, store }
+        TestServer { api, store }
     }
 
-    pub(super) fn node(&self, name: &str) {
+    pub(super) fn add_node(&self, name: &str) {
         let node = json!({ "metadata": { "name": name, "labels": { "host": name } }, "spec": {}, "status": {
             "conditions": [{ "type": "Ready", "status": "True" }] } });
         self.store.create(&NODES, node).unwrap();
     }
 
     /// Creates a running, ready pod with the label `app=web` in namespace `a`.
-    pub(super) fn pod(&self, name: &str) {
+    pub(super) fn add_pod(&self, name: &str) {
         self.store.create(&PODS, pod(name)).unwrap();
     }
 
     /// Creates a PDB with the given status that selects `app=web` in namespace `a`.
-    pub(super) fn budget(&self, name: &str, status: &Value) {
-        let budget = json!({
+    pub(super) fn add_pdb(&self, name: &str, status: &Value) {
+        let pdb = json!({
             "metadata": { "name": name, "namespace": "a" },
             "spec": { "minAvailable": 1, "selector": { "matchLabels": { "app": "web" } } }, "status": status,
         });
-        self.store.create(&POD_DISRUPTION_BUDGETS, budget).unwrap();
+        self.store.create(&POD_DISRUPTION_BUDGETS, pdb).unwrap();
     }
 
-    pub(super) async fn send(&self, request: Request<Body>) -> Answer {
+    pub(super) async fn send(&self, request: Request<Body>) -> TestResponse {
         let response = self.api.router().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap();
         let text = String::from_utf8(bytes.to_vec()).unwrap();
         let body = serde_json::from_str(&text).unwrap_or_default();
-        Answer { code: parts.status.as_u16(), body, text, headers: parts.headers }
+        TestResponse { code: parts.status.as_u16(), body, text, headers: parts.headers }
     }
 
-    pub(super) async fn get(&self, path: &str) -> Answer {
+    pub(super) async fn get(&self, path: &str) -> TestResponse {
         self.send(Request::get(path).body(Body::empty()).unwrap()).await
     }
 
-    pub(super) async fn send_json(&self, method: Method, path: &str, body: &Value) -> Answer {
-        self.send_as(method, path, "application/json", body).await
+    pub(super) async fn send_json(&self, method: Method, path: &str, body: &Value) -> TestResponse {
+        self.send_with_content_type(method, path, "application/json", body).await
     }
 
-    pub(super) async fn send_as(&self, method: Method, path: &str, kind: &str, body: &Value) -> Answer {
+    pub(super) async fn send_with_content_type(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: &Value,
+    ) -> TestResponse {
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header("content-type", kind)
+            .header("content-type", content_type)
             .header("user-agent", "tester/1.0")
             .body(Body::from(body.to_string()))
             .unwrap();
         self.send(request).await
     }
 
-    pub(super) async fn patch(&self, path: &str, kind: &str, body: &Value) -> Answer {
-        self.send_as(Method::PATCH, path, &format!("application/{kind}"), body).await
+    pub(super) async fn patch(&self, path: &str, patch_type: &str, body: &Value) -> TestResponse {
+        self.send_with_content_type(Method::PATCH, path, &format!("application/{patch_type}"), body).await
     }
 
     /// Opens a watch and returns its event stream.
-    pub(super) async fn watch(&self, path: &str) -> Watching {
+    pub(super) async fn watch(&self, path: &str) -> WatchStream {
         let request = Request::get(path).body(Body::empty()).unwrap();
         let response = self.api.router().oneshot(request).await.unwrap();
         assert_eq!(response.status(), 200);
-        Watching { body: response.into_body().into_data_stream() }
+        WatchStream { body: response.into_body().into_data_stream() }
     }
 }
 
 /// An open watch. Each body frame holds one event.
-pub(super) struct Watching {
+pub(super) struct WatchStream {
     body: axum::body::BodyDataStream,
 }
 
-impl Watching {
+impl WatchStream {
     /// Returns the next event, or `None` if the watch has ended.
     pub(super) async fn next(&mut self) -> Option<Value> {
         let frame = self.body.next().await?.ok()?;
@@ -124,7 +130,7 @@ impl Watching {
     }
 
     /// Returns the type and object name of the next event.
-    pub(super) async fn brief(&mut self) -> (String, String) {
+    pub(super) async fn next_type_and_name(&mut self) -> (String, String) {
         let event = self.next().await.unwrap();
         (event["type"].as_str().unwrap().to_owned(), meta::name(&event["object"]).to_owned())
     }
@@ -139,14 +145,14 @@ pub(super) fn pod(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn every_kind_can_be_listed() {
-    let bench = Bench::new();
-    for r in resources::ALL {
-        let path = r.path("a", "x");
+async fn serves_every_resource_at_its_path() {
+    let server = TestServer::new();
+    for resource in resources::ALL {
+        let path = resource.path("a", "x");
         let collection = path.rsplit_once('/').unwrap().0;
-        let answer = bench.get(collection).await;
-        assert_eq!(answer.code, 200, "{collection}");
-        assert_eq!(answer.body["kind"], format!("{}List", r.kind));
-        assert_eq!(bench.get(&path).await.code, 404, "{path}");
+        let response = server.get(collection).await;
+        assert_eq!(response.code, 200, "{collection}");
+        assert_eq!(response.body["kind"], format!("{}List", resource.kind));
+        assert_eq!(server.get(&path).await.code, 404, "{path}");
     }
 }

@@ -13,81 +13,81 @@ use super::request::Call;
 use crate::store::{Resource, Status};
 
 /// Decodes an object as its `k8s_openapi` type and encodes it again, which drops unknown fields.
-type Check = fn(&Value) -> Result<Value, serde_json::Error>;
+type RoundTripFn = fn(&Value) -> Result<Value, serde_json::Error>;
 
-fn read_back<T: DeserializeOwned + Serialize>(value: &Value) -> Result<Value, serde_json::Error> {
+fn round_trip<T: DeserializeOwned + Serialize>(value: &Value) -> Result<Value, serde_json::Error> {
     serde_json::to_value(T::deserialize(value)?)
 }
 
-fn check_of(kind: &str) -> Option<Check> {
+fn round_trip_for(kind: &str) -> Option<RoundTripFn> {
     Some(match kind {
-        "Node" => read_back::<core::Node>,
-        "Pod" => read_back::<core::Pod>,
-        "Namespace" => read_back::<core::Namespace>,
-        "ServiceAccount" => read_back::<core::ServiceAccount>,
-        "ConfigMap" => read_back::<core::ConfigMap>,
-        "Service" => read_back::<core::Service>,
-        "Event" => read_back::<core::Event>,
-        "Deployment" => read_back::<apps::Deployment>,
-        "ReplicaSet" => read_back::<apps::ReplicaSet>,
-        "StatefulSet" => read_back::<apps::StatefulSet>,
-        "DaemonSet" => read_back::<apps::DaemonSet>,
-        "Job" => read_back::<batch::Job>,
-        "CronJob" => read_back::<batch::CronJob>,
-        "PodDisruptionBudget" => read_back::<policy::PodDisruptionBudget>,
-        "Lease" => read_back::<coordination::Lease>,
-        "HorizontalPodAutoscaler" => read_back::<autoscaling::HorizontalPodAutoscaler>,
-        "VolumeAttachment" => read_back::<storage::VolumeAttachment>,
-        "PriorityClass" => read_back::<scheduling::PriorityClass>,
-        "EndpointSlice" => read_back::<discovery::EndpointSlice>,
+        "Node" => round_trip::<core::Node>,
+        "Pod" => round_trip::<core::Pod>,
+        "Namespace" => round_trip::<core::Namespace>,
+        "ServiceAccount" => round_trip::<core::ServiceAccount>,
+        "ConfigMap" => round_trip::<core::ConfigMap>,
+        "Service" => round_trip::<core::Service>,
+        "Event" => round_trip::<core::Event>,
+        "Deployment" => round_trip::<apps::Deployment>,
+        "ReplicaSet" => round_trip::<apps::ReplicaSet>,
+        "StatefulSet" => round_trip::<apps::StatefulSet>,
+        "DaemonSet" => round_trip::<apps::DaemonSet>,
+        "Job" => round_trip::<batch::Job>,
+        "CronJob" => round_trip::<batch::CronJob>,
+        "PodDisruptionBudget" => round_trip::<policy::PodDisruptionBudget>,
+        "Lease" => round_trip::<coordination::Lease>,
+        "HorizontalPodAutoscaler" => round_trip::<autoscaling::HorizontalPodAutoscaler>,
+        "VolumeAttachment" => round_trip::<storage::VolumeAttachment>,
+        "PriorityClass" => round_trip::<scheduling::PriorityClass>,
+        "EndpointSlice" => round_trip::<discovery::EndpointSlice>,
         _ => return None,
     })
 }
 
 /// Fails with 400 if `object` does not decode as its kind, or if it has unknown fields and the request sets
 /// `fieldValidation=Strict`.
-pub(super) fn check(call: &Call, r: &Resource, object: &Value) -> Result<(), Status> {
-    let Some(check) = check_of(r.kind).filter(|_| !r.is_custom()) else { return Ok(()) };
-    let known = check(object).map_err(|error| {
+pub(super) fn check_schema(call: &Call, resource: &Resource, object: &Value) -> Result<(), Status> {
+    let Some(decode) = round_trip_for(resource.kind).filter(|_| !resource.is_custom()) else { return Ok(()) };
+    let decoded = decode(object).map_err(|error| {
         Status::bad_request(format!(
             "{kind} in version {:?} cannot be handled as a {kind}: json: {error}",
-            r.version,
-            kind = r.kind
+            resource.version,
+            kind = resource.kind
         ))
     })?;
     if call.param("fieldValidation") != Some("Strict") {
         return Ok(());
     }
     let mut unknown = Vec::new();
-    lost(object, &known, "", &mut unknown);
+    collect_unknown_fields(object, &decoded, "", &mut unknown);
     if unknown.is_empty() {
         return Ok(());
     }
     let list: Vec<String> = unknown.iter().map(|field| format!("unknown field {field:?}")).collect();
     Err(Status::bad_request(format!(
         "{kind} in version {:?} cannot be handled as a {kind}: strict decoding error: {}",
-        r.version,
+        resource.version,
         list.join(", "),
-        kind = r.kind
+        kind = resource.kind
     )))
 }
 
 /// Collects the paths of the fields that decoding dropped. Empty values are ignored because the types omit them.
-fn lost(given: &Value, known: &Value, path: &str, unknown: &mut Vec<String>) {
-    match (given, known) {
-        (Value::Object(given), Value::Object(known)) => {
-            for (field, value) in given {
+fn collect_unknown_fields(original: &Value, decoded: &Value, path: &str, unknown: &mut Vec<String>) {
+    match (original, decoded) {
+        (Value::Object(original), Value::Object(decoded)) => {
+            for (field, value) in original {
                 let path = if path.is_empty() { field.clone() } else { format!("{path}.{field}") };
-                match known.get(field) {
-                    Some(inner) => lost(value, inner, &path, unknown),
+                match decoded.get(field) {
+                    Some(inner) => collect_unknown_fields(value, inner, &path, unknown),
                     None if is_empty(value) => {}
                     None => unknown.push(path),
                 }
             }
         }
-        (Value::Array(given), Value::Array(known)) => {
-            for (at, (value, inner)) in given.iter().zip(known).enumerate() {
-                lost(value, inner, &format!("{path}[{at}]"), unknown);
+        (Value::Array(original), Value::Array(decoded)) => {
+            for (index, (value, inner)) in original.iter().zip(decoded).enumerate() {
+                collect_unknown_fields(value, inner, &format!("{path}[{index}]"), unknown);
             }
         }
         _ => {}

@@ -10,33 +10,33 @@ use crate::store::resources::{
 };
 use crate::store::{FieldError, Resource, Status, meta};
 
-const SUBDOMAIN: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or \
+const INVALID_SUBDOMAIN_MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or \
     '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
     '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')";
-const LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
+const INVALID_LABEL_MESSAGE: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
     start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is \
     '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
 
-fn is_label(text: &str) -> bool {
-    let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    !text.is_empty() && text.chars().all(fits) && !text.starts_with('-') && !text.ends_with('-')
+fn is_dns_label(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    !text.is_empty() && text.chars().all(is_allowed) && !text.starts_with('-') && !text.ends_with('-')
 }
 
-fn name_errors(r: &Resource, name: &str, generate: &str) -> Vec<FieldError> {
-    if name.is_empty() && generate.is_empty() {
+fn name_errors(resource: &Resource, name: &str, generate_name: &str) -> Vec<FieldError> {
+    if name.is_empty() && generate_name.is_empty() {
         return vec![FieldError::required("metadata.name", "name or generateName is required")];
     }
     if name.is_empty() {
         return Vec::new();
     }
-    let wants_label = [&NAMESPACES, &SERVICES].iter().any(|k| **k == *r);
-    let fits = if wants_label {
-        is_label(name) && name.len() <= 63
+    let requires_label = [&NAMESPACES, &SERVICES].iter().any(|k| **k == *resource);
+    let is_valid = if requires_label {
+        is_dns_label(name) && name.len() <= 63
     } else {
-        name.len() <= 253 && name.split('.').all(is_label)
+        name.len() <= 253 && name.split('.').all(is_dns_label)
     };
-    let why = if wants_label { LABEL } else { SUBDOMAIN };
-    if fits { Vec::new() } else { vec![FieldError::invalid("metadata.name", &json!(name), why)] }
+    let message = if requires_label { INVALID_LABEL_MESSAGE } else { INVALID_SUBDOMAIN_MESSAGE };
+    if is_valid { Vec::new() } else { vec![FieldError::invalid("metadata.name", &json!(name), message)] }
 }
 
 fn template_errors(object: &Value) -> Vec<FieldError> {
@@ -46,9 +46,9 @@ fn template_errors(object: &Value) -> Vec<FieldError> {
         return vec![FieldError::required("spec.selector", "")];
     }
     let mut errors = Vec::new();
-    if selector::object_accepts(&spec["selector"], labels) != Ok(true) {
-        let why = "`selector` does not match template `labels`";
-        errors.push(FieldError::invalid("spec.template.metadata.labels", labels, why));
+    if selector::matches_label_selector(&spec["selector"], labels) != Ok(true) {
+        let message = "`selector` does not match template `labels`";
+        errors.push(FieldError::invalid("spec.template.metadata.labels", labels, message));
     }
     errors.extend(container_errors(&spec["template"]["spec"], "spec.template.spec"));
     errors.extend(replica_errors(spec));
@@ -68,17 +68,17 @@ fn container_errors(spec: &Value, path: &str) -> Vec<FieldError> {
         return vec![FieldError::required(&format!("{path}.containers"), "")];
     }
     let mut errors = Vec::new();
-    for (at, container) in containers.iter().enumerate() {
+    for (index, container) in containers.iter().enumerate() {
         for field in ["name", "image"] {
             if container[field].as_str().unwrap_or_default().is_empty() {
-                errors.push(FieldError::required(&format!("{path}.containers[{at}].{field}"), ""));
+                errors.push(FieldError::required(&format!("{path}.containers[{index}].{field}"), ""));
             }
         }
     }
     errors
 }
 
-fn budget_errors(spec: &Value) -> Vec<FieldError> {
+fn pdb_errors(spec: &Value) -> Vec<FieldError> {
     let mut errors = Vec::new();
     if !spec["minAvailable"].is_null() && !spec["maxUnavailable"].is_null() {
         errors.push(FieldError::invalid("spec", spec, "minAvailable and maxUnavailable cannot be both set"));
@@ -92,9 +92,9 @@ fn budget_errors(spec: &Value) -> Vec<FieldError> {
             Value::String(text) => {
                 let percent = text.strip_suffix('%').and_then(|n| n.parse::<u32>().ok());
                 if percent.is_none() {
-                    let why = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  \
+                    let message = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  \
                                or '93%', regex used for validation is '[0-9]+%')";
-                    errors.push(FieldError::invalid(&path, &spec[field], why));
+                    errors.push(FieldError::invalid(&path, &spec[field], message));
                 } else if percent > Some(100) {
                     errors.push(FieldError::invalid(&path, &spec[field], "must not be greater than 100%"));
                 }
@@ -106,7 +106,7 @@ fn budget_errors(spec: &Value) -> Vec<FieldError> {
 }
 
 /// Returns an error if a ConfigMap exceeds 1 MiB. `binaryData` counts by its decoded size.
-fn size_error(object: &Value) -> Option<FieldError> {
+fn config_map_size_error(object: &Value) -> Option<FieldError> {
     let length = |field: &str| -> usize {
         let texts = object[field].as_object().into_iter().flatten();
         texts.filter_map(|(_, text)| text.as_str()).map(str::len).sum()
@@ -120,79 +120,87 @@ fn size_error(object: &Value) -> Option<FieldError> {
 }
 
 /// Validates an object that is about to be created. Fails with 422 if it is invalid.
-pub(super) fn check_new(r: &Resource, object: &Value) -> Result<(), Status> {
+pub(super) fn validate_create(resource: &Resource, object: &Value) -> Result<(), Status> {
     let name = meta::name(object);
-    let mut errors = name_errors(r, name, meta::text(object, "generateName"));
-    errors.extend(kind_errors(r, object));
-    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(r, name, &errors)) }
+    let mut errors = name_errors(resource, name, meta::text(object, "generateName"));
+    errors.extend(kind_errors(resource, object));
+    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(resource, name, &errors)) }
 }
 
-fn kind_errors(r: &Resource, object: &Value) -> Vec<FieldError> {
-    if *r == PODS {
+fn kind_errors(resource: &Resource, object: &Value) -> Vec<FieldError> {
+    if *resource == PODS {
         return container_errors(&object["spec"], "spec");
     }
-    if [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &DAEMON_SETS].iter().any(|k| **k == *r) {
+    if [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &DAEMON_SETS].iter().any(|k| **k == *resource) {
         return template_errors(object);
     }
-    if *r == JOBS {
+    if *resource == JOBS {
         return container_errors(&object["spec"]["template"]["spec"], "spec.template.spec");
     }
-    if *r == POD_DISRUPTION_BUDGETS {
-        return budget_errors(&object["spec"]);
+    if *resource == POD_DISRUPTION_BUDGETS {
+        return pdb_errors(&object["spec"]);
     }
-    if *r == CONFIG_MAPS {
-        return size_error(object).into_iter().collect();
+    if *resource == CONFIG_MAPS {
+        return config_map_size_error(object).into_iter().collect();
     }
-    if *r == EVENTS {
-        let about = object["involvedObject"]["namespace"].as_str().unwrap_or_default();
-        let place = meta::namespace(object);
-        let fits = if about.is_empty() { matches!(place, "default" | "kube-system") } else { about == place };
-        if !fits {
-            let why = "does not match event.namespace";
-            return vec![FieldError::invalid("involvedObject.namespace", &json!(about), why)];
+    if *resource == EVENTS {
+        let involved_namespace = object["involvedObject"]["namespace"].as_str().unwrap_or_default();
+        let event_namespace = meta::namespace(object);
+        let is_valid = if involved_namespace.is_empty() {
+            matches!(event_namespace, "default" | "kube-system")
+        } else {
+            involved_namespace == event_namespace
+        };
+        if !is_valid {
+            let message = "does not match event.namespace";
+            return vec![FieldError::invalid(
+                "involvedObject.namespace",
+                &json!(involved_namespace),
+                message,
+            )];
         }
     }
     Vec::new()
 }
 
 /// Returns `true` if an update must specify a resource version (`AllowUnconditionalUpdate` is false).
-pub(super) fn needs_version(r: &Resource) -> bool {
-    [&LEASES, &POD_DISRUPTION_BUDGETS, &VOLUME_ATTACHMENTS].iter().any(|k| **k == *r)
+pub(super) fn requires_resource_version(resource: &Resource) -> bool {
+    [&LEASES, &POD_DISRUPTION_BUDGETS, &VOLUME_ATTACHMENTS].iter().any(|k| **k == *resource)
 }
 
 /// Returns `true` if updating a missing object creates it (`AllowCreateOnUpdate`).
-pub(super) fn creates_on_update(r: &Resource) -> bool {
-    [&LEASES, &EVENTS].iter().any(|k| **k == *r) || r.plural == "endpoints"
+pub(super) fn allows_create_on_update(resource: &Resource) -> bool {
+    [&LEASES, &EVENTS].iter().any(|k| **k == *resource) || resource.plural == "endpoints"
 }
 
 /// Validates an update. Fails with 422 if it changes an immutable field or the result is invalid.
-pub(super) fn check_update(r: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
+pub(super) fn validate_update(resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
     let name = meta::name(old);
-    let mut errors = kind_errors(r, new);
+    let mut errors = kind_errors(resource, new);
     if meta::is_deleting(old) {
-        let had = meta::finalizers(old);
-        let fresh: Vec<&str> = meta::finalizers(new).into_iter().filter(|f| !had.contains(f)).collect();
-        if !fresh.is_empty() {
-            let why = format!(
+        let existing = meta::finalizers(old);
+        let added: Vec<&str> = meta::finalizers(new).into_iter().filter(|f| !existing.contains(f)).collect();
+        if !added.is_empty() {
+            let message = format!(
                 "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{}}}",
-                fresh.iter().map(|f| format!("{f:?}")).collect::<Vec<_>>().join(", ")
+                added.iter().map(|f| format!("{f:?}")).collect::<Vec<_>>().join(", ")
             );
-            errors.push(FieldError::forbidden("metadata.finalizers", &why));
+            errors.push(FieldError::forbidden("metadata.finalizers", &message));
         }
     }
     let has_selector =
-        [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &DAEMON_SETS, &JOBS].iter().any(|k| **k == *r);
-    if has_selector && old["spec"]["selector"] != new["spec"]["selector"] && *r != STATEFUL_SETS {
+        [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &DAEMON_SETS, &JOBS].iter().any(|k| **k == *resource);
+    if has_selector && old["spec"]["selector"] != new["spec"]["selector"] && *resource != STATEFUL_SETS {
         errors.push(FieldError::invalid("spec.selector", &new["spec"]["selector"], "field is immutable"));
     }
-    if *r == STATEFUL_SETS && !same_beside(&old["spec"], &new["spec"], STATEFUL_SET_MUTABLE) {
+    if *resource == STATEFUL_SETS && !is_equal_ignoring(&old["spec"], &new["spec"], STATEFUL_SET_MUTABLE) {
         errors.push(FieldError::forbidden(
             "spec",
             "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', \
              'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden",
         ));
     }
-    if *r == PODS && !pod_update_allowed(&old["spec"], &new["spec"]) {
+    if *resource == PODS && !is_pod_update_allowed(&old["spec"], &new["spec"]) {
         errors.push(FieldError::forbidden(
             "spec",
             "pod updates may not change fields other than `spec.containers[*].image`,\
@@ -201,7 +209,7 @@ pub(super) fn check_update(r: &Resource, old: &Value, new: &Value) -> Result<(),
              negative)",
         ));
     }
-    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(r, name, &errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(resource, name, &errors)) }
 }
 
 const STATEFUL_SET_MUTABLE: &[&str] = &[
@@ -214,19 +222,19 @@ const STATEFUL_SET_MUTABLE: &[&str] = &[
     "persistentVolumeClaimRetentionPolicy",
 ];
 
-fn same_beside(old: &Value, new: &Value, mutable: &[&str]) -> bool {
-    let rest = |spec: &Value| {
+fn is_equal_ignoring(old: &Value, new: &Value, mutable: &[&str]) -> bool {
+    let immutable_fields = |spec: &Value| {
         let mut spec = spec.clone();
         if let Some(map) = spec.as_object_mut() {
             map.retain(|field, _| !mutable.contains(&field.as_str()));
         }
         spec
     };
-    rest(old) == rest(new)
+    immutable_fields(old) == immutable_fields(new)
 }
 
-fn pod_update_allowed(old: &Value, new: &Value) -> bool {
-    let shape = |spec: &Value| {
+fn is_pod_update_allowed(old: &Value, new: &Value) -> bool {
+    let immutable_fields = |spec: &Value| {
         let mut spec = spec.clone();
         if let Some(map) = spec.as_object_mut() {
             map.remove("activeDeadlineSeconds");
@@ -246,7 +254,7 @@ fn pod_update_allowed(old: &Value, new: &Value) -> bool {
     };
     let list = |spec: &Value| spec["tolerations"].as_array().cloned().unwrap_or_default();
     let kept = list(old).iter().all(|toleration| list(new).contains(toleration));
-    shape(old) == shape(new) && kept
+    immutable_fields(old) == immutable_fields(new) && kept
 }
 
 #[cfg(test)]
@@ -254,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn validates_object_names() {
         for good in ["a", "a.b-c.1", "0a"] {
             assert!(name_errors(&PODS, good, "").is_empty(), "{good}");
         }
@@ -267,29 +275,29 @@ mod tests {
     }
 
     #[test]
-    fn config_maps_hold_a_mebibyte() {
-        let with = |length| json!({ "binaryData": { "a": "A".repeat(length) } });
-        assert!(size_error(&with(1 << 20)).is_none());
-        assert!(size_error(&with(1 << 21)).is_some());
+    fn limits_config_map_to_one_mebibyte() {
+        let with_length = |length| json!({ "binaryData": { "a": "A".repeat(length) } });
+        assert!(config_map_size_error(&with_length(1 << 20)).is_none());
+        assert!(config_map_size_error(&with_length(1 << 21)).is_some());
     }
 
     #[test]
-    fn budgets() {
-        assert!(budget_errors(&json!({ "minAvailable": 1 })).is_empty());
-        assert!(budget_errors(&json!({ "maxUnavailable": "30%" })).is_empty());
-        assert!(!budget_errors(&json!({ "maxUnavailable": "130%" })).is_empty());
-        assert!(!budget_errors(&json!({ "maxUnavailable": 1, "minAvailable": 1 })).is_empty());
-        assert!(!budget_errors(&json!({ "minAvailable": -1 })).is_empty());
+    fn validates_pdb_bounds() {
+        assert!(pdb_errors(&json!({ "minAvailable": 1 })).is_empty());
+        assert!(pdb_errors(&json!({ "maxUnavailable": "30%" })).is_empty());
+        assert!(!pdb_errors(&json!({ "maxUnavailable": "130%" })).is_empty());
+        assert!(!pdb_errors(&json!({ "maxUnavailable": 1, "minAvailable": 1 })).is_empty());
+        assert!(!pdb_errors(&json!({ "minAvailable": -1 })).is_empty());
     }
 
     #[test]
-    fn pods_are_mostly_immutable() {
+    fn pod_update_may_change_image_but_not_node() {
         let old = json!({ "containers": [{ "name": "a", "image": "1" }], "nodeName": "n" });
         let mut image = old.clone();
         image["containers"][0]["image"] = json!("2");
-        assert!(pod_update_allowed(&old, &image));
+        assert!(is_pod_update_allowed(&old, &image));
         let mut moved = old.clone();
         moved["nodeName"] = json!("m");
-        assert!(!pod_update_allowed(&old, &moved));
+        assert!(!is_pod_update_allowed(&old, &moved));
     }
 }

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use super::Api;
 use super::access::Attributes;
-use super::faults::Matching;
+use super::faults::RequestFilter;
 use super::request::{Call, Target};
 use crate::scenario::Span;
 use crate::store::resources::PODS;
 use crate::store::{Object, Status, meta};
-use crate::world::pods::{MOVE, TAKES};
+use crate::world::pods::{MOVE, MOVE_DURATION};
 
 /// An admission webhook or policy. By default it denies evictions.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -24,7 +24,7 @@ pub struct Webhook {
     pub name: String,
     /// The requests to intercept. Defaults to evictions.
     #[serde(default)]
-    pub matching: Matching,
+    pub matching: RequestFilter,
     /// The labels that an object must have. If empty, all objects match.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
@@ -41,7 +41,7 @@ pub struct Webhook {
     pub policy: bool,
     /// How an operator moves the pod after a matching request, whether or not the request is denied.
     #[serde(default)]
-    pub moves: Option<Way>,
+    pub moves: Option<MoveStrategy>,
     /// How long the operator takes to move the pod.
     #[serde(default)]
     pub takes: Option<Span>,
@@ -53,30 +53,30 @@ pub struct Webhook {
 /// How an operator moves a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Way {
+pub enum MoveStrategy {
     /// A replacement starts on another node and takes over, and then the original pod exits.
     Migrate,
     /// The pod is deleted once all its siblings are ready, and its owner recreates it.
     Restart,
 }
 
-impl Way {
+impl MoveStrategy {
     /// Returns the value used in the pod's annotation.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
-            Way::Migrate => "migrate",
-            Way::Restart => "restart",
+            MoveStrategy::Migrate => "migrate",
+            MoveStrategy::Restart => "restart",
         }
     }
 }
 
 impl Webhook {
     /// Returns `true` if the webhook intercepts this request for an object with these labels.
-    pub(super) fn is_asked(&self, what: &Attributes, labels: &Value) -> bool {
+    pub(super) fn matches(&self, attributes: &Attributes, labels: &Value) -> bool {
         let resource = self.matching.resource.clone().unwrap_or_else(|| "pods/eviction".to_owned());
-        let matching = Matching { resource: Some(resource), ..self.matching.clone() };
+        let matching = RequestFilter { resource: Some(resource), ..self.matching.clone() };
         self.times != Some(0)
-            && matching.accepts(what)
+            && matching.matches(attributes)
             && self.labels.iter().all(|(key, value)| labels[key.as_str()] == value.as_str())
     }
 
@@ -85,7 +85,7 @@ impl Webhook {
     fn denial(&self, target: &Target) -> Status {
         if self.policy {
             let name = &self.name;
-            let why = format!(
+            let detail = format!(
                 "ValidatingAdmissionPolicy '{name}' with binding '{name}' denied request: {}",
                 self.message
             );
@@ -95,8 +95,8 @@ impl Webhook {
                 Some(413) => (413, "RequestEntityTooLarge"),
                 _ => (422, "Invalid"),
             };
-            let details = json!({ "name": target.name(), "kind": target.served.plural, "causes": [{ "message": why }] });
-            let status = Status::forbidden(target.served, target.name(), &why);
+            let details = json!({ "name": target.name(), "kind": target.served.plural, "causes": [{ "message": detail }] });
+            let status = Status::forbidden(target.served, target.name(), &detail);
             return Status { code, reason, details: Some(details), ..status };
         }
         let denied = format!("admission webhook {:?} denied the request", self.name);
@@ -112,15 +112,15 @@ impl Webhook {
 
 /// Runs the matching webhooks and policies, and fails with the first denial. A dry run gets the same result but does
 /// not move the pod.
-pub(super) fn review(api: &Api, call: &Call, target: &Target, dry_run: bool) -> Result<(), Status> {
-    let what = Attributes::of(call);
+pub(super) fn admit(api: &Api, call: &Call, target: &Target, dry_run: bool) -> Result<(), Status> {
+    let attributes = Attributes::from_call(call);
     let object = api.store.get(target.stored, target.namespace(), target.name());
     let none = Value::Null;
     let labels = object.as_ref().map_or(&none, |object| &object["metadata"]["labels"]);
-    for webhook in api.faults.asked(&what, labels) {
-        if let Some(way) = webhook.moves {
-            match object.as_ref().filter(|pod| *target.stored == PODS && runs(pod)) {
-                Some(pod) if !dry_run => mark(api, pod, way, webhook.takes),
+    for webhook in api.faults.take_webhooks(&attributes, labels) {
+        if let Some(strategy) = webhook.moves {
+            match object.as_ref().filter(|pod| *target.stored == PODS && is_running(pod)) {
+                Some(pod) if !dry_run => request_move(api, pod, strategy, webhook.takes),
                 Some(_) => {}
                 None => continue, // it has ended or is about to: there is nothing to move
             }
@@ -132,18 +132,18 @@ pub(super) fn review(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
     Ok(())
 }
 
-fn runs(pod: &Value) -> bool {
+fn is_running(pod: &Value) -> bool {
     !meta::is_deleting(pod) && pod["status"]["phase"] == "Running"
 }
 
 /// Annotates the pod so that the simulated operator moves it.
-fn mark(api: &Api, pod: &Object, way: Way, takes: Option<Span>) {
+fn request_move(api: &Api, pod: &Object, strategy: MoveStrategy, duration: Option<Span>) {
     // A pod that has since been deleted does not need to move.
     let _ = api.store.modify(&PODS, meta::namespace(pod), meta::name(pod), |pod| {
         let annotations = meta::metadata_mut(pod).entry("annotations").or_insert_with(|| json!({}));
-        annotations[MOVE] = way.word().into();
-        if let Some(takes) = takes {
-            annotations[TAKES] = format!("{}ms", takes.0.as_millis()).into();
+        annotations[MOVE] = strategy.as_str().into();
+        if let Some(duration) = duration {
+            annotations[MOVE_DURATION] = format!("{}ms", duration.0.as_millis()).into();
         }
     });
 }

@@ -4,66 +4,66 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::fields::{self, Writer};
-use super::patch::{PatchKind, patched};
+use super::patch::{PatchKind, apply_patch};
 use super::request::{Call, Target};
 use super::{Api, admission, apply, create, events, read, typed, validation, webhook};
 use crate::store::{FieldError, Object, Resource, Status, meta};
 
 /// Replaces the object with the request body.
 pub(super) fn update(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let r = target.stored;
+    let resource = target.stored;
     let body = create::decode(call, target, call.json()?)?;
     check_name(target, &body)?;
     let dry_run = call.dry_run("UpdateOptions")?;
-    let absent = api.store.get(r, target.namespace(), target.name()).is_none();
-    if absent && target.subresource.is_none() && validation::creates_on_update(r) {
-        let writer = Writer::of(call, None, api.store.now());
-        let made = create::make(api, call, target, body, &writer)?;
-        return Ok(read::object_answer(api, call, target, 201, &made));
+    let absent = api.store.get(resource, target.namespace(), target.name()).is_none();
+    if absent && target.subresource.is_none() && validation::allows_create_on_update(resource) {
+        let writer = Writer::from_call(call, None, api.store.now());
+        let created = create::create_object(api, call, target, body, &writer)?;
+        return Ok(read::object_response(api, call, target, 201, &created));
     }
-    if meta::text(&body, "resourceVersion").is_empty() && validation::needs_version(r) {
+    if meta::text(&body, "resourceVersion").is_empty() && validation::requires_resource_version(resource) {
         let error = FieldError {
             reason: "FieldValueInvalid",
             field: "metadata.resourceVersion".to_owned(),
             message: "Invalid value: 0x0: must be specified for an update".to_owned(),
         };
-        return Err(Status::invalid(r, target.name(), &[error]));
+        return Err(Status::invalid(resource, target.name(), &[error]));
     }
-    webhook::review(api, call, target, dry_run)?;
-    let writer = Writer::of(call, target.subresource.as_deref(), api.store.now());
+    webhook::admit(api, call, target, dry_run)?;
+    let writer = Writer::from_call(call, target.subresource.as_deref(), api.store.now());
     let written = commit(api, target, dry_run, |current| {
-        let next = settled(target, current, body)?;
-        Ok(tracked(r, current, next, &writer))
+        let next = prepare_update(target, current, body)?;
+        Ok(with_managed_fields(resource, current, next, &writer))
     })?;
-    Ok(read::object_answer(api, call, target, 200, &written))
+    Ok(read::object_response(api, call, target, 200, &written))
 }
 
 /// Applies a patch of any supported type.
 pub(super) fn patch(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
-    let kind = PatchKind::of(call)?;
+    let kind = PatchKind::from_call(call)?;
     let dry_run = call.dry_run("PatchOptions")?;
     if kind == PatchKind::Apply {
         return server_side_apply(api, call, target, dry_run);
     }
-    let r = target.stored;
-    if kind == PatchKind::Strategic && r.is_custom() {
+    let resource = target.stored;
+    if kind == PatchKind::Strategic && resource.is_custom() {
         return Err(PatchKind::unsupported());
     }
-    webhook::review(api, call, target, dry_run)?;
-    let writer = Writer::of(call, target.subresource.as_deref(), api.store.now());
+    webhook::admit(api, call, target, dry_run)?;
+    let writer = Writer::from_call(call, target.subresource.as_deref(), api.store.now());
     let written = commit(api, target, dry_run, |current| {
-        let shown = events::shown(target, current);
-        let next = events::stored(target, patched(kind, target.served, &shown, &call.body)?);
+        let served = events::to_served(target, current);
+        let next = events::to_stored(target, apply_patch(kind, target.served, &served, &call.body)?);
         check_name(target, &next)?;
-        typed::check(call, r, &next)?;
-        let next = settled(target, current, next)?;
-        Ok(tracked(r, current, next, &writer))
+        typed::check_schema(call, resource, &next)?;
+        let next = prepare_update(target, current, next)?;
+        Ok(with_managed_fields(resource, current, next, &writer))
     })?;
-    Ok(read::object_answer(api, call, target, 200, &written))
+    Ok(read::object_response(api, call, target, 200, &written))
 }
 
 fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> Result<Response, Status> {
-    let r = target.stored;
+    let resource = target.stored;
     let Some(manager) = call.param("fieldManager") else {
         let error = FieldError::required("fieldManager", "is required for apply patch");
         return Err(Status {
@@ -87,32 +87,32 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
     let subresource = target.subresource.clone().unwrap_or_default();
     let writer =
         Writer { manager: manager.to_owned(), operation: "Apply", subresource, time: api.store.now() };
-    if api.store.get(r, target.namespace(), target.name()).is_none() {
+    if api.store.get(resource, target.namespace(), target.name()).is_none() {
         if target.subresource.is_some() {
             return Err(Status::not_found(target.served, target.name()));
         }
         if !meta::uid(&body).is_empty() {
-            let why = format!(
+            let message = format!(
                 "uid mismatch: the provided object specified uid {}, and no existing object was found",
                 meta::uid(&body)
             );
-            return Err(Status::conflict(r, target.name(), &why));
+            return Err(Status::conflict(resource, target.name(), &message));
         }
         let mut body = body;
         meta::metadata_mut(&mut body).insert("name".into(), json!(target.name()));
-        let made = create::make(api, call, target, body, &writer)?;
-        return Ok(read::object_answer(api, call, target, 201, &made));
+        let created = create::create_object(api, call, target, body, &writer)?;
+        return Ok(read::object_response(api, call, target, 201, &created));
     }
-    webhook::review(api, call, target, dry_run)?;
+    webhook::admit(api, call, target, dry_run)?;
     let force = call.flag("force");
     let written = commit(api, target, dry_run, |current| {
-        let next = apply::applied(r, current, &body, &writer, force)?;
+        let next = apply::apply_to_existing(resource, current, &body, &writer, force)?;
         let owners = next["metadata"]["managedFields"].clone();
-        let mut next = settled(target, current, next)?;
+        let mut next = prepare_update(target, current, next)?;
         meta::metadata_mut(&mut next).insert("managedFields".into(), owners);
         Ok(next)
     })?;
-    Ok(read::object_answer(api, call, target, 200, &written))
+    Ok(read::object_response(api, call, target, 200, &written))
 }
 
 /// Atomically reads, changes and writes the target object. A dry run returns the result without storing it.
@@ -122,21 +122,26 @@ pub(super) fn commit(
     dry_run: bool,
     change: impl FnOnce(&Value) -> Result<Value, Status>,
 ) -> Result<Object, Status> {
-    let step = |object: &mut Value| {
+    let apply_change = |object: &mut Value| {
         *object = change(object)?;
         Ok(())
     };
-    let (r, namespace, name) = (target.stored, target.namespace(), target.name());
+    let (resource, namespace, name) = (target.stored, target.namespace(), target.name());
     if dry_run {
-        api.store.preview_modify(r, namespace, name, step).map(Object::new)
+        api.store.dry_run_modify(resource, namespace, name, apply_change).map(Object::new)
     } else {
-        api.store.try_modify(r, namespace, name, step)
+        api.store.try_modify(resource, namespace, name, apply_change)
     }
 }
 
 /// Returns `next` with its managed fields updated to record the changes that `writer` made.
-pub(super) fn tracked(r: &Resource, current: &Value, mut next: Value, writer: &Writer) -> Value {
-    fields::track(r, current, &mut next, writer);
+pub(super) fn with_managed_fields(
+    resource: &Resource,
+    current: &Value,
+    mut next: Value,
+    writer: &Writer,
+) -> Value {
+    fields::track_update(resource, current, &mut next, writer);
     next
 }
 
@@ -160,26 +165,26 @@ fn check_name(target: &Target, body: &Value) -> Result<(), Status> {
 
 /// Returns the object to store for a write. Checks the resource version and UID, and keeps the fields of `current` that
 /// the request's path cannot change.
-pub(super) fn settled(target: &Target, current: &Value, wanted: Value) -> Result<Value, Status> {
-    let r = target.stored;
-    let (name, version) = (meta::name(current), meta::text(&wanted, "resourceVersion"));
+pub(super) fn prepare_update(target: &Target, current: &Value, desired: Value) -> Result<Value, Status> {
+    let resource = target.stored;
+    let (name, version) = (meta::name(current), meta::text(&desired, "resourceVersion"));
     if !version.is_empty() && version != meta::text(current, "resourceVersion") {
         return Err(Status::modified(target.served, name));
     }
-    let uid = meta::uid(&wanted);
+    let uid = meta::uid(&desired);
     if !uid.is_empty() && uid != meta::uid(current) {
-        let why = format!(
+        let message = format!(
             "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
             meta::uid(current)
         );
-        return Err(Status::conflict(target.served, name, &why));
+        return Err(Status::conflict(target.served, name, &message));
     }
     let mut next = if target.subresource.as_deref() == Some("status") {
-        status_only(current, &wanted)
+        apply_status_update(current, &desired)
     } else {
-        let mut next = wanted;
-        if r.status {
-            keep(&mut next, current, "status");
+        let mut next = desired;
+        if resource.status {
+            copy_field(&mut next, current, "status");
         }
         next
     };
@@ -197,27 +202,27 @@ pub(super) fn settled(target: &Target, current: &Value, wanted: Value) -> Result
         metadata.insert("managedFields".into(), managed.clone());
     }
     if target.subresource.is_none() {
-        validation::check_update(r, current, &next)?;
+        validation::validate_update(resource, current, &next)?;
     }
     Ok(next)
 }
 
 /// Copies `field` from `source` to `next`, or removes it if `source` lacks it.
-fn keep(next: &mut Value, current: &Value, field: &str) {
+fn copy_field(next: &mut Value, source: &Value, field: &str) {
     let Some(map) = next.as_object_mut() else { return };
-    match current.get(field) {
+    match source.get(field) {
         Some(value) => map.insert(field.to_owned(), value.clone()),
         None => map.remove(field),
     };
 }
 
 /// Applies a write to `/status`, which changes only the status, labels, annotations and managed fields.
-fn status_only(current: &Value, wanted: &Value) -> Value {
+fn apply_status_update(current: &Value, desired: &Value) -> Value {
     let mut next = current.clone();
-    keep(&mut next, wanted, "status");
+    copy_field(&mut next, desired, "status");
     let metadata = meta::metadata_mut(&mut next);
     for field in ["labels", "annotations", "managedFields"] {
-        match wanted["metadata"].get(field) {
+        match desired["metadata"].get(field) {
             Some(value) => metadata.insert(field.to_owned(), value.clone()),
             None if field == "managedFields" => None,
             None => metadata.remove(field),

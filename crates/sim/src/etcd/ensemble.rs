@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::progress::CATCH_UP;
+use super::progress::CATCH_UP_DURATION;
 use super::state::{Health, MemberState, State};
 use super::{EtcdSpec, MemberFaults};
 use crate::machine::{Machine, Power};
@@ -17,13 +17,13 @@ use crate::pace::Pace;
 use pitstop_etcd_api::AlarmType;
 
 /// The time from a machine's boot until the kubelet has started the etcd static pod, at speed 1.
-const START: Duration = Duration::from_secs(6);
+const STARTUP_DELAY: Duration = Duration::from_secs(6);
 /// The time from adding a member until its process runs, at speed 1.
-const ADDED: Duration = Duration::from_secs(1);
+const JOIN_DELAY: Duration = Duration::from_secs(1);
 /// How long members wait without a leader before electing one, at speed 1. etcd's default is 1s plus jitter.
-const ELECTION: Duration = Duration::from_millis(1400);
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(1400);
 /// How long a request waits for quorum, at speed 1. etcd uses 5s plus two election timeouts.
-const REQUEST: Duration = Duration::from_secs(7);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// A handle to the simulated etcd cluster. Clones share the same cluster.
 #[derive(Clone)]
@@ -40,7 +40,7 @@ struct Inner {
     serving: watch::Sender<bool>,
     writable: watch::Sender<bool>,
     /// The machine that each member currently runs on, by member index.
-    homes: Vec<watch::Sender<Machine>>,
+    member_machines: Vec<watch::Sender<Machine>>,
 }
 
 impl Ensemble {
@@ -57,12 +57,21 @@ impl Ensemble {
         let serving = watch::Sender::new(state.is_serving());
         let writable = watch::Sender::new(state.is_writable());
         let state = Mutex::new(state);
-        let homes = machines.iter().map(|(machine, _)| watch::Sender::new(machine.clone())).collect();
-        let inner =
-            Inner { spec, version: version.to_owned(), pace, state, health, serving, writable, homes };
+        let member_machines =
+            machines.iter().map(|(machine, _)| watch::Sender::new(machine.clone())).collect();
+        let inner = Inner {
+            spec,
+            version: version.to_owned(),
+            pace,
+            state,
+            health,
+            serving,
+            writable,
+            member_machines,
+        };
         let ensemble = Self { inner: Arc::new(inner) };
-        for (index, home) in ensemble.inner.homes.iter().enumerate() {
-            ensemble.spawn(stop, ensemble.clone().follow(index, home.subscribe()));
+        for (index, home) in ensemble.inner.member_machines.iter().enumerate() {
+            ensemble.spawn(stop, ensemble.clone().follow_machine(index, home.subscribe()));
         }
         ensemble.spawn(stop, ensemble.clone().hold_elections());
         ensemble
@@ -79,7 +88,7 @@ impl Ensemble {
     }
 
     /// Subscribes to whether the cluster has a leader with quorum, which an API server requires.
-    pub fn serving(&self) -> watch::Receiver<bool> {
+    pub fn watch_serving(&self) -> watch::Receiver<bool> {
         self.inner.serving.subscribe()
     }
 
@@ -107,7 +116,7 @@ impl Ensemble {
     }
 
     /// Returns `true` if the member on `node` accepts connections but never responds.
-    pub fn hangs(&self, node: &str) -> bool {
+    pub fn is_hung(&self, node: &str) -> bool {
         let state = self.lock();
         state.position(node).is_some_and(|index| state.members[index].faults.hang)
     }
@@ -124,7 +133,7 @@ impl Ensemble {
     }
 
     /// Updates the faults of the member on `node`. A change to `stopped` takes effect immediately.
-    pub fn change_faults(&self, node: &str, change: impl FnOnce(&mut MemberFaults)) {
+    pub fn update_faults(&self, node: &str, change: impl FnOnce(&mut MemberFaults)) {
         self.update(|state| {
             let Some(index) = state.position(node) else { return };
             let member = &mut state.members[index];
@@ -146,30 +155,30 @@ impl Ensemble {
 
     /// Moves the data directory of the member on `node` to `machine`. The member keeps its ID and takes that machine's
     /// name and address.
-    pub fn carry_over(&self, node: &str, machine: &Machine) {
+    pub fn move_member(&self, node: &str, machine: &Machine) {
         let moved = self.update(|state| {
             let index = state.position(node)?;
             machine.name().clone_into(&mut state.members[index].node);
             machine.address().clone_into(&mut state.members[index].address);
             Some(index)
         });
-        if let Some(home) = moved.and_then(|index| self.inner.homes.get(index)) {
-            home.send_replace(machine.clone());
+        if let Some(sender) = moved.and_then(|index| self.inner.member_machines.get(index)) {
+            sender.send_replace(machine.clone());
         }
     }
 
     /// Waits until the cluster can serve linearizable requests. Returns `false` if etcd's request timeout expires
     /// first.
-    pub async fn serves_in_time(&self) -> bool {
+    pub async fn wait_until_serving(&self) -> bool {
         let mut health = self.watch();
         let wait = health.wait_for(|health| health.serving);
-        matches!(tokio::time::timeout(self.pace().of(REQUEST), wait).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(self.pace().scale(REQUEST_TIMEOUT), wait).await, Ok(Ok(_)))
     }
 
     /// Waits for a leader with quorum, or fails with etcd's request timeout error.
-    pub(super) async fn agree(&self) -> Result<(), Status> {
-        let serves = self.serves_in_time().await;
-        serves.then_some(()).ok_or_else(|| Status::unavailable("etcdserver: request timed out"))
+    pub(super) async fn require_consensus(&self) -> Result<(), Status> {
+        let is_serving = self.wait_until_serving().await;
+        is_serving.then_some(()).ok_or_else(|| Status::unavailable("etcdserver: request timed out"))
     }
 
     /// Returns the speed of the simulation.
@@ -201,15 +210,15 @@ impl Ensemble {
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.lock();
         let result = change(&mut state);
-        state.settle();
+        state.sync_progress();
         let (health, writable) = (state.health(), state.is_writable());
         drop(state);
-        self.inner.writable.send_if_modified(|known| std::mem::replace(known, writable) != writable);
+        self.inner.writable.send_if_modified(|current| std::mem::replace(current, writable) != writable);
         // Notify even if the summary is unchanged, because a follower may have stopped.
         self.inner.health.send_replace(health);
         self.inner
             .serving
-            .send_if_modified(|known| std::mem::replace(known, health.serving) != health.serving);
+            .send_if_modified(|current| std::mem::replace(current, health.serving) != health.serving);
         result
     }
 
@@ -222,56 +231,56 @@ impl Ensemble {
     }
 
     /// Runs a member while its machine is up, starting it `STARTUP_DELAY` after each boot.
-    async fn follow(self, index: usize, mut home: watch::Receiver<Machine>) {
-        let mut power: watch::Receiver<Power> = home.borrow_and_update().power();
+    async fn follow_machine(self, index: usize, mut machine: watch::Receiver<Machine>) {
+        let mut power: watch::Receiver<Power> = machine.borrow_and_update().power();
         loop {
-            let now = power.borrow_and_update().clone();
+            let current = power.borrow_and_update().clone();
             let was_powered = self.member(index).is_some_and(|member| member.powered);
-            if now.is_serving() && !was_powered {
+            if current.is_serving() && !was_powered {
                 tokio::select! {
-                    () = self.come_up(index, now.computer) => {}
+                    () = self.start_after_boot(index, current.generation) => {}
                     _ = power.changed() => continue,
-                    _ = home.changed() => {
-                        power = home.borrow_and_update().power();
+                    _ = machine.changed() => {
+                        power = machine.borrow_and_update().power();
                         continue;
                     }
                 }
-            } else if !now.is_serving() && was_powered {
+            } else if !current.is_serving() && was_powered {
                 self.update(|state| {
                     state.members[index].powered = false;
-                    self.stop_member(state, index, now.on);
+                    self.stop_member(state, index, current.on);
                 });
             }
             tokio::select! {
                 changed = power.changed() => if changed.is_err() { return },
-                _ = home.changed() => power = home.borrow_and_update().power(),
+                _ = machine.changed() => power = machine.borrow_and_update().power(),
             }
         }
     }
 
-    async fn come_up(&self, index: usize, computer: u32) {
-        tokio::time::sleep(self.pace().of(START)).await;
+    async fn start_after_boot(&self, index: usize, generation: u32) {
+        tokio::time::sleep(self.pace().scale(STARTUP_DELAY)).await;
         let is_new = self.update(|state| {
             state.members[index].powered = true;
             self.start_or_stop(state, index);
-            state.members[index].is_removed && state.members[index].computer < computer
+            state.members[index].is_removed && state.members[index].machine_generation < generation
         });
         if is_new {
-            self.join(index, computer).await;
+            self.join(index, generation).await;
         }
     }
 
     /// Joins a new member as `kubeadm join` does: adds it as a learner, starts it, and promotes it once it has caught
     /// up.
-    async fn join(&self, index: usize, computer: u32) {
-        let _ = self.serving().wait_for(|serving| *serving).await;
-        self.update(|state| state.admit(index, computer));
-        tokio::time::sleep(self.pace().of(ADDED)).await;
+    async fn join(&self, index: usize, generation: u32) {
+        let _ = self.watch_serving().wait_for(|serving| *serving).await;
+        self.update(|state| state.add_learner(index, generation));
+        tokio::time::sleep(self.pace().scale(JOIN_DELAY)).await;
         self.update(|state| {
             state.members[index].faults.unstarted = false;
             self.start_or_stop(state, index);
         });
-        tokio::time::sleep(self.pace().of(CATCH_UP)).await;
+        tokio::time::sleep(self.pace().scale(CATCH_UP_DURATION)).await;
         self.update(|state| state.members[index].faults.learner = false);
     }
 
@@ -279,13 +288,13 @@ impl Ensemble {
     fn start_or_stop(&self, state: &mut State, index: usize) {
         let member = &state.members[index];
         let may_run = !member.faults.stopped && !member.faults.unstarted && !member.is_removed;
-        let runs = member.powered && may_run;
-        state.set_up(index, runs, self.pace().of(CATCH_UP));
+        let should_run = member.powered && may_run;
+        state.set_running(index, should_run, self.pace().scale(CATCH_UP_DURATION));
     }
 
     /// Stops a member. On a graceful stop, a leader transfers leadership, as etcd does on SIGTERM.
     fn stop_member(&self, state: &mut State, index: usize, is_graceful: bool) {
-        state.set_up(index, false, self.pace().of(CATCH_UP));
+        state.set_running(index, false, self.pace().scale(CATCH_UP_DURATION));
         if is_graceful
             && state.leader == Some(index)
             && state.has_quorum()
@@ -299,11 +308,14 @@ impl Ensemble {
     async fn hold_elections(self) {
         let mut health = self.watch();
         loop {
-            let wanted = health.wait_for(|now| !now.serving && (now.quorum || now.leader != 0)).await.is_ok();
-            if !wanted {
+            let needs_election = health
+                .wait_for(|current| !current.serving && (current.quorum || current.leader != 0))
+                .await
+                .is_ok();
+            if !needs_election {
                 return;
             }
-            tokio::time::sleep(self.pace().of(ELECTION)).await;
+            tokio::time::sleep(self.pace().scale(ELECTION_TIMEOUT)).await;
             self.update(|state| {
                 if state.is_serving() {
                     return;

@@ -24,7 +24,7 @@ where
         let (ensemble, node) = (ensemble.clone(), node.clone());
         async move {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-            let (status, text) = answer(&ensemble, &node, path).await;
+            let (status, text) = respond(&ensemble, &node, path).await;
             let mut response = http::Response::new(Body::from(text));
             *response.status_mut() = http::StatusCode::from_u16(status).unwrap_or_default();
             Ok::<_, Infallible>(response)
@@ -36,51 +36,51 @@ where
 }
 
 /// Returns the status code and body for `path`. Never completes if the member is hung.
-pub async fn answer(ensemble: &Ensemble, node: &str, path: &str) -> (u16, String) {
-    if ensemble.hangs(node) {
+pub async fn respond(ensemble: &Ensemble, node: &str, path: &str) -> (u16, String) {
+    if ensemble.is_hung(node) {
         std::future::pending::<()>().await;
     }
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
-    let has = |alarm| ensemble.has_alarm(alarm);
+    let has_alarm = |alarm| ensemble.has_alarm(alarm);
     let checks: Vec<(&str, bool)> = match path {
-        "/metrics" => return (200, metrics(ensemble, node)),
+        "/metrics" => return (200, render_metrics(ensemble, node)),
         "/livez" => vec![("serializable_read", true)],
         "/readyz" => vec![
-            ("data_corruption", !has(AlarmType::Corrupt)),
+            ("data_corruption", !has_alarm(AlarmType::Corrupt)),
             ("serializable_read", true),
-            ("linearizable_read", ensemble.serves_in_time().await),
+            ("linearizable_read", ensemble.wait_until_serving().await),
         ],
-        "/health" => return health(ensemble).await,
+        "/health" => return health_response(ensemble).await,
         _ => return (404, "404 page not found\n".to_owned()),
     };
-    let is_well = checks.iter().all(|(_, holds)| *holds);
+    let is_healthy = checks.iter().all(|(_, passed)| *passed);
     let mut text = String::new();
-    if query.contains("verbose") || !is_well {
-        for (name, holds) in checks {
-            let line = if holds { format!("[+]{name} ok") } else { format!("[-]{name} failed: not well") };
+    if query.contains("verbose") || !is_healthy {
+        for (name, passed) in checks {
+            let line = if passed { format!("[+]{name} ok") } else { format!("[-]{name} failed: not well") };
             text.push_str(&line);
             text.push('\n');
         }
     }
-    text.push_str(if is_well { "ok\n" } else { "health check failed\n" });
-    (if is_well { 200 } else { 503 }, text)
+    text.push_str(if is_healthy { "ok\n" } else { "health check failed\n" });
+    (if is_healthy { 200 } else { 503 }, text)
 }
 
-async fn health(ensemble: &Ensemble) -> (u16, String) {
+async fn health_response(ensemble: &Ensemble) -> (u16, String) {
     let reason = if ensemble.has_alarm(AlarmType::Corrupt) {
         "ALARM CORRUPT"
     } else if ensemble.has_alarm(AlarmType::Nospace) {
         "ALARM NOSPACE"
-    } else if ensemble.serves_in_time().await {
+    } else if ensemble.wait_until_serving().await {
         ""
     } else {
         "RAFT NO LEADER"
     };
-    let is_well = reason.is_empty();
-    (if is_well { 200 } else { 503 }, format!("{{\"health\":\"{is_well}\",\"reason\":\"{reason}\"}}"))
+    let is_healthy = reason.is_empty();
+    (if is_healthy { 200 } else { 503 }, format!("{{\"health\":\"{is_healthy}\",\"reason\":\"{reason}\"}}"))
 }
 
-pub(super) fn metrics(ensemble: &Ensemble, node: &str) -> String {
+pub(super) fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
     let (state, spec, now) = (ensemble.lock(), ensemble.spec(), Instant::now());
     let Some(index) = state.position(node) else { return String::new() };
     let member = &state.members[index];
@@ -89,15 +89,13 @@ pub(super) fn metrics(ensemble: &Ensemble, node: &str) -> String {
         member.id,
         ensemble.version()
     );
-    for other in state
-        .members
-        .iter()
-        .filter(|other| other.id != member.id && !other.faults.unstarted && !other.is_removed)
+    for peer in
+        state.members.iter().filter(|peer| peer.id != member.id && !peer.faults.unstarted && !peer.is_removed)
     {
         // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "etcd_network_peer_sent_bytes_total{{To=\"{:x}\"}} 1.048576e+06", other.id);
+        let _ = writeln!(text, "etcd_network_peer_sent_bytes_total{{To=\"{:x}\"}} 1.048576e+06", peer.id);
     }
-    let numbers = [
+    let samples = [
         ("etcd_debugging_mvcc_current_revision", u64::try_from(state.revision(index, now)).unwrap_or(0)),
         ("etcd_mvcc_db_total_size_in_bytes", member.db_size),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", state.in_use(index)),
@@ -105,11 +103,11 @@ pub(super) fn metrics(ensemble: &Ensemble, node: &str) -> String {
         ("etcd_server_is_leader", u64::from(state.leader == Some(index))),
         ("etcd_server_is_learner", u64::from(member.faults.learner)),
         ("etcd_server_proposals_applied_total", state.applied(index, now)),
-        ("etcd_server_proposals_committed_total", state.known(index, now)),
+        ("etcd_server_proposals_committed_total", state.member_committed(index, now)),
         ("etcd_server_quota_backend_bytes", spec.quota_kib * 1024),
     ];
-    for (name, number) in numbers {
-        let _ = writeln!(text, "{name} {number}");
+    for (name, value) in samples {
+        let _ = writeln!(text, "{name} {value}");
     }
     text
 }

@@ -7,9 +7,9 @@
 //! messages).
 
 mod database;
-mod door;
 mod ensemble;
 pub mod http;
+mod listener;
 mod membership;
 mod progress;
 mod service;
@@ -20,8 +20,8 @@ mod tests;
 
 use serde::Deserialize;
 
-pub use door::Door;
 pub use ensemble::Ensemble;
+pub use listener::EtcdListener;
 pub use state::Health;
 
 /// The initial configuration of an etcd cluster.

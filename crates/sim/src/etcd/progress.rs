@@ -22,12 +22,12 @@ impl Progress {
 
     /// Returns the last committed index at `now`.
     pub fn index(&self, now: Instant) -> u64 {
-        let grown = self.running_since.map_or(0, |since| {
+        let appended = self.running_since.map_or(0, |since| {
             let millis =
                 now.saturating_duration_since(since).as_millis() * u128::from(self.per_second) / 1000;
             u64::try_from(millis).unwrap_or(u64::MAX)
         });
-        self.index.saturating_add(grown)
+        self.index.saturating_add(appended)
     }
 
     /// Returns the keyspace revision after `index` is applied.
@@ -36,10 +36,10 @@ impl Progress {
     }
 
     /// Resumes or pauses the log at `now`.
-    pub fn set_running(&mut self, runs: bool, now: Instant) {
-        if runs != self.running_since.is_some() {
+    pub fn set_running(&mut self, running: bool, now: Instant) {
+        if running != self.running_since.is_some() {
             self.index = self.index(now);
-            self.running_since = runs.then_some(now);
+            self.running_since = running.then_some(now);
         }
     }
 
@@ -57,22 +57,22 @@ pub struct CatchUp {
     pub since: Instant,
     /// The member's applied index at the start.
     pub from: u64,
-    pub takes: Duration,
+    pub duration: Duration,
 }
 
 /// The time that a restarted member needs to catch up, at speed 1.
-pub const CATCH_UP: Duration = Duration::from_secs(2);
+pub const CATCH_UP_DURATION: Duration = Duration::from_secs(2);
 
 impl CatchUp {
     /// Returns the index applied at `now` while catching up to `committed`.
     pub fn applied(&self, committed: u64, now: Instant) -> u64 {
         let gap = committed.saturating_sub(self.from);
-        let passed = now.saturating_duration_since(self.since);
-        if passed >= self.takes {
+        let elapsed = now.saturating_duration_since(self.since);
+        if elapsed >= self.duration {
             return committed;
         }
-        let part = u128::from(gap) * passed.as_millis() / self.takes.as_millis().max(1);
-        self.from + u64::try_from(part).unwrap_or(gap).min(gap)
+        let caught_up = u128::from(gap) * elapsed.as_millis() / self.duration.as_millis().max(1);
+        self.from + u64::try_from(caught_up).unwrap_or(gap).min(gap)
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_index_grows_only_while_it_runs() {
+    fn index_grows_only_while_running() {
         let start = Instant::now();
         let second = |n| start + Duration::from_secs(n);
         let mut progress = Progress::new(1000, 400, 5);
@@ -96,11 +96,11 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_closes_evenly() {
+    fn catches_up_linearly() {
         let since = Instant::now();
-        let gap = CatchUp { since, from: 100, takes: Duration::from_secs(2) };
-        assert_eq!(gap.applied(300, since), 100);
-        assert_eq!(gap.applied(300, since + Duration::from_secs(1)), 200);
-        assert_eq!(gap.applied(300, since + Duration::from_secs(9)), 300);
+        let catch_up = CatchUp { since, from: 100, duration: Duration::from_secs(2) };
+        assert_eq!(catch_up.applied(300, since), 100);
+        assert_eq!(catch_up.applied(300, since + Duration::from_secs(1)), 200);
+        assert_eq!(catch_up.applied(300, since + Duration::from_secs(9)), 300);
     }
 }

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::Ensemble;
 use super::database::Database;
-use super::state::{MemberState, State, id};
+use super::state::{MemberState, State, derive_id};
 use pitstop_etcd_api::alarm_request::AlarmAction;
 use pitstop_etcd_api::cluster_server::Cluster;
 use pitstop_etcd_api::kv_server::Kv;
@@ -25,9 +25,9 @@ use pitstop_etcd_api::{
 };
 
 /// How long a leadership transfer takes, at speed 1.
-const MOVE_LEADER: Duration = Duration::from_millis(110);
+const MOVE_LEADER_DURATION: Duration = Duration::from_millis(110);
 /// How long defragmentation takes, at speed 1.
-const DEFRAGMENT: Duration = Duration::from_secs(1);
+const DEFRAGMENT_DURATION: Duration = Duration::from_secs(1);
 
 /// The KV, Cluster and Maintenance services of one member.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl MemberService {
     }
 
     /// Returns the member's state, or an error if it is stopped. Never completes if the member is hung.
-    async fn wake(&self) -> Result<MemberState, Status> {
+    async fn require_running(&self) -> Result<MemberState, Status> {
         match self.ensemble.member(self.index) {
             Some(member) if member.faults.hang => std::future::pending().await,
             Some(member) if member.up => Ok(member),
@@ -52,8 +52,8 @@ impl MemberService {
     }
 
     /// Returns the member's state like `require_running`, but also fails if the member is a learner.
-    async fn wake_voter(&self) -> Result<MemberState, Status> {
-        let member = self.wake().await?;
+    async fn require_voter(&self) -> Result<MemberState, Status> {
+        let member = self.require_running().await?;
         if member.faults.learner {
             return Err(Status::unavailable("etcdserver: rpc not supported for learner"));
         }
@@ -61,8 +61,8 @@ impl MemberService {
     }
 
     /// Waits for a leader with quorum.
-    async fn agree(&self) -> Result<(), Status> {
-        self.ensemble.agree().await
+    async fn require_consensus(&self) -> Result<(), Status> {
+        self.ensemble.require_consensus().await
     }
 
     fn header(&self, state: &State) -> ResponseHeader {
@@ -82,7 +82,7 @@ impl MemberService {
         if (major, minor) >= (3, 6) { format!("{major}.{minor}.0") } else { String::new() }
     }
 
-    fn status_of(&self, state: &State) -> StatusResponse {
+    fn build_status(&self, state: &State) -> StatusResponse {
         let now = Instant::now();
         let member = &state.members[self.index];
         let spec = self.ensemble.spec();
@@ -94,21 +94,25 @@ impl MemberService {
             let name = AlarmType::try_from(*alarm).map_or("NONE", |alarm| alarm.as_str_name());
             errors.push(format!("memberID:{id} alarm:{name} "));
         }
-        let is_new = !self.storage_version().is_empty();
+        let is_at_least_3_6 = !self.storage_version().is_empty();
         StatusResponse {
             header: Some(self.header(state)),
             version: self.ensemble.version().to_owned(),
             db_size: i64::try_from(member.db_size).unwrap_or(i64::MAX),
             leader: state.leader.map_or(0, |index| state.members[index].id),
-            raft_index: state.known(self.index, now),
+            raft_index: state.member_committed(self.index, now),
             raft_term: state.term,
             raft_applied_index: state.applied(self.index, now),
             errors,
             db_size_in_use: i64::try_from(state.in_use(self.index)).unwrap_or(i64::MAX),
             is_learner: member.faults.learner,
             storage_version: self.storage_version(),
-            db_size_quota: if is_new { i64::try_from(spec.quota_kib * 1024).unwrap_or(i64::MAX) } else { 0 },
-            downgrade_info: is_new.then(|| DowngradeInfo {
+            db_size_quota: if is_at_least_3_6 {
+                i64::try_from(spec.quota_kib * 1024).unwrap_or(i64::MAX)
+            } else {
+                0
+            },
+            downgrade_info: is_at_least_3_6.then(|| DowngradeInfo {
                 enabled: spec.downgrade_to.is_some(),
                 target_version: spec.downgrade_to.clone().unwrap_or_default(),
             }),
@@ -116,11 +120,11 @@ impl MemberService {
     }
 }
 
-fn list(state: &State) -> Vec<Member> {
-    state.members.iter().filter(|member| !member.is_removed).map(as_member).collect()
+fn list_members(state: &State) -> Vec<Member> {
+    state.members.iter().filter(|member| !member.is_removed).map(to_proto_member).collect()
 }
 
-fn as_member(member: &MemberState) -> Member {
+fn to_proto_member(member: &MemberState) -> Member {
     let address = &member.address;
     let has_started = !member.faults.unstarted;
     Member {
@@ -141,10 +145,10 @@ impl Kv for MemberService {
             return Err(Status::invalid_argument("etcdserver: key is not provided"));
         }
         if request.serializable {
-            self.wake().await?;
+            self.require_running().await?;
         } else {
-            self.wake_voter().await?;
-            self.agree().await?;
+            self.require_voter().await?;
+            self.require_consensus().await?;
         }
         let state = self.ensemble.lock();
         let page =
@@ -156,8 +160,8 @@ impl Kv for MemberService {
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        self.wake_voter().await?;
-        self.agree().await?;
+        self.require_voter().await?;
+        self.require_consensus().await?;
         let revision = request.into_inner().revision;
         self.ensemble.update(|state| {
             if revision <= state.compacted() {
@@ -178,8 +182,8 @@ impl Lease for MemberService {
         &self,
         _: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.wake_voter().await?;
-        self.agree().await?;
+        self.require_voter().await?;
+        self.require_consensus().await?;
         self.ensemble.update(|state| {
             if !state.is_writable() {
                 return Err(Status::resource_exhausted("etcdserver: mvcc: database space exceeded"));
@@ -196,86 +200,92 @@ impl Cluster for MemberService {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        self.wake_voter().await?;
+        self.require_voter().await?;
         if request.into_inner().linearizable {
-            self.agree().await?;
+            self.require_consensus().await?;
         }
         let state = self.ensemble.lock();
-        Ok(Response::new(MemberListResponse { header: Some(self.header(&state)), members: list(&state) }))
+        Ok(Response::new(MemberListResponse {
+            header: Some(self.header(&state)),
+            members: list_members(&state),
+        }))
     }
 
     async fn member_remove(
         &self,
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
-        self.wake_voter().await?;
+        self.require_voter().await?;
         let id = request.into_inner().id;
         self.ensemble.remove(id).await?;
         let state = self.ensemble.lock();
-        Ok(Response::new(MemberRemoveResponse { header: Some(self.header(&state)), members: list(&state) }))
+        Ok(Response::new(MemberRemoveResponse {
+            header: Some(self.header(&state)),
+            members: list_members(&state),
+        }))
     }
 }
 
-type Blobs = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
+type BlobStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Maintenance for MemberService {
-    type SnapshotStream = Blobs;
+    type SnapshotStream = BlobStream;
 
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        self.wake_voter().await?;
-        self.agree().await?;
+        self.require_voter().await?;
+        self.require_consensus().await?;
         let request = request.into_inner();
         Ok(Response::new(self.ensemble.update(|state| {
             state.append();
-            let is_asked = |(id, alarm): &(u64, i32)| {
+            let is_selected = |(id, alarm): &(u64, i32)| {
                 (request.member_id == 0 || request.member_id == *id)
                     && (request.alarm == i32::from(AlarmType::None) || request.alarm == *alarm)
             };
-            let mut named: Vec<(u64, i32)> = state.alarms.iter().copied().filter(is_asked).collect();
+            let mut matched: Vec<(u64, i32)> = state.alarms.iter().copied().filter(is_selected).collect();
             match request.action() {
                 AlarmAction::Get => {}
                 AlarmAction::Deactivate => {
-                    state.alarms.retain(|alarm| !is_asked(alarm));
+                    state.alarms.retain(|alarm| !is_selected(alarm));
                     for member in &mut state.members {
                         member.faults.nospace &=
                             state.alarms.contains(&(member.id, AlarmType::Nospace.into()));
                     }
                 }
                 AlarmAction::Activate if request.alarm != i32::from(AlarmType::None) => {
-                    named = vec![(request.member_id, request.alarm)];
-                    state.alarms.extend(named.iter().copied());
+                    matched = vec![(request.member_id, request.alarm)];
+                    state.alarms.extend(matched.iter().copied());
                 }
-                AlarmAction::Activate => named.clear(),
+                AlarmAction::Activate => matched.clear(),
             }
-            let alarms = named.into_iter().map(|(member_id, alarm)| AlarmMember { member_id, alarm });
+            let alarms = matched.into_iter().map(|(member_id, alarm)| AlarmMember { member_id, alarm });
             AlarmResponse { header: Some(self.header(state)), alarms: alarms.collect() }
         })))
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        self.wake().await?;
+        self.require_running().await?;
         let state = self.ensemble.lock();
-        Ok(Response::new(self.status_of(&state)))
+        Ok(Response::new(self.build_status(&state)))
     }
 
     async fn defragment(
         &self,
         _: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        self.wake_voter().await?;
-        tokio::time::sleep(self.ensemble.pace().of(DEFRAGMENT)).await;
+        self.require_voter().await?;
+        tokio::time::sleep(self.ensemble.pace().scale(DEFRAGMENT_DURATION)).await;
         self.ensemble.update(|state| state.defragment(self.index))?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        self.wake_voter().await?;
+        self.require_voter().await?;
         let state = self.ensemble.lock();
         let newest = state.revision(self.index, Instant::now());
         let revision = match request.into_inner().revision {
             0 => newest,
-            asked => asked,
+            requested => requested,
         };
         if revision < state.compacted() {
             return Err(Status::out_of_range("etcdserver: mvcc: required revision has been compacted"));
@@ -291,26 +301,27 @@ impl Maintenance for MemberService {
         }))
     }
 
-    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Blobs>, Status> {
-        let member = self.wake().await?;
+    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<BlobStream>, Status> {
+        let member = self.require_running().await?;
         let (seed, revision, mut members) = {
             let state = self.ensemble.lock();
-            let members = state.members.iter().filter(|known| !known.is_removed);
-            let members = members.map(|known| (known.id, known.node.clone(), known.faults.learner));
+            let members = state.members.iter().filter(|peer| !peer.is_removed);
+            let members = members.map(|peer| (peer.id, peer.node.clone(), peer.faults.learner));
             (state.cluster_id, state.revision(self.index, Instant::now()), members.collect::<Vec<_>>())
         };
         let zombies = self.ensemble.spec().zombies.iter();
-        members.extend(zombies.map(|name| (id(&format!("member/{seed}/{name}")), name.clone(), false)));
+        members
+            .extend(zombies.map(|name| (derive_id(&format!("member/{seed}/{name}")), name.clone(), false)));
         let stream = SnapshotStream {
             database: Database::new(seed, revision.unsigned_abs(), member.db_size, &members),
             version: self.storage_version(),
-            cut_after: member.faults.cut_snapshot_after,
-            flip_at: member.faults.corrupt_snapshot.then_some(member.db_size / 2),
+            fail_after: member.faults.cut_snapshot_after,
+            corrupt_at: member.faults.corrupt_snapshot.then_some(member.db_size / 2),
             sent: 0,
             ended: false,
         };
         let blobs = futures::stream::unfold(stream, |mut stream| async move {
-            let message = stream.message()?;
+            let message = stream.next_message()?;
             Some((message, stream))
         });
         Ok(Response::new(Box::pin(blobs)))
@@ -320,7 +331,7 @@ impl Maintenance for MemberService {
         &self,
         request: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
-        self.wake_voter().await?;
+        self.require_voter().await?;
         let target = request.into_inner().target_id;
         let target = {
             let state = self.ensemble.lock();
@@ -330,16 +341,17 @@ impl Maintenance for MemberService {
             let target = state.members.iter().position(|member| member.id == target && member.is_voter());
             target.ok_or_else(|| Status::failed_precondition("etcdserver: bad leader transferee"))?
         };
-        tokio::time::sleep(self.ensemble.pace().of(MOVE_LEADER)).await;
+        tokio::time::sleep(self.ensemble.pace().scale(MOVE_LEADER_DURATION)).await;
         let moved = self.ensemble.update(|state| {
-            let may = state.is_serving() && state.leader == Some(self.index) && state.may_lead(target);
-            if may && target != self.index {
+            let can_transfer =
+                state.is_serving() && state.leader == Some(self.index) && state.can_lead(target);
+            if can_transfer && target != self.index {
                 state.elect(target);
             }
-            may
+            can_transfer
         });
         if !moved {
-            self.agree().await?;
+            self.require_consensus().await?;
             return Err(Status::unavailable("etcdserver: request timed out, leader transfer took too long"));
         }
         Ok(Response::new(MoveLeaderResponse { header: None }))
@@ -351,24 +363,24 @@ struct SnapshotStream {
     database: Database,
     version: String,
     /// The number of bytes after which the stream fails.
-    cut_after: Option<u64>,
+    fail_after: Option<u64>,
     /// The offset of the byte to corrupt.
-    flip_at: Option<u64>,
+    corrupt_at: Option<u64>,
     sent: u64,
     ended: bool,
 }
 
 impl SnapshotStream {
-    fn message(&mut self) -> Option<Result<SnapshotResponse, Status>> {
+    fn next_message(&mut self) -> Option<Result<SnapshotResponse, Status>> {
         if self.ended {
             return None;
         }
-        if self.cut_after.is_some_and(|limit| self.sent >= limit) {
+        if self.fail_after.is_some_and(|limit| self.sent >= limit) {
             self.ended = true;
             return Some(Err(Status::unavailable("error reading from server: EOF")));
         }
-        let blob = if let Some(blob) = self.database.blob() {
-            self.spoil(blob)
+        let blob = if let Some(blob) = self.database.next_blob() {
+            self.maybe_corrupt(blob)
         } else {
             self.ended = true;
             self.database.digest()
@@ -382,13 +394,13 @@ impl SnapshotStream {
     }
 
     /// Counts `blob` as sent, and flips one bit if it contains the byte to corrupt.
-    fn spoil(&mut self, blob: Bytes) -> Bytes {
-        let begin = self.sent;
+    fn maybe_corrupt(&mut self, blob: Bytes) -> Bytes {
+        let start = self.sent;
         self.sent += blob.len() as u64;
-        let flip = self.flip_at.filter(|at| (begin..self.sent).contains(at));
-        let Some(at) = flip.and_then(|at| usize::try_from(at - begin).ok()) else { return blob };
-        let mut spoiled = BytesMut::from(&blob[..]);
-        spoiled[at] ^= 0x01;
-        spoiled.freeze()
+        let flip = self.corrupt_at.filter(|offset| (start..self.sent).contains(offset));
+        let Some(offset) = flip.and_then(|offset| usize::try_from(offset - start).ok()) else { return blob };
+        let mut corrupted = BytesMut::from(&blob[..]);
+        corrupted[offset] ^= 0x01;
+        corrupted.freeze()
     }
 }

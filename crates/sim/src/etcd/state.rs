@@ -12,11 +12,11 @@ use crate::machine::Machine;
 use pitstop_etcd_api::AlarmType;
 
 /// The initial term. Like the initial index and revision, it resembles a long-running cluster.
-const FIRST_TERM: u64 = 7;
-const FIRST_INDEX: u64 = 2_418_133;
-const FIRST_REVISION: i64 = 2_093_447;
+const INITIAL_TERM: u64 = 7;
+const INITIAL_INDEX: u64 = 2_418_133;
+const INITIAL_REVISION: i64 = 2_093_447;
 /// How many revisions the last compaction trails the initial revision.
-const COMPACTED_BEHIND: i64 = 1_800;
+const COMPACTION_LAG: i64 = 1_800;
 
 /// A summary of the cluster's health for the API server and tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct MemberState {
     /// Whether the member was permanently removed. A member on a replacement machine can reuse its slot.
     pub is_removed: bool,
     /// The generation of the machine that holds the member's data. Replacing a machine increments it.
-    pub computer: u32,
+    pub machine_generation: u32,
     /// Whether the machine has been up long enough for the member to run.
     pub powered: bool,
     pub up: bool,
@@ -58,7 +58,7 @@ impl MemberState {
     }
 
     /// Returns `true` if the member is running and not hung, so it can vote and receive entries.
-    pub fn takes_part(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.up && !self.faults.hang
     }
 }
@@ -83,13 +83,13 @@ impl State {
     /// faults allow it.
     pub fn new(spec: &EtcdSpec, machines: &[(Machine, MemberFaults)]) -> Self {
         let names: Vec<&str> = machines.iter().map(|(machine, _)| machine.name()).collect();
-        let cluster_id = id(&format!("cluster/{}", names.join("/")));
+        let cluster_id = derive_id(&format!("cluster/{}", names.join("/")));
         let member = |(machine, faults): &(Machine, MemberFaults)| MemberState {
-            id: id(&format!("member/{cluster_id}/{}", machine.name())),
+            id: derive_id(&format!("member/{cluster_id}/{}", machine.name())),
             node: machine.name().to_owned(),
             address: machine.address().to_owned(),
             is_removed: false,
-            computer: 1,
+            machine_generation: 1,
             powered: machine.is_on(),
             up: machine.is_on() && !faults.stopped && !faults.unstarted,
             faults: faults.clone(),
@@ -99,13 +99,13 @@ impl State {
         };
         let mut state = Self {
             cluster_id,
-            term: FIRST_TERM,
+            term: INITIAL_TERM,
             leader: None,
             members: machines.iter().map(member).collect(),
             alarms: BTreeSet::new(),
             space: Space::new(spec),
-            progress: Progress::new(FIRST_INDEX, FIRST_REVISION, spec.writes_per_second),
-            compacted: FIRST_REVISION - COMPACTED_BEHIND,
+            progress: Progress::new(INITIAL_INDEX, INITIAL_REVISION, spec.writes_per_second),
+            compacted: INITIAL_REVISION - COMPACTION_LAG,
         };
         for member in &state.members {
             for (is_raised, alarm) in
@@ -116,11 +116,11 @@ impl State {
                 }
             }
         }
-        let wanted = state.members.iter().position(|member| member.node == spec.leader);
+        let preferred = state.members.iter().position(|member| member.node == spec.leader);
         if state.has_quorum() {
-            state.leader = wanted.filter(|index| state.may_lead(*index)).or_else(|| state.candidate());
+            state.leader = preferred.filter(|index| state.can_lead(*index)).or_else(|| state.candidate());
         }
-        state.settle();
+        state.sync_progress();
         state
     }
 
@@ -132,17 +132,17 @@ impl State {
     /// Returns `true` if a majority of the voting members is active. Unstarted members count as voters.
     pub fn has_quorum(&self) -> bool {
         let voters = self.members.iter().filter(|member| member.is_voter());
-        let (mut all, mut present) = (0, 0);
+        let (mut total, mut active) = (0, 0);
         for member in voters {
-            all += 1;
-            present += u32::from(member.takes_part());
+            total += 1;
+            active += u32::from(member.is_active());
         }
-        2 * present > all
+        2 * active > total
     }
 
     /// Returns `true` if there is an active leader with quorum.
     pub fn is_serving(&self) -> bool {
-        self.has_quorum() && self.leader.is_some_and(|index| self.may_lead(index))
+        self.has_quorum() && self.leader.is_some_and(|index| self.can_lead(index))
     }
 
     /// Returns a summary of the cluster's health.
@@ -156,14 +156,14 @@ impl State {
     }
 
     /// Returns `true` if the member is an active voter.
-    pub fn may_lead(&self, index: usize) -> bool {
-        self.members.get(index).is_some_and(|member| member.is_voter() && member.takes_part())
+    pub fn can_lead(&self, index: usize) -> bool {
+        self.members.get(index).is_some_and(|member| member.is_voter() && member.is_active())
     }
 
     /// Returns the most up-to-date active voter other than the current leader.
     pub fn candidate(&self) -> Option<usize> {
         (0..self.members.len())
-            .filter(|index| Some(*index) != self.leader && self.may_lead(*index))
+            .filter(|index| Some(*index) != self.leader && self.can_lead(*index))
             .min_by_key(|index| (self.members[*index].faults.lag, *index))
     }
 
@@ -172,18 +172,18 @@ impl State {
         self.leader = Some(leader);
         self.term += 1;
         self.progress.append();
-        self.settle();
+        self.sync_progress();
     }
 
     /// Resumes or pauses the log after a change of members or leader.
-    pub fn settle(&mut self) {
+    pub fn sync_progress(&mut self) {
         let serving = self.is_serving();
         self.progress.set_running(serving, Instant::now());
         self.enforce_quota();
     }
 
     /// Starts or stops a member's process. A restarted member needs `catch_up_time` to catch up.
-    pub fn set_up(&mut self, index: usize, up: bool, takes: std::time::Duration) {
+    pub fn set_running(&mut self, index: usize, up: bool, catch_up_time: std::time::Duration) {
         let now = Instant::now();
         let applied = self.applied(index, now);
         if let Some(member) = self.members.get_mut(index)
@@ -192,11 +192,11 @@ impl State {
             member.up = up;
             // `from` is the applied index when the member stopped, and it does not advance while the member is down.
             member.catch_up = Some(match member.catch_up {
-                Some(gap) if up => CatchUp { since: now, takes, ..gap },
-                _ => CatchUp { since: now, from: applied, takes },
+                Some(catch_up) if up => CatchUp { since: now, duration: catch_up_time, ..catch_up },
+                _ => CatchUp { since: now, from: applied, duration: catch_up_time },
             });
         }
-        self.settle();
+        self.sync_progress();
     }
 
     /// Returns the last index that the cluster has committed.
@@ -205,7 +205,7 @@ impl State {
     }
 
     /// Returns the commit index as seen by one member.
-    pub fn known(&self, index: usize, now: Instant) -> u64 {
+    pub fn member_committed(&self, index: usize, now: Instant) -> u64 {
         self.applied(index, now) + self.members[index].faults.lag
     }
 
@@ -214,8 +214,8 @@ impl State {
         let member = &self.members[index];
         let committed = self.committed(now);
         let reached = match member.catch_up {
-            Some(gap) if member.up => gap.applied(committed, now),
-            Some(gap) => gap.from,
+            Some(catch_up) if member.up => catch_up.applied(committed, now),
+            Some(catch_up) => catch_up.from,
             None => committed,
         };
         reached.saturating_sub(member.faults.lag)
@@ -247,14 +247,14 @@ impl State {
     /// diverged.
     pub fn hash(&self, index: usize, revision: i64) -> u32 {
         let salt = if self.members[index].faults.diverged { self.members[index].id } else { 0 };
-        let hash = id(&format!("hash/{}/{revision}/{salt}", self.cluster_id));
+        let hash = derive_id(&format!("hash/{}/{revision}/{salt}", self.cluster_id));
         u32::try_from(hash >> 32).unwrap_or_default()
     }
 }
 
 /// Derives a deterministic, nonzero ID from `seed`.
-pub(super) fn id(what: &str) -> u64 {
-    let digest = Sha256::digest(what);
+pub(super) fn derive_id(seed: &str) -> u64 {
+    let digest = Sha256::digest(seed);
     let bytes = digest.iter().take(8);
     bytes.fold(0_u64, |value, byte| (value << 8) | u64::from(*byte)).max(1)
 }

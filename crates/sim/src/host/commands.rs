@@ -4,7 +4,7 @@ use tokio::time::Duration;
 
 use super::archive::{self, Entry};
 use super::filter;
-use super::shell::{self, Link, Simple};
+use super::shell::{self, Connector, SimpleCommand};
 use super::{Host, etcd_disk, etcd_health, kubeadm, packages, sudo, systemd, units};
 use crate::credentials::SSH_USER;
 
@@ -20,7 +20,7 @@ pub struct Output {
     pub stderr: Vec<u8>,
     pub status: u32,
     /// Whether the connection drops before the exit status is sent.
-    pub cut: bool,
+    pub drops_connection: bool,
 }
 
 impl Output {
@@ -64,40 +64,41 @@ impl Host {
             Ok(commands) => commands,
             Err(error) => return Output::failure(2, format!("sh: 1: Syntax error: {}", error.0)),
         };
-        let mut all = Output::default();
+        let mut combined = Output::default();
         let mut piped = Vec::new();
-        for (at, command) in commands.iter().enumerate() {
-            let is_skipped = match command.link {
-                Link::And => all.status != 0,
-                Link::Or => all.status == 0,
-                Link::Always | Link::Pipe => false,
+        for (index, command) in commands.iter().enumerate() {
+            let is_skipped = match command.connector {
+                Connector::And => combined.status != 0,
+                Connector::Or => combined.status == 0,
+                Connector::Always | Connector::Pipe => false,
             };
             if is_skipped {
                 continue;
             }
-            let stdin = if command.link == Link::Pipe { std::mem::take(&mut piped) } else { Vec::new() };
-            let mut output = Box::pin(self.execute(&command.words, &Caller { is_root, stdin })).await;
-            redirect(command, &mut output);
-            if commands.get(at + 1).is_some_and(|next| next.link == Link::Pipe) {
+            let stdin =
+                if command.connector == Connector::Pipe { std::mem::take(&mut piped) } else { Vec::new() };
+            let mut output = Box::pin(self.execute(&command.argv, &Caller { is_root, stdin })).await;
+            apply_redirections(command, &mut output);
+            if commands.get(index + 1).is_some_and(|next| next.connector == Connector::Pipe) {
                 piped = std::mem::take(&mut output.stdout);
             }
-            all.stdout.append(&mut output.stdout);
-            all.stderr.append(&mut output.stderr);
-            all.status = output.status;
-            if output.cut {
-                return Output { cut: true, ..all };
+            combined.stdout.append(&mut output.stdout);
+            combined.stderr.append(&mut output.stderr);
+            combined.status = output.status;
+            if output.drops_connection {
+                return Output { drops_connection: true, ..combined };
             }
-            if command.words.first().is_some_and(|word| word == "exec") {
+            if command.argv.first().is_some_and(|arg| arg == "exec") {
                 break;
             }
         }
-        all
+        combined
     }
 
     /// Runs one simple command.
-    pub(super) async fn execute(&self, words: &[String], caller: &Caller) -> Output {
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let Some((program, arguments)) = words.split_first() else { return Output::default() };
+    pub(super) async fn execute(&self, argv: &[String], caller: &Caller) -> Output {
+        let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
+        let Some((program, arguments)) = argv.split_first() else { return Output::default() };
         let name = program.rsplit('/').next().unwrap_or(program);
         match name {
             "true" | ":" | "sync" | "cd" => Output::default(),
@@ -113,7 +114,7 @@ impl Host {
             "df" => self.df(arguments),
             "du" => self.du(arguments),
             "find" if arguments.contains(&"db.tmp*") => etcd_disk::temp_files(self, caller),
-            "ls" if arguments.first() == Some(&"-d") => self.exists(arguments),
+            "ls" if arguments.first() == Some(&"-d") => self.ls_directory(arguments),
             "ls" if arguments.last() == Some(&"/lib/modules") => Output::line(self.kernel()),
             "tar" => self.tar(arguments, caller),
             "curl" => etcd_health::curl(self, arguments).await,
@@ -121,29 +122,31 @@ impl Host {
             "systemctl" => systemd::systemctl(self, arguments, caller),
             "systemd-inhibit" => systemd::inhibit(self, arguments),
             "reboot" => systemd::reboot(self, caller),
-            "env" => self.with_environment(arguments, caller).await,
-            "pgrep" => self.processes(),
+            "env" => self.env(arguments, caller).await,
+            "pgrep" => self.pgrep(),
             "fuser" => Output::status(u32::from(!self.faults().upgrading)),
-            "journalctl" if units::is_asked(arguments) => self.inner.software.units.lines(arguments),
+            "journalctl" if units::is_invocation_query(arguments) => {
+                self.inner.software.units.journal(arguments)
+            }
             "journalctl" if caller.is_root => Output::line("\"Starting kubelet\" version=v1.34.2"),
             "flock" => Output::status(u32::from(self.faults().upgrading)),
             "sleep" => self.sleep(arguments).await,
-            "sh" | "bash" => self.nested(arguments, caller).await,
+            "sh" | "bash" => self.subshell(arguments, caller).await,
             "command" | "which" => self.which(arguments),
             "exec" => {
-                let words: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
-                Box::pin(self.execute(&words, caller)).await
+                let argv: Vec<String> = arguments.iter().map(|arg| (*arg).to_owned()).collect();
+                Box::pin(self.execute(&argv, caller)).await
             }
             "crictl" if self.faults().no_crictl => {
                 Output::failure(127, format!("bash: line 1: {program}: command not found"))
             }
-            "systemd-run" => units::begin(self, arguments, caller),
+            "systemd-run" => units::systemd_run(self, arguments, caller),
             "ls" | "sed" | "dpkg-query" | "apt-get" | "apt-mark" => {
                 packages::run(self, name, arguments, caller)
             }
             "grep" if caller.stdin.is_empty() => packages::run(self, name, arguments, caller),
             "stat" if arguments.last() == Some(&"/sys/fs/cgroup") => Output::line("cgroup2fs"),
-            "crictl" | "ctr" => kubeadm::image(self, arguments, caller),
+            "crictl" | "ctr" => kubeadm::pull_image(self, arguments, caller),
             "kubeadm" => kubeadm::run(self, arguments, caller, &units::Log::default()).await,
             "kubelet" => Output::line(format!("Kubernetes {}", self.inner.software.version("kubelet"))),
             "head" | "tail" | "grep" | "wc" => filter::run(name, arguments, &caller.stdin),
@@ -153,7 +156,7 @@ impl Host {
 
     fn which(&self, arguments: &[&str]) -> Output {
         let name = arguments.iter().find(|argument| !argument.starts_with('-')).copied().unwrap_or_default();
-        let known = [
+        let installed = [
             "systemctl",
             "systemd-inhibit",
             "sudo",
@@ -167,35 +170,35 @@ impl Host {
             "crictl",
             "ctr",
         ];
-        let is_there = known.contains(&name) && !(name == "crictl" && self.faults().no_crictl);
-        if is_there { Output::line(format!("/usr/bin/{name}")) } else { Output::status(1) }
+        let is_present = installed.contains(&name) && !(name == "crictl" && self.faults().no_crictl);
+        if is_present { Output::line(format!("/usr/bin/{name}")) } else { Output::status(1) }
     }
 
     /// Implements `pgrep -a` for the programs that modify a host.
-    fn processes(&self) -> Output {
-        let mut all = vec![UPGRADE_WATCHER.to_owned()];
-        all.extend(
+    fn pgrep(&self) -> Output {
+        let mut processes = vec![UPGRADE_WATCHER.to_owned()];
+        processes.extend(
             self.faults().upgrading.then(|| "4121 /usr/bin/python3 /usr/bin/unattended-upgrade".to_owned()),
         );
-        all.extend(self.inner.software.units.kubeadms(self));
-        all.extend(self.patching_processes());
-        Output::text(lines(all))
+        processes.extend(self.inner.software.units.kubeadm_processes(self));
+        processes.extend(self.patching_processes());
+        Output::text(join_lines(processes))
     }
 
     /// Implements `env`, ignoring the variable assignments.
-    async fn with_environment(&self, arguments: &[&str], caller: &Caller) -> Output {
-        let words = arguments.iter().skip_while(|word| word.contains('='));
-        let words: Vec<String> = words.map(|word| (*word).to_owned()).collect();
-        Box::pin(self.execute(&words, caller)).await
+    async fn env(&self, arguments: &[&str], caller: &Caller) -> Output {
+        let argv = arguments.iter().skip_while(|arg| arg.contains('='));
+        let argv: Vec<String> = argv.map(|arg| (*arg).to_owned()).collect();
+        Box::pin(self.execute(&argv, caller)).await
     }
 
-    async fn nested(&self, arguments: &[&str], caller: &Caller) -> Output {
+    async fn subshell(&self, arguments: &[&str], caller: &Caller) -> Output {
         match arguments {
             ["-c", _, "pitstop-start", directory, _, command, launcher @ ..] => {
                 self.start_patch(directory, command, !launcher.is_empty())
             }
             ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
-            ["-c", line, ..] if line.contains("madison kubeadm") => packages::offered(line),
+            ["-c", line, ..] if line.contains("madison kubeadm") => packages::list_available_versions(line),
             ["-c" | "-ec" | "-lc", line, ..] => Box::pin(self.run_as(line, caller.is_root)).await,
             _ => Output::failure(2, "sh: only -c is simulated"),
         }
@@ -204,7 +207,7 @@ impl Host {
     async fn sleep(&self, arguments: &[&str]) -> Output {
         match arguments.first().and_then(|seconds| seconds.parse::<f64>().ok()) {
             Some(seconds) if (0.0..=3600.0).contains(&seconds) => {
-                tokio::time::sleep(self.inner.pace.of(Duration::from_secs_f64(seconds))).await;
+                tokio::time::sleep(self.inner.pace.scale(Duration::from_secs_f64(seconds))).await;
                 Output::default()
             }
             _ => Output::failure(1, "sleep: invalid time interval"),
@@ -212,7 +215,7 @@ impl Host {
     }
 
     /// Returns the generated content of a system file, or `None` if `path` is not one.
-    fn volatile(&self, path: &str) -> Option<String> {
+    fn system_file(&self, path: &str) -> Option<String> {
         let faults = self.faults();
         let machine = self.machine();
         let seconds = self.uptime().as_secs_f64();
@@ -240,9 +243,9 @@ impl Host {
 
     fn os_release(&self) -> String {
         let os = &self.inner.facts.os;
-        let mut words = os.split(' ');
-        let name = words.next().unwrap_or("Linux");
-        let version = words.next().unwrap_or_default();
+        let mut parts = os.split(' ');
+        let name = parts.next().unwrap_or("Linux");
+        let version = parts.next().unwrap_or_default();
         let short: Vec<&str> = version.split('.').take(2).collect();
         format!(
             "PRETTY_NAME=\"{os}\"\nNAME=\"{name}\"\nVERSION_ID=\"{}\"\nVERSION=\"{version}\"\nID={}\n",
@@ -258,7 +261,7 @@ impl Host {
             return Output { stdout: caller.stdin.clone(), ..output };
         }
         for path in paths {
-            let problem = if let Some(text) = self.volatile(path) {
+            let error = if let Some(text) = self.system_file(path) {
                 output.stdout.extend_from_slice(text.as_bytes());
                 continue;
             } else if let Some(file) = self.inner.files.get(path) {
@@ -272,7 +275,7 @@ impl Host {
             } else {
                 "No such file or directory"
             };
-            output.stderr.extend_from_slice(format!("cat: {path}: {problem}\n").as_bytes());
+            output.stderr.extend_from_slice(format!("cat: {path}: {error}\n").as_bytes());
             output.status = 1;
         }
         output
@@ -289,8 +292,8 @@ impl Host {
             [inside @ .., "]"] => inside,
             all => all,
         };
-        let is_file = |path: &str| self.volatile(path).is_some() || self.inner.files.get(path).is_some();
-        let holds = match arguments {
+        let is_file = |path: &str| self.system_file(path).is_some() || self.inner.files.get(path).is_some();
+        let is_true = match arguments {
             ["-e" | "-r", path] => is_file(path) || self.has_directory(path),
             ["-f" | "-s", path] => is_file(path),
             ["-d", path] => self.has_directory(path),
@@ -299,7 +302,7 @@ impl Host {
             ["!", "-e", path] => !is_file(path) && !self.has_directory(path),
             _ => return Output::failure(2, "test: unknown condition"),
         };
-        Output::status(u32::from(!holds))
+        Output::status(u32::from(!is_true))
     }
 
     fn uname(&self, arguments: &[&str]) -> Output {
@@ -329,107 +332,109 @@ impl Host {
 
     fn df(&self, arguments: &[&str]) -> Output {
         let used = if self.faults().boot_full { 1_992_552 } else { 312_840 };
-        let all = 1_992_552;
+        let total = 1_992_552;
         let header = "Filesystem     1024-blocks      Used Available Capacity Mounted on\n";
         let path = arguments.iter().rfind(|argument| !argument.starts_with('-')).copied().unwrap_or("/");
-        let (device, all, used, mount) = match path {
-            path if path.starts_with("/boot") => ("/dev/sda2", all, used, "/boot"),
+        let (device, total, used, mount) = match path {
+            path if path.starts_with("/boot") => ("/dev/sda2", total, used, "/boot"),
             path if path.starts_with('/') => ("/dev/sda3", 81_106_868, 23_447_120, "/"),
             path => return Output::failure(1, format!("df: {path}: No such file or directory")),
         };
-        let used = etcd_disk::free_kib(self, path).map_or(used, |free| all - free);
-        let percent = (used * 100_u64).div_ceil(all);
-        let left = all - used;
-        Output::text(format!("{header}{device:<14} {all:>11} {used:>9} {left:>9} {percent:>7}% {mount}\n"))
+        let used = etcd_disk::free_kib(self, path).map_or(used, |free| total - free);
+        let percent = (used * 100_u64).div_ceil(total);
+        let available = total - used;
+        Output::text(format!(
+            "{header}{device:<14} {total:>11} {used:>9} {available:>9} {percent:>7}% {mount}\n"
+        ))
     }
 
     /// Implements `ls -d -- PATH...`.
-    fn exists(&self, arguments: &[&str]) -> Output {
+    fn ls_directory(&self, arguments: &[&str]) -> Output {
         let paths = arguments.iter().filter(|argument| !argument.starts_with('-'));
-        let is_there = |path: &&&str| self.inner.files.get(path).is_some() || self.has_directory(path);
-        let (there, missing): (Vec<&str>, Vec<&str>) = paths.partition(is_there);
+        let is_present = |path: &&&str| self.inner.files.get(path).is_some() || self.has_directory(path);
+        let (present, missing): (Vec<&str>, Vec<&str>) = paths.partition(is_present);
         let missing: Vec<String> = missing
             .iter()
             .map(|path| format!("ls: cannot access '{path}': No such file or directory"))
             .collect();
         let status = if missing.is_empty() { 0 } else { 2 };
-        Output { stderr: lines(missing).into_bytes(), status, ..Output::text(lines(there)) }
+        Output { stderr: join_lines(missing).into_bytes(), status, ..Output::text(join_lines(present)) }
     }
 
     /// Implements `du -sk PATH`.
     fn du(&self, arguments: &[&str]) -> Output {
         let path = arguments.last().copied().unwrap_or_default();
-        let bytes: usize = self.inner.files.below(path).map(|(_, file)| file.content.len()).sum();
+        let bytes: usize = self.inner.files.walk(path).map(|(_, file)| file.content.len()).sum();
         Output::line(format!("{}\t{path}", bytes.div_ceil(1024)))
     }
 
     fn tar(&self, arguments: &[&str], caller: &Caller) -> Output {
-        let Some(request) = archive::request(arguments) else {
+        let Some(tar_args) = archive::parse_args(arguments) else {
             return Output::failure(2, "tar: only -c to standard output, without compression, is simulated");
         };
-        let mut problems = Vec::new();
+        let mut errors = Vec::new();
         let mut entries: Vec<(String, u32, Option<&[u8]>)> = Vec::new();
-        for path in &request.paths {
+        for path in &tar_args.paths {
             let from =
-                format!("{}/{}", request.directory.trim_end_matches('/'), path.trim_start_matches('/'));
+                format!("{}/{}", tar_args.directory.trim_end_matches('/'), path.trim_start_matches('/'));
             let mut found = false;
-            for (name, file) in self.inner.files.below(&from) {
+            for (name, file) in self.inner.files.walk(&from) {
                 found = true;
                 if !caller.is_root && file.mode & 0o004 == 0 {
-                    problems.push(format!("{name}: Cannot open: Permission denied"));
+                    errors.push(format!("{name}: Cannot open: Permission denied"));
                     continue;
                 }
-                let prefix = format!("{}/", request.directory.trim_end_matches('/'));
+                let prefix = format!("{}/", tar_args.directory.trim_end_matches('/'));
                 let stored = name.strip_prefix(&prefix).unwrap_or(name).trim_start_matches('/');
-                if request.without.iter().any(|path| stored.starts_with(path)) {
+                if tar_args.excludes.iter().any(|path| stored.starts_with(path)) {
                     continue;
                 }
                 archive::add_parents(&mut entries, stored, path);
                 entries.push((stored.to_owned(), file.mode, Some(&file.content)));
             }
             if !found {
-                problems.push(format!("{path}: Cannot stat: No such file or directory"));
+                errors.push(format!("{path}: Cannot stat: No such file or directory"));
             }
         }
         let modified = u64::try_from(jiff::Timestamp::now().as_second()).unwrap_or_default();
-        let whole = entries.iter().map(|(path, mode, content)| Entry {
+        let archive_entries = entries.iter().map(|(path, mode, content)| Entry {
             path,
             mode: *mode,
             modified: modified - modified % 86_400,
             content: *content,
         });
-        let (stdout, too_long) = archive::write(whole);
+        let (stdout, too_long) = archive::write(archive_entries);
         for path in too_long {
-            problems.push(format!("{path}: file name is too long; not dumped"));
+            errors.push(format!("{path}: file name is too long; not dumped"));
         }
-        if !problems.is_empty() {
-            problems.push("Exiting with failure status due to previous errors".to_owned());
+        if !errors.is_empty() {
+            errors.push("Exiting with failure status due to previous errors".to_owned());
         }
-        let status = if problems.is_empty() { 0 } else { 2 };
-        let stderr = lines(problems.iter().map(|problem| format!("tar: {problem}")));
-        Output { stdout, stderr: stderr.into_bytes(), status, cut: false }
+        let status = if errors.is_empty() { 0 } else { 2 };
+        let stderr = join_lines(errors.iter().map(|error| format!("tar: {error}")));
+        Output { stdout, stderr: stderr.into_bytes(), status, drops_connection: false }
     }
 }
 
 /// Concatenates `texts`, ending each with a newline.
-pub fn lines<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
-    let mut all = String::new();
+pub fn join_lines<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
+    let mut joined = String::new();
     for text in texts {
-        all.push_str(text.as_ref());
-        all.push('\n');
+        joined.push_str(text.as_ref());
+        joined.push('\n');
     }
-    all
+    joined
 }
 
-fn redirect(command: &Simple, output: &mut Output) {
-    if command.merge_err {
+fn apply_redirections(command: &SimpleCommand, output: &mut Output) {
+    if command.merge_stderr {
         let mut errors = std::mem::take(&mut output.stderr);
         output.stdout.append(&mut errors);
     }
-    if command.mute_out {
+    if command.discard_stdout {
         output.stdout.clear();
     }
-    if command.mute_err {
+    if command.discard_stderr {
         output.stderr.clear();
     }
 }

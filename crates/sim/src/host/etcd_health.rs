@@ -22,16 +22,16 @@ pub async fn curl(host: &Host, arguments: &[&str]) -> Output {
             "curl: (7) Failed to connect to 127.0.0.1 port 2381 after 0 ms: Couldn't connect to server",
         );
     };
-    let (status, mut text) = http::answer(etcd, node, path).await;
-    let is_short = |argument: &&&str| argument.starts_with('-') && !argument.starts_with("--");
-    let fails = arguments.iter().filter(is_short).any(|argument| argument.contains('f'));
-    if fails && status >= 400 {
+    let (status, mut text) = http::respond(etcd, node, path).await;
+    let is_short_flag = |argument: &&&str| argument.starts_with('-') && !argument.starts_with("--");
+    let fail_on_error = arguments.iter().filter(is_short_flag).any(|argument| argument.contains('f'));
+    if fail_on_error && status >= 400 {
         return Output::failure(22, format!("curl: (22) The requested URL returned error: {status}"));
     }
-    let written =
-        arguments.iter().position(|argument| *argument == "-w").and_then(|at| arguments.get(at + 1));
-    if let Some(form) = written {
-        text.push_str(&form.replace("\\n", "\n").replace("%{http_code}", &status.to_string()));
+    let write_out =
+        arguments.iter().position(|argument| *argument == "-w").and_then(|index| arguments.get(index + 1));
+    if let Some(template) = write_out {
+        text.push_str(&template.replace("\\n", "\n").replace("%{http_code}", &status.to_string()));
     }
     Output::text(text)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::commands::lines;
+use super::commands::join_lines;
 use crate::machine::Machine;
 use crate::pki::ControlPlanePki;
 use crate::tls::{Authority, Pair, Subject};
@@ -28,17 +28,17 @@ pub struct Files {
 impl Files {
     /// Generates the files of a control-plane node. `etcd` and `kubernetes` are the versions in its static pod
     /// manifests.
-    pub fn of_control_plane(
+    pub fn for_control_plane(
         credentials: &Credentials,
         pki: &ControlPlanePki,
         machine: &Machine,
         etcd: &str,
         kubernetes: &str,
     ) -> Result<Self, Error> {
-        let mut files = Self::of_worker(credentials, machine)?;
-        let accounts = Authority::generate("sa")?.pair;
-        files.add("pki/sa.pub", 0o600, &accounts.cert);
-        files.add("pki/sa.key", 0o600, &accounts.key);
+        let mut files = Self::for_worker(credentials, machine)?;
+        let signing_pair = Authority::generate("sa")?.pair;
+        files.add("pki/sa.pub", 0o600, &signing_pair.cert);
+        files.add("pki/sa.key", 0o600, &signing_pair.key);
         files.add("pki/ca.key", 0o600, &credentials.api_authority.pair.key);
         files.add_pair("pki/front-proxy-ca", &credentials.front_proxy_authority.pair);
         files.add_pair("pki/etcd/ca", &credentials.etcd_authority.pair);
@@ -60,14 +60,14 @@ impl Files {
         }
         // A backup from an earlier upgrade.
         files.add("tmp/kubeadm-backup-etcd-2026-03-02-09-30-00/etcd/member/snap/db", 0o600, "old");
-        for (component, text) in manifests(machine, etcd, kubernetes) {
+        for (component, text) in static_pod_manifests(machine, etcd, kubernetes) {
             files.add(&format!("manifests/{component}.yaml"), 0o600, &text);
         }
         Ok(files)
     }
 
     /// Generates the files of a worker node: the CA certificate and the kubelet's kubeconfig.
-    pub fn of_worker(credentials: &Credentials, machine: &Machine) -> Result<Self, Error> {
+    pub fn for_worker(credentials: &Credentials, machine: &Machine) -> Result<Self, Error> {
         let mut files = Self::default();
         files.add("pki/ca.crt", 0o644, credentials.api_ca());
         let user = format!("system:node:{}", machine.name());
@@ -88,7 +88,7 @@ impl Files {
     }
 
     /// Returns the file at `path`, or all files under it if it is a directory.
-    pub fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a File)> + use<'a> {
+    pub fn walk<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a File)> + use<'a> {
         let path = path.trim_end_matches('/').to_owned();
         self.files.iter().map(|(name, file)| (name.as_str(), file)).filter(move |(name, _)| {
             name.strip_prefix(path.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -131,12 +131,12 @@ impl Files {
 }
 
 /// Returns the component name and manifest of each static pod.
-fn manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'static str, String); 4] {
+fn static_pod_manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'static str, String); 4] {
     let address = machine.address();
     let name = machine.name();
     let pki = "/etc/kubernetes/pki";
     let pod = |component: &str, image: &str, arguments: &[String]| {
-        let arguments = lines(arguments.iter().map(|argument| format!("    - {argument}")));
+        let arguments = join_lines(arguments.iter().map(|argument| format!("    - {argument}")));
         format!(
             "apiVersion: v1\nkind: Pod\nmetadata:\n  labels:\n    component: {component}\n    tier: control-plane\n  \
              name: {component}\n  namespace: kube-system\nspec:\n  containers:\n  - name: {component}\n    \
@@ -144,10 +144,10 @@ fn manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'static str,
              priorityClassName: system-node-critical\n"
         )
     };
-    let of_kubernetes = |component: &str| format!("registry.k8s.io/{component}:{kubernetes}");
+    let image_for = |component: &str| format!("registry.k8s.io/{component}:{kubernetes}");
     let controller = |component: &str, file: &str| {
         let conf = format!("--kubeconfig=/etc/kubernetes/{file}");
-        pod(component, &of_kubernetes(component), &[conf, "--leader-elect=true".to_owned()])
+        pod(component, &image_for(component), &[conf, "--leader-elect=true".to_owned()])
     };
     let etcd_arguments = [
         format!("--name={name}"),
@@ -172,7 +172,7 @@ fn manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'static str,
     ];
     [
         ("etcd", pod("etcd", &format!("registry.k8s.io/etcd:{etcd}-0"), &etcd_arguments)),
-        ("kube-apiserver", pod("kube-apiserver", &of_kubernetes("kube-apiserver"), &api_arguments)),
+        ("kube-apiserver", pod("kube-apiserver", &image_for("kube-apiserver"), &api_arguments)),
         ("kube-controller-manager", controller("kube-controller-manager", "controller-manager.conf")),
         ("kube-scheduler", controller("kube-scheduler", "scheduler.conf")),
     ]

@@ -5,26 +5,27 @@ use std::time::Duration;
 use super::commands::{Caller, Output};
 use super::units::Log;
 use super::{Host, UpgradeFault};
-use crate::actors::Yard;
+use crate::actors::Infrastructure;
 use crate::scenario::Action;
 
 /// The time from writing a component's new manifest until its pod runs.
-const SWITCH: Duration = Duration::from_secs(4);
+const POD_RESTART_DELAY: Duration = Duration::from_secs(4);
 /// How long etcd is down during its upgrade. It is slow because the kubelet deletes the old pod through the API server,
 /// which hangs without etcd.
-const ETCD_AWAY: Duration = Duration::from_secs(45);
+const ETCD_DOWNTIME: Duration = Duration::from_secs(45);
 /// How long kubeadm waits for a static pod to restart.
-const PATIENCE: Duration = Duration::from_mins(5);
+const STATIC_POD_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Runs `kubeadm`. Progress lines are appended to `log` as they occur and also returned in the output.
 pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) -> Output {
-    let own = host.inner.software.version("kubeadm");
-    let status = match (arguments, &host.inner.yard) {
-        (["version", ..], _) => return Output::line(own),
+    let kubeadm_version = host.inner.software.version("kubeadm");
+    let status = match (arguments, &host.inner.infra) {
+        (["version", ..], _) => return Output::line(kubeadm_version),
         (["config", "images", "list", _, version], _) => {
-            let etcd = if minor(version) < 34 { "3.5.21" } else { "3.6.5" };
-            let beside = format!("registry.k8s.io/coredns/coredns:v1.12.1\nregistry.k8s.io/etcd:{etcd}-0");
-            return Output::line(format!("registry.k8s.io/kube-apiserver:{version}\n{beside}"));
+            let etcd = if minor_version(version) < 34 { "3.5.21" } else { "3.6.5" };
+            let other_images =
+                format!("registry.k8s.io/coredns/coredns:v1.12.1\nregistry.k8s.io/etcd:{etcd}-0");
+            return Output::line(format!("registry.k8s.io/kube-apiserver:{version}\n{other_images}"));
         }
         _ if !caller.is_root => {
             return Output::failure(1, "[ERROR IsPrivilegedUser]: user is not running as root");
@@ -32,19 +33,19 @@ pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) ->
         (["config", "images", "pull", ..], _) => {
             let version = arguments.get(4).copied().unwrap_or_default();
             if host.faults().upgrade == Some(UpgradeFault::ImagePull) {
-                log.say(format!(
+                log.push(format!(
                     "failed to pull image \"registry.k8s.io/kube-apiserver:{version}\": not found"
                 ));
                 1
             } else {
-                log.say(format!("[config/images] Pulled registry.k8s.io/kube-apiserver:{version}"));
+                log.push(format!("[config/images] Pulled registry.k8s.io/kube-apiserver:{version}"));
                 0
             }
         }
-        (["upgrade", "apply", version, ..], Some(yard)) => upgrade(host, yard, version, true, log).await,
-        (["upgrade", "node", ..], Some(yard)) => {
-            let version = yard.configured_version();
-            upgrade(host, yard, &version, false, log).await
+        (["upgrade", "apply", version, ..], Some(infra)) => upgrade(host, infra, version, true, log).await,
+        (["upgrade", "node", ..], Some(infra)) => {
+            let version = infra.configured_version();
+            upgrade(host, infra, &version, false, log).await
         }
         _ => return Output::failure(1, "error: this command is not simulated"),
     };
@@ -52,103 +53,106 @@ pub async fn run(host: &Host, arguments: &[&str], caller: &Caller, log: &Log) ->
 }
 
 /// Implements `crictl pull IMAGE` and `ctr images import FILE` for a runtime that already has every image.
-pub fn image(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
-    let what = arguments.last().copied().unwrap_or_default();
+pub fn pull_image(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
+    let image = arguments.last().copied().unwrap_or_default();
     if !caller.is_root {
         return Output::failure(1, "validate service connection: permission denied");
     }
     if host.faults().upgrade == Some(UpgradeFault::ImagePull) {
-        return Output::failure(1, format!("failed to pull image \"{what}\": not found"));
+        return Output::failure(1, format!("failed to pull image \"{image}\": not found"));
     }
-    Output::line(format!("Image is up to date for {what}"))
+    Output::line(format!("Image is up to date for {image}"))
 }
 
-fn minor(version: &str) -> u32 {
+fn minor_version(version: &str) -> u32 {
     version.split('.').nth(1).and_then(|minor| minor.parse().ok()).unwrap_or_default()
 }
 
 /// Logs a fatal error in kubeadm's format.
-fn fail(log: &Log, why: &str) {
-    format!("error: {why}\nTo see the stack trace of this error execute with --v=5 or higher")
+fn log_error(log: &Log, message: &str) {
+    format!("error: {message}\nTo see the stack trace of this error execute with --v=5 or higher")
         .lines()
-        .for_each(|line| log.say(line));
+        .for_each(|line| log.push(line));
 }
 
 /// Checks the version skew. Logs an error and returns `false` if the upgrade must not start.
-fn preflight(host: &Host, yard: &Yard, version: &str, log: &Log) -> bool {
-    let (own, now) = (host.inner.software.version("kubeadm"), yard.configured_version());
-    let why = if minor(version) > minor(&own) {
-        format!("Specified version to upgrade to \"{version}\" is higher than the kubeadm version \"{own}\"")
-    } else if minor(version) > minor(&now) + 1 {
+fn run_preflight(host: &Host, infra: &Infrastructure, version: &str, log: &Log) -> bool {
+    let (kubeadm_version, cluster_version) =
+        (host.inner.software.version("kubeadm"), infra.configured_version());
+    let message = if minor_version(version) > minor_version(&kubeadm_version) {
+        format!(
+            "Specified version to upgrade to \"{version}\" is higher than the kubeadm version \"{kubeadm_version}\""
+        )
+    } else if minor_version(version) > minor_version(&cluster_version) + 1 {
         format!(
             "Specified version to upgrade to \"{version}\" is too high; kubeadm can upgrade only 1 minor version at a time"
         )
     } else {
         return true;
     };
-    fail(
+    log_error(
         log,
         &format!(
-            "error execution phase preflight: the version argument is invalid due to these errors:\n\n\t- {why}\n"
+            "error execution phase preflight: the version argument is invalid due to these errors:\n\n\t- {message}\n"
         ),
     );
     false
 }
 
-async fn upgrade(host: &Host, yard: &Yard, version: &str, applies: bool, log: &Log) -> u32 {
-    log.say("[upgrade] Reading configuration from the \"kubeadm-config\" ConfigMap in namespace \"kube-system\"...");
-    log.say("[upgrade/preflight] Running preflight checks");
-    log.say(
+async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: bool, log: &Log) -> u32 {
+    log.push("[upgrade] Reading configuration from the \"kubeadm-config\" ConfigMap in namespace \"kube-system\"...");
+    log.push("[upgrade/preflight] Running preflight checks");
+    log.push(
         "[upgrade/preflight] You can also perform this action beforehand using 'kubeadm config images pull'",
     );
-    if !preflight(host, yard, version, log) {
+    if !run_preflight(host, infra, version, log) {
         return 1;
     }
     let node = host.machine().name().to_owned();
     let (pace, fault) = (host.inner.pace, host.faults().upgrade);
     if !host.machine().is_control_plane() {
-        log.say("[upgrade/control-plane] Skipping phase. Not a control plane node.");
-        log.say(
+        log.push("[upgrade/control-plane] Skipping phase. Not a control plane node.");
+        log.push(
             "[upgrade/kubelet-config] The kubelet configuration for this node was successfully upgraded!",
         );
         return 0;
     }
     if fault == Some(UpgradeFault::DiskFull) {
-        fail(
+        log_error(
             log,
             "error execution phase control-plane: failed to back up etcd data, output: \"cp: error writing: No space left on device\"",
         );
         return 1;
     }
     for component in ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"] {
-        log.say(format!("[upgrade/staticpods] Preparing for \"{component}\" upgrade"));
-        log.say("[upgrade/staticpods] This can take up to 5m0s");
+        log.push(format!("[upgrade/staticpods] Preparing for \"{component}\" upgrade"));
+        log.push("[upgrade/staticpods] This can take up to 5m0s");
         if component == "kube-apiserver" && fault == Some(UpgradeFault::PodHash) {
-            tokio::time::sleep(pace.of(PATIENCE)).await;
-            let why = format!(
+            tokio::time::sleep(pace.scale(STATIC_POD_TIMEOUT)).await;
+            let message = format!(
                 "error execution phase control-plane: couldn't upgrade control plane. kubeadm has tried to recover everything \
                  into the earlier state. Errors faced: static Pod hash for component {component} on Node {node} did not change after \
                  5m0s: context deadline exceeded"
             );
-            fail(log, &why);
+            log_error(log, &message);
             return 1;
         }
         if component == "etcd" {
             // The API server on this node hangs while etcd is down.
-            yard.set_member(&node, false);
-            tokio::time::sleep(pace.of(ETCD_AWAY)).await;
-            yard.set_member(&node, true);
+            infra.set_member_running(&node, false);
+            tokio::time::sleep(pace.scale(ETCD_DOWNTIME)).await;
+            infra.set_member_running(&node, true);
         }
-        tokio::time::sleep(pace.of(SWITCH)).await;
-        log.say(format!("[upgrade/staticpods] Component \"{component}\" upgraded successfully!"));
+        tokio::time::sleep(pace.scale(POD_RESTART_DELAY)).await;
+        log.push(format!("[upgrade/staticpods] Component \"{component}\" upgraded successfully!"));
     }
-    yard.act(Action::ControlPlane { node, version: version.to_owned() }).await;
-    log.say("[upgrade/control-plane] The control plane instance for this node was successfully upgraded!");
-    log.say("[upgrade] Backing up kubelet config file to /etc/kubernetes/tmp/kubeadm-kubelet-config-2026-01-01-03-00-00/config.yaml");
-    log.say("[upgrade/kubelet-config] The kubelet configuration for this node was successfully upgraded!");
-    if applies {
-        yard.configure_version(version);
-        log.say(format!(
+    infra.perform(Action::ControlPlane { node, version: version.to_owned() }).await;
+    log.push("[upgrade/control-plane] The control plane instance for this node was successfully upgraded!");
+    log.push("[upgrade] Backing up kubelet config file to /etc/kubernetes/tmp/kubeadm-kubelet-config-2026-01-01-03-00-00/config.yaml");
+    log.push("[upgrade/kubelet-config] The kubelet configuration for this node was successfully upgraded!");
+    if is_apply {
+        infra.set_configured_version(version);
+        log.push(format!(
             "[upgrade] SUCCESS! A control plane node of your cluster was upgraded to \"{version}\"."
         ));
     }

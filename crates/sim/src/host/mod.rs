@@ -26,11 +26,11 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-use super::actors::Yard;
+use super::actors::Infrastructure;
 use super::etcd::Ensemble;
+use super::fault_injector::SharedFaults;
 use super::machine::Machine;
 use super::pace::Pace;
-use super::trouble::SharedFaults;
 use super::wire::Dial;
 use super::{Credentials, Error};
 pub use files::Files;
@@ -38,9 +38,9 @@ use packages::Software;
 pub use patch::PatchRun;
 
 /// The uptime of a machine when the simulation starts.
-const UP_BEFORE: Duration = Duration::from_hours(41 * 24 + 7);
+const INITIAL_UPTIME: Duration = Duration::from_hours(41 * 24 + 7);
 /// The time from the start of a shutdown until SSH sessions are closed, at speed 1.
-const SESSION_END: Duration = Duration::from_secs(1);
+const SESSION_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// The commands that the SSH user may run with `sudo -n`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -152,10 +152,10 @@ struct Inner {
     ssh: Arc<russh::server::Config>,
     operator: russh::keys::PublicKey,
     stop: CancellationToken,
-    yard: Option<Yard>,
+    infra: Option<Infrastructure>,
     software: Software,
     /// Whether the shutdown is waiting for a service to stop.
-    holds: AtomicBool,
+    stop_job_running: AtomicBool,
 }
 
 /// The inputs for creating a `Host`.
@@ -169,7 +169,7 @@ pub struct HostParts {
     /// The services on the host's loopback interface, by port.
     pub ports: BTreeMap<u16, Dial>,
     /// The handle through which commands affect the cluster, or `None` for a standalone host.
-    pub yard: Option<Yard>,
+    pub infra: Option<Infrastructure>,
 }
 
 impl Host {
@@ -186,7 +186,7 @@ impl Host {
             machine: parts.machine,
             pace,
             software: Software::new(&parts.facts.version),
-            yard: parts.yard,
+            infra: parts.infra,
             facts: parts.facts,
             faults: parts.faults,
             files: parts.files,
@@ -195,7 +195,7 @@ impl Host {
             ssh: Arc::new(ssh),
             operator: credentials.operator_key()?.public_key().clone(),
             stop,
-            holds: AtomicBool::new(false),
+            stop_job_running: AtomicBool::new(false),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -210,7 +210,7 @@ impl Host {
     }
 
     /// Applies `change` to the host's faults.
-    pub fn change_faults(&self, change: impl FnOnce(&mut HostFaults)) {
+    pub fn update_faults(&self, change: impl FnOnce(&mut HostFaults)) {
         change(&mut self.inner.faults.lock());
     }
 
@@ -222,7 +222,7 @@ impl Host {
     /// Returns the time since the last boot.
     fn uptime(&self) -> Duration {
         let power = self.inner.machine.power().borrow().clone();
-        let before = if power.boots == 1 { UP_BEFORE } else { Duration::ZERO };
-        before + power.since.elapsed()
+        let initial = if power.boots == 1 { INITIAL_UPTIME } else { Duration::ZERO };
+        initial + power.since.elapsed()
     }
 }

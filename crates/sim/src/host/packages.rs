@@ -4,14 +4,14 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::commands::{Caller, Output, lines};
+use super::commands::{Caller, Output, join_lines};
 use super::patch::Patches;
 use super::units::Units;
 use super::{Host, UpgradeFault};
 use crate::scenario::{Action, Span};
 
 /// The apt source list for the Kubernetes repository.
-const LIST: &str = "/etc/apt/sources.list.d/kubernetes.list";
+const SOURCES_LIST: &str = "/etc/apt/sources.list.d/kubernetes.list";
 
 /// A host's installed packages and background units.
 #[derive(Default)]
@@ -54,19 +54,19 @@ impl Software {
 impl Host {
     /// Restarts the kubelet with the installed version.
     pub(super) fn restart_kubelet(&self) {
-        let Some(yard) = self.inner.yard.clone() else { return };
+        let Some(infra) = self.inner.infra.clone() else { return };
         let (node, version) =
             (self.machine().name().to_owned(), Some(self.inner.software.version("kubelet")));
         let action = Action::Software { node, version, kernel: None, os: None, restart: true };
-        tokio::spawn(async move { yard.act(action).await });
+        tokio::spawn(async move { infra.perform(action).await });
     }
 
     /// Restarts the container runtime, as needrestart does after every installation unless it is disabled.
     pub(super) fn restart_services(&self) {
-        let Some(yard) = self.inner.yard.clone() else { return };
+        let Some(infra) = self.inner.infra.clone() else { return };
         let node = self.machine().name().to_owned();
         let action = Action::Unsteady { node, every: Span(Duration::from_secs(20)), times: Some(1) };
-        tokio::spawn(async move { yard.act(action).await });
+        tokio::spawn(async move { infra.perform(action).await });
     }
 }
 
@@ -77,18 +77,23 @@ pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> O
         ("ls", _) if arguments.contains(&"/usr/bin/apt-get") => {
             let others = arguments.iter().filter(|path| **path != "/usr/bin/apt-get");
             let missing = others.map(|path| format!("ls: cannot access '{path}': No such file or directory"));
-            Output { stderr: lines(missing).into_bytes(), status: 2, ..Output::line("/usr/bin/apt-get") }
+            Output { stderr: join_lines(missing).into_bytes(), status: 2, ..Output::line("/usr/bin/apt-get") }
         }
-        ("grep", _) if arguments.contains(&LIST) || arguments.contains(&"/etc/apt/sources.list.d") => {
-            Output::line(format!("{LIST}:deb https://pkgs.k8s.io/core:/stable:/v1.{}/deb/ /", state.minor))
+        ("grep", _)
+            if arguments.contains(&SOURCES_LIST) || arguments.contains(&"/etc/apt/sources.list.d") =>
+        {
+            Output::line(format!(
+                "{SOURCES_LIST}:deb https://pkgs.k8s.io/core:/stable:/v1.{}/deb/ /",
+                state.minor
+            ))
         }
         ("dpkg-query", _) => {
-            let word = |(name, version): (&String, &String)| {
+            let format_package = |(name, version): (&String, &String)| {
                 let status = if state.held.contains(name) { "hi " } else { "ii " };
                 format!("{name} {version}-1.1 {status}")
             };
             let broken = host.faults().half_configured.map(|name| format!("{name} 1.0 iF "));
-            Output::text(lines(state.installed.iter().map(word).chain(broken)))
+            Output::text(join_lines(state.installed.iter().map(format_package).chain(broken)))
         }
         ("sed" | "apt-get" | "apt-mark", _) if !caller.is_root => {
             Output::failure(100, "E: Could not open lock file - open (13: Permission denied)")
@@ -100,7 +105,7 @@ pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> O
         }
         ("apt-mark", ["hold", names @ ..]) => {
             state.held.extend(names.iter().map(|name| (*name).to_owned()));
-            Output::text(lines(names.iter().map(|name| format!("{name} set on hold."))))
+            Output::text(join_lines(names.iter().map(|name| format!("{name} set on hold."))))
         }
         ("apt-get", _) if arguments.contains(&"update") => Output::line("Reading package lists..."),
         ("apt-get", _) if host.faults().upgrade == Some(UpgradeFault::PackageLock) => Output::failure(
@@ -113,35 +118,36 @@ pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> O
 }
 
 /// Returns the apt listing of available versions for each minor version in a shell loop such as `for m in 34 35; do`.
-pub fn offered(line: &str) -> Output {
+pub fn list_available_versions(line: &str) -> Output {
     let minors = line.split("for m in ").nth(1).and_then(|rest| rest.split(';').next()).unwrap_or_default();
-    let of = |minor: &str| {
-        let from = format!("https://pkgs.k8s.io/core:/stable:/v1.{minor}/deb  Packages");
-        [3, 2, 1, 0].map(|patch| format!("   kubeadm | 1.{minor}.{patch}-1.1 | {from}"))
+    let versions_for = |minor: &str| {
+        let source = format!("https://pkgs.k8s.io/core:/stable:/v1.{minor}/deb  Packages");
+        [3, 2, 1, 0].map(|patch| format!("   kubeadm | 1.{minor}.{patch}-1.1 | {source}"))
     };
-    Output::text(lines(minors.split_whitespace().flat_map(of)))
+    Output::text(join_lines(minors.split_whitespace().flat_map(versions_for)))
 }
 
 fn install(state: &mut State, arguments: &[&str], fault: Option<UpgradeFault>) -> Output {
-    let wanted: Vec<(&str, &str)> = arguments.iter().filter_map(|word| word.split_once('=')).collect();
-    let wanted: Vec<(&str, &str)> =
-        wanted.into_iter().filter(|(name, _)| state.installed.contains_key(*name)).collect();
-    let mut said = Vec::new();
-    for (name, pattern) in wanted {
+    let requested: Vec<(&str, &str)> = arguments.iter().filter_map(|arg| arg.split_once('=')).collect();
+    let requested: Vec<(&str, &str)> =
+        requested.into_iter().filter(|(name, _)| state.installed.contains_key(*name)).collect();
+    let mut messages = Vec::new();
+    for (name, pattern) in requested {
         let version = pattern.trim_end_matches("-*");
-        let is_offered = version.split('.').nth(1) == Some(&state.minor);
-        if !is_offered || fault == Some(UpgradeFault::NoVersion) {
+        let is_available = version.split('.').nth(1) == Some(&state.minor);
+        if !is_available || fault == Some(UpgradeFault::NoVersion) {
             return Output::failure(100, format!("E: Version '{pattern}' for '{name}' was not found"));
         }
         let is_held = state.held.contains(name);
         if is_held && !arguments.contains(&"--allow-change-held-packages") {
-            let why = "E: Held packages were changed and -y was used without --allow-change-held-packages.";
-            return Output::failure(100, why);
+            let message =
+                "E: Held packages were changed and -y was used without --allow-change-held-packages.";
+            return Output::failure(100, message);
         }
         state.held.remove(name);
         let old = state.installed.insert(name.to_owned(), version.to_owned()).unwrap_or_default();
-        said.push(format!("Unpacking {name} ({version}-1.1) over ({old}-1.1) ..."));
-        said.push(format!("Setting up {name} ({version}-1.1) ..."));
+        messages.push(format!("Unpacking {name} ({version}-1.1) over ({old}-1.1) ..."));
+        messages.push(format!("Setting up {name} ({version}-1.1) ..."));
     }
-    Output::text(lines(said))
+    Output::text(join_lines(messages))
 }

@@ -13,12 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use super::commands::Output;
-use super::{Host, SESSION_END};
+use super::{Host, SESSION_CLOSE_DELAY};
 use crate::credentials::SSH_USER;
-use crate::wire::{Severable, refused};
+use crate::wire::{ResettableStream, connection_refused};
 
 /// The maximum number of output bytes per SSH message.
-const CHUNK: usize = 32 * 1024;
+const CHUNK_SIZE: usize = 32 * 1024;
 
 /// Returns the server configuration for this host key.
 pub fn config(key: PrivateKey) -> Config {
@@ -48,56 +48,59 @@ impl Host {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         if !self.is_open() {
-            return Err(refused());
+            return Err(connection_refused());
         }
         let host = self.clone();
         tokio::spawn(async move {
-            let cut = host.inner.stop.child_token();
+            let disconnect = host.inner.stop.child_token();
             tokio::select! {
-                () = host.serve(stream, &cut) => {}
-                () = host.gone() => {}
-                () = cut.cancelled() => {}
+                () = host.serve(stream, &disconnect) => {}
+                () = host.wait_until_down() => {}
+                () = disconnect.cancelled() => {}
             }
-            cut.cancel();
+            disconnect.cancel();
         });
         Ok(())
     }
 
-    async fn serve<S>(&self, stream: S, cut: &CancellationToken)
+    async fn serve<S>(&self, stream: S, disconnect: &CancellationToken)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let stream = Severable::new(stream, cut.clone());
+        let stream = ResettableStream::new(stream, disconnect.clone());
         if self.faults().hang {
             let _held = stream;
             return std::future::pending().await;
         }
-        let login = Login { host: self.clone(), cut: cut.clone() };
+        let handler = SessionHandler { host: self.clone(), disconnect: disconnect.clone() };
         let config = std::sync::Arc::clone(&self.inner.ssh);
-        if let Ok(session) = russh::server::run_stream(config, stream, login).await {
+        if let Ok(session) = russh::server::run_stream(config, stream, handler).await {
             // Ignore the error that an abrupt client disconnect causes.
             let _ = session.await;
         }
     }
 
     /// Waits until sessions must close, which is shortly after a shutdown starts or immediately on power loss.
-    async fn gone(&self) {
+    async fn wait_until_down(&self) {
         let mut power = self.machine().power();
         if power.wait_for(|power| !power.is_serving()).await.is_err() || !self.machine().is_on() {
             return;
         }
-        let _ =
-            tokio::time::timeout(self.inner.pace.of(SESSION_END), power.wait_for(|power| !power.on)).await;
+        let _ = tokio::time::timeout(
+            self.inner.pace.scale(SESSION_CLOSE_DELAY),
+            power.wait_for(|power| !power.on),
+        )
+        .await;
     }
 }
 
-struct Login {
+struct SessionHandler {
     host: Host,
-    cut: CancellationToken,
+    disconnect: CancellationToken,
 }
 
-impl Login {
-    fn judge(&self, user: &str, key: &russh::keys::PublicKey) -> Auth {
+impl SessionHandler {
+    fn authenticate(&self, user: &str, key: &russh::keys::PublicKey) -> Auth {
         if self.host.machine().power().borrow().stopping {
             return Auth::reject();
         }
@@ -109,7 +112,7 @@ impl Login {
     }
 }
 
-impl Handler for Login {
+impl Handler for SessionHandler {
     type Error = russh::Error;
 
     async fn auth_publickey_offered(
@@ -117,13 +120,13 @@ impl Handler for Login {
         user: &str,
         offer: PublicKeyOffer<'_>,
     ) -> Result<Auth, Self::Error> {
-        let takes = Duration::from_secs(self.host.faults().slow_login);
-        tokio::time::sleep(self.host.inner.pace.of(takes)).await;
-        Ok(self.judge(user, offer.public_key))
+        let delay = Duration::from_secs(self.host.faults().slow_login);
+        tokio::time::sleep(self.host.inner.pace.scale(delay)).await;
+        Ok(self.authenticate(user, offer.public_key))
     }
 
     async fn auth_publickey(&mut self, user: &str, key: VerifiedPublicKey<'_>) -> Result<Auth, Self::Error> {
-        Ok(self.judge(user, key.public_key))
+        Ok(self.authenticate(user, key.public_key))
     }
 
     async fn channel_open_session(
@@ -151,22 +154,22 @@ impl Handler for Login {
             return Ok(());
         }
         let machine = self.host.machine();
-        let is_here = matches!(host_to_connect, "127.0.0.1" | "localhost" | "::1")
+        let is_local = matches!(host_to_connect, "127.0.0.1" | "localhost" | "::1")
             || host_to_connect == machine.address()
             || host_to_connect == machine.name();
         let port = u16::try_from(port_to_connect).unwrap_or_default();
-        let dial = self.host.inner.ports.get(&port).filter(|_| is_here);
+        let dial = self.host.inner.ports.get(&port).filter(|_| is_local);
         let Some(Ok(mut local)) = dial.map(|dial| dial()) else {
             reply.reject(ChannelOpenFailure::ConnectFailed).await;
             return Ok(());
         };
         reply.accept().await;
-        let cut = self.cut.clone();
+        let disconnect = self.disconnect.clone();
         tokio::spawn(async move {
             let mut remote = channel.into_stream();
-            let pump = tokio::io::copy_bidirectional(&mut remote, &mut local);
+            let copy = tokio::io::copy_bidirectional(&mut remote, &mut local);
             // Ignore the error from either side closing abruptly.
-            let _ = cut.run_until_cancelled(pump).await;
+            let _ = disconnect.run_until_cancelled(copy).await;
         });
         Ok(())
     }
@@ -179,17 +182,17 @@ impl Handler for Login {
     ) -> Result<(), Self::Error> {
         session.channel_success(channel)?;
         let line = String::from_utf8_lossy(data).into_owned();
-        let (host, cut, handle) = (self.host.clone(), self.cut.clone(), session.handle());
+        let (host, disconnect, handle) = (self.host.clone(), self.disconnect.clone(), session.handle());
         tokio::spawn(async move {
-            let told = async {
+            let task = async {
                 let output = host.run(&line).await;
-                if output.cut {
-                    cut.cancel();
+                if output.drops_connection {
+                    disconnect.cancel();
                 } else {
-                    tell(&handle, channel, output).await;
+                    send_output(&handle, channel, output).await;
                 }
             };
-            cut.run_until_cancelled(told).await;
+            disconnect.run_until_cancelled(task).await;
         });
         Ok(())
     }
@@ -198,25 +201,25 @@ impl Handler for Login {
         session.channel_success(channel)?;
         let handle = session.handle();
         tokio::spawn(async move {
-            let answer =
+            let output =
                 Output::failure(255, "This host is simulated: it runs commands, it has no login shell.");
-            tell(&handle, channel, answer).await;
+            send_output(&handle, channel, output).await;
         });
         Ok(())
     }
 }
 
 /// Sends a command's output and exit status. Returns early if the client has disconnected.
-async fn tell(handle: &russh::server::Handle, channel: ChannelId, output: Output) {
+async fn send_output(handle: &russh::server::Handle, channel: ChannelId, output: Output) {
     let (mut stdout, mut stderr) = (Bytes::from(output.stdout), Bytes::from(output.stderr));
     while !stdout.is_empty() {
-        let chunk = stdout.split_to(stdout.len().min(CHUNK));
+        let chunk = stdout.split_to(stdout.len().min(CHUNK_SIZE));
         if handle.data(channel, chunk).await.is_err() {
             return;
         }
     }
     while !stderr.is_empty() {
-        let chunk = stderr.split_to(stderr.len().min(CHUNK));
+        let chunk = stderr.split_to(stderr.len().min(CHUNK_SIZE));
         if handle.extended_data(channel, 1, chunk).await.is_err() {
             return;
         }

@@ -3,7 +3,7 @@
 
 /// The operator that connects a command to the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub enum Connector {
     Always,
     And,
     Or,
@@ -13,16 +13,16 @@ pub enum Link {
 
 /// A simple command with its arguments and redirections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Simple {
-    pub link: Link,
+pub struct SimpleCommand {
+    pub connector: Connector,
     /// The program and its arguments, without leading variable assignments.
-    pub words: Vec<String>,
+    pub argv: Vec<String>,
     /// Whether standard output is redirected to `/dev/null`.
-    pub mute_out: bool,
+    pub discard_stdout: bool,
     /// Whether standard error is redirected to `/dev/null`.
-    pub mute_err: bool,
+    pub discard_stderr: bool,
     /// Whether standard error is redirected to standard output.
-    pub merge_err: bool,
+    pub merge_stderr: bool,
 }
 
 /// A command line that is malformed or uses unsupported syntax.
@@ -38,43 +38,49 @@ enum Token {
 const OPERATORS: &[&str] = &["2>&1", "2>", "1>", "&&", "||", ">", "<", ";", "|", "\n"];
 
 /// Parses a command line into its simple commands.
-pub fn parse(line: &str) -> Result<Vec<Simple>, SyntaxError> {
-    let new = |link| Simple { link, words: Vec::new(), mute_out: false, mute_err: false, merge_err: false };
+pub fn parse(line: &str) -> Result<Vec<SimpleCommand>, SyntaxError> {
+    let new = |connector| SimpleCommand {
+        connector,
+        argv: Vec::new(),
+        discard_stdout: false,
+        discard_stderr: false,
+        merge_stderr: false,
+    };
     let mut commands = Vec::new();
-    let mut command = new(Link::Always);
-    let mut tokens = tokens(line)?.into_iter();
+    let mut command = new(Connector::Always);
+    let mut tokens = tokenize(line)?.into_iter();
     while let Some(token) = tokens.next() {
         let operator = match token {
-            Token::Word(word) if command.words.is_empty() && is_assignment(&word) => continue,
+            Token::Word(word) if command.argv.is_empty() && is_assignment(&word) => continue,
             Token::Word(word) => {
-                command.words.push(word);
+                command.argv.push(word);
                 continue;
             }
             Token::Operator(operator) => operator,
         };
         let next = match operator {
             "2>&1" => {
-                command.merge_err = true;
+                command.merge_stderr = true;
                 continue;
             }
             "2>" | "1>" | ">" | "<" => {
-                let to_nowhere = tokens.next() == Some(Token::Word("/dev/null".to_owned()));
-                if !to_nowhere {
+                let is_dev_null = tokens.next() == Some(Token::Word("/dev/null".to_owned()));
+                if !is_dev_null {
                     return Err(SyntaxError("only /dev/null can be redirected to here".to_owned()));
                 }
-                command.mute_err |= operator == "2>";
-                command.mute_out |= matches!(operator, "1>" | ">");
+                command.discard_stderr |= operator == "2>";
+                command.discard_stdout |= matches!(operator, "1>" | ">");
                 continue;
             }
-            "&&" => Link::And,
-            "||" => Link::Or,
-            "|" => Link::Pipe,
-            _ => Link::Always,
+            "&&" => Connector::And,
+            "||" => Connector::Or,
+            "|" => Connector::Pipe,
+            _ => Connector::Always,
         };
         commands.push(std::mem::replace(&mut command, new(next)));
     }
     commands.push(command);
-    commands.retain(|command| !command.words.is_empty());
+    commands.retain(|command| !command.argv.is_empty());
     Ok(commands)
 }
 
@@ -84,7 +90,7 @@ fn is_assignment(word: &str) -> bool {
     })
 }
 
-fn tokens(line: &str) -> Result<Vec<Token>, SyntaxError> {
+fn tokenize(line: &str) -> Result<Vec<Token>, SyntaxError> {
     let mut tokens = Vec::new();
     let mut rest = line.trim();
     while !rest.is_empty() {
@@ -92,9 +98,9 @@ fn tokens(line: &str) -> Result<Vec<Token>, SyntaxError> {
             tokens.push(Token::Operator(operator));
             rest = &rest[operator.len()..];
         } else {
-            let (word, left) = word(rest)?;
+            let (word, remainder) = split_word(rest)?;
             tokens.push(Token::Word(word));
-            rest = left;
+            rest = remainder;
         }
         rest = rest.trim_start_matches([' ', '\t']);
     }
@@ -102,11 +108,11 @@ fn tokens(line: &str) -> Result<Vec<Token>, SyntaxError> {
 }
 
 /// Returns the first word of `text`, unquoted, and the remaining text.
-fn word(text: &str) -> Result<(String, &str), SyntaxError> {
+fn split_word(text: &str) -> Result<(String, &str), SyntaxError> {
     let mut word = String::new();
     let mut quote = None;
     let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
+    while let Some((offset, c)) = chars.next() {
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
             (Some('\''), _) => word.push(c),
@@ -118,7 +124,9 @@ fn word(text: &str) -> Result<(String, &str), SyntaxError> {
                 word.push(escaped);
             }
             (None, '\'' | '"') => quote = Some(c),
-            (None, ' ' | '\t' | '\n' | ';' | '|' | '&' | '>' | '<') => return Ok((word, &text[at.max(1)..])),
+            (None, ' ' | '\t' | '\n' | ';' | '|' | '&' | '>' | '<') => {
+                return Ok((word, &text[offset.max(1)..]));
+            }
             _ => word.push(c),
         }
     }
@@ -132,30 +140,30 @@ fn word(text: &str) -> Result<(String, &str), SyntaxError> {
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<Vec<String>> {
-        parse(line).unwrap().into_iter().map(|command| command.words).collect()
+    fn parse_argv(line: &str) -> Vec<Vec<String>> {
+        parse(line).unwrap().into_iter().map(|command| command.argv).collect()
     }
 
     #[test]
-    fn quotes_and_escapes_make_one_word() {
-        assert_eq!(words(r#"cat '/etc/a b' "c\"d" e\ f''g"#), [["cat", "/etc/a b", "c\"d", "e fg"]]);
+    fn parses_quotes_and_escapes() {
+        assert_eq!(parse_argv(r#"cat '/etc/a b' "c\"d" e\ f''g"#), [["cat", "/etc/a b", "c\"d", "e fg"]]);
         assert!(parse("echo 'open").is_err());
     }
 
     #[test]
-    fn lists_are_split_and_redirections_noted() {
+    fn parses_lists_and_redirections() {
         let commands =
             parse("LC_ALL=C test -e /x 2>/dev/null && echo yes || echo no; uname -r 2>&1").unwrap();
-        let links: Vec<_> = commands.iter().map(|command| command.link).collect();
-        assert_eq!(links, [Link::Always, Link::And, Link::Or, Link::Always]);
-        assert_eq!(commands[0].words, ["test", "-e", "/x"]);
-        assert!(commands[0].mute_err && !commands[0].mute_out && commands[3].merge_err);
+        let connectors: Vec<_> = commands.iter().map(|command| command.connector).collect();
+        assert_eq!(connectors, [Connector::Always, Connector::And, Connector::Or, Connector::Always]);
+        assert_eq!(commands[0].argv, ["test", "-e", "/x"]);
+        assert!(commands[0].discard_stderr && !commands[0].discard_stdout && commands[3].merge_stderr);
         assert!(parse("echo x > /etc/passwd").is_err());
     }
 
     #[test]
-    fn an_empty_line_is_no_command() {
+    fn ignores_empty_commands() {
         assert!(parse("  ").unwrap().is_empty());
-        assert_eq!(words("true;"), [["true"]]);
+        assert_eq!(parse_argv("true;"), [["true"]]);
     }
 }

@@ -5,14 +5,14 @@ use super::{Host, Sudo};
 use crate::credentials::SSH_USER;
 
 /// The only command that `Sudo::RebootOnly` allows.
-const REBOOT: [&str; 2] = ["/usr/bin/systemctl", "reboot"];
+const REBOOT_COMMAND: [&str; 2] = ["/usr/bin/systemctl", "reboot"];
 
 /// Runs `sudo` with `arguments`.
 pub async fn sudo(host: &Host, arguments: &[&str]) -> Output {
     let sudo = host.faults().sudo;
     let options = arguments.iter().take_while(|argument| argument.starts_with('-')).count();
     let (options, command) = arguments.split_at(options);
-    let lists = options.iter().filter(|option| option.starts_with("-l") || **option == "--list").count()
+    let list_flags = options.iter().filter(|option| option.starts_with("-l") || **option == "--list").count()
         + options.iter().filter(|option| **option == "-ll").count();
     if !options.iter().any(|option| matches!(*option, "-n" | "--non-interactive")) {
         return Output::failure(
@@ -21,34 +21,34 @@ pub async fn sudo(host: &Host, arguments: &[&str]) -> Output {
              standard input or configure an askpass helper\nsudo: a password is required",
         );
     }
-    if lists > 0 {
-        return list(host, sudo, lists > 1, command);
+    if list_flags > 0 {
+        return list_privileges(host, sudo, list_flags > 1, command);
     }
-    if command.is_empty() || !is_free(sudo, command) {
+    if command.is_empty() || !is_passwordless(sudo, command) {
         return Output::failure(1, "sudo: a password is required");
     }
-    let words: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
-    Box::pin(host.execute(&words, &Caller { is_root: true, ..Caller::default() })).await
+    let argv: Vec<String> = command.iter().map(|arg| (*arg).to_owned()).collect();
+    Box::pin(host.execute(&argv, &Caller { is_root: true, ..Caller::default() })).await
 }
 
 /// Returns `true` if `command` may run without a password.
-fn is_free(sudo: Sudo, command: &[&str]) -> bool {
+fn is_passwordless(sudo: Sudo, command: &[&str]) -> bool {
     match sudo {
         Sudo::All => true,
-        Sudo::RebootOnly => command == REBOOT || command == ["systemctl", "reboot"],
+        Sudo::RebootOnly => command == REBOOT_COMMAND || command == ["systemctl", "reboot"],
         Sudo::Password | Sudo::None => false,
     }
 }
 
 /// Implements `sudo -n -l [COMMAND]`, which requires a password unless a `NOPASSWD` entry exists.
-fn list(host: &Host, sudo: Sudo, is_long: bool, command: &[&str]) -> Output {
+fn list_privileges(host: &Host, sudo: Sudo, is_long: bool, command: &[&str]) -> Output {
     if matches!(sudo, Sudo::Password | Sudo::None) {
         return Output::failure(1, "sudo: a password is required");
     }
-    if !command.is_empty() && !is_free(sudo, command) {
+    if !command.is_empty() && !is_passwordless(sudo, command) {
         return Output::status(1);
     }
-    let (users, what) = match sudo {
+    let (users, commands) = match sudo {
         Sudo::RebootOnly => ("root", "/usr/bin/systemctl reboot"),
         _ => ("ALL", "ALL"),
     };
@@ -59,10 +59,10 @@ fn list(host: &Host, sudo: Sudo, is_long: bool, command: &[&str]) -> Output {
     let name = host.machine().name();
     let entry = if is_long {
         format!(
-            "\nSudoers entry: /etc/sudoers.d/ops\n    RunAsUsers: {users}\n    Options: !authenticate\n    Commands:\n\t{what}\n"
+            "\nSudoers entry: /etc/sudoers.d/ops\n    RunAsUsers: {users}\n    Options: !authenticate\n    Commands:\n\t{commands}\n"
         )
     } else {
-        format!("    ({users}) NOPASSWD: {what}\n")
+        format!("    ({users}) NOPASSWD: {commands}\n")
     };
     Output::text(format!(
         "Matching Defaults entries for {SSH_USER} on {name}:\n    env_reset, mail_badpass, use_pty\n\n\

@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::Host;
 use super::commands::{self, Caller, Output};
 
-const UPGRADES: &[&str] = &["apt-daily", "apt-daily-upgrade", "unattended-upgrades"];
+const UPGRADE_UNITS: &[&str] = &["apt-daily", "apt-daily-upgrade", "unattended-upgrades"];
 /// The units that run on every node.
-const RUNNING: &[&str] = &["kubelet", "containerd", "ssh", "sshd", "systemd-logind", "dbus", "cron"];
+const RUNNING_UNITS: &[&str] = &["kubelet", "containerd", "ssh", "sshd", "systemd-logind", "dbus", "cron"];
 
 /// Runs `systemctl` with `arguments`.
 pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
-    let words: Vec<&str> = arguments.iter().copied().filter(|word| !word.starts_with('-')).collect();
+    let operands: Vec<&str> = arguments.iter().copied().filter(|arg| !arg.starts_with('-')).collect();
     let is_stopping = host.machine().power().borrow().stopping;
-    match words.split_first() {
+    match operands.split_first() {
         Some((&"reboot", [])) => reboot(host, caller),
         Some((&"is-system-running", _)) if is_stopping => Output { status: 1, ..Output::line("stopping") },
         Some((&"is-system-running", _)) => Output::line("running"),
@@ -22,9 +22,9 @@ pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
         Some((&"is-enabled", [unit])) if host.faults().disabled.as_deref() == Some(*unit) => {
             Output { status: 1, ..Output::line("disabled") }
         }
-        Some((&"is-enabled", [unit])) if RUNNING.contains(unit) => Output::line("enabled"),
+        Some((&"is-enabled", [unit])) if RUNNING_UNITS.contains(unit) => Output::line("enabled"),
         Some((&"is-enabled", _)) => Output { status: 4, ..Output::line("not-found") },
-        Some((&"list-jobs", _)) if host.inner.holds.load(Ordering::Relaxed) => {
+        Some((&"list-jobs", _)) if host.inner.stop_job_running.load(Ordering::Relaxed) => {
             Output::text("912 reboot.target start waiting\n913 nfs-server.service stop running\n")
         }
         Some((&"list-jobs", _)) if is_stopping => {
@@ -33,7 +33,7 @@ pub fn systemctl(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
         Some((&"list-jobs", _)) if arguments.contains(&"--no-legend") => Output::default(),
         Some((&"list-jobs", _)) => Output::line("No jobs running."),
         Some((&"show", [.., unit])) => host.inner.software.units.show(host, unit),
-        Some((&"stop" | &"reset-failed", [unit])) => host.inner.software.units.forget(unit),
+        Some((&"stop" | &"reset-failed", [unit])) => host.inner.software.units.unload(unit),
         Some((&"daemon-reload", [])) => Output::default(),
         Some((&"restart", [unit])) if unit.starts_with("kubelet") => {
             host.restart_kubelet();
@@ -64,11 +64,11 @@ pub fn reboot(host: &Host, caller: &Caller) -> Output {
         );
     }
     if faults.stop_job > 0 {
-        host.inner.holds.store(true, Ordering::Relaxed);
-        let (host, takes) = (host.clone(), Duration::from_secs(faults.stop_job));
+        host.inner.stop_job_running.store(true, Ordering::Relaxed);
+        let (host, delay) = (host.clone(), Duration::from_secs(faults.stop_job));
         tokio::spawn(async move {
-            tokio::time::sleep(host.inner.pace.of(takes)).await;
-            host.inner.holds.store(false, Ordering::Relaxed);
+            tokio::time::sleep(host.inner.pace.scale(delay)).await;
+            host.inner.stop_job_running.store(false, Ordering::Relaxed);
             host.machine().reboot();
         });
         return Output::default();
@@ -77,15 +77,15 @@ pub fn reboot(host: &Host, caller: &Caller) -> Output {
     if faults.reboot_denied_in_vain {
         return Output::failure(1, "Failed to start reboot.target: Connection timed out");
     }
-    Output { cut: faults.reboot_cuts, ..Output::default() }
+    Output { drops_connection: faults.reboot_cuts, ..Output::default() }
 }
 
 fn is_active(host: &Host, units: &[&str], arguments: &[&str]) -> Output {
     let state = |unit: &str| {
         let name = unit.trim_end_matches(".service");
-        if UPGRADES.contains(&name) && host.faults().upgrading {
+        if UPGRADE_UNITS.contains(&name) && host.faults().upgrading {
             "activating"
-        } else if RUNNING.contains(&name) || unit.ends_with(".target") {
+        } else if RUNNING_UNITS.contains(&name) || unit.ends_with(".target") {
             "active"
         } else {
             "inactive"
@@ -96,7 +96,7 @@ fn is_active(host: &Host, units: &[&str], arguments: &[&str]) -> Output {
     if arguments.iter().any(|argument| matches!(*argument, "-q" | "--quiet")) {
         return Output::status(code);
     }
-    Output { status: code, ..Output::text(commands::lines(states)) }
+    Output { status: code, ..Output::text(commands::join_lines(states)) }
 }
 
 /// Runs `systemd-inhibit`. Only `--list` is supported.
@@ -104,13 +104,13 @@ pub fn inhibit(host: &Host, arguments: &[&str]) -> Output {
     if !arguments.contains(&"--list") {
         return Output::failure(1, "systemd-inhibit: only --list is simulated");
     }
-    let wants_legend = !arguments.contains(&"--no-legend");
+    let show_legend = !arguments.contains(&"--no-legend");
     if !host.faults().reboot_inhibited {
-        return if wants_legend { Output::line("No inhibitors.") } else { Output::default() };
+        return if show_legend { Output::line("No inhibitors.") } else { Output::default() };
     }
     let header =
         "WHO             UID USER PID  COMM            WHAT     WHY                           MODE\n";
     let row = "unattended-upgr 0   root 4121 unattended-upgr shutdown Unattended upgrade is running block\n";
     let footer = "\n1 inhibitors listed.\n";
-    if wants_legend { Output::text(format!("{header}{row}{footer}")) } else { Output::text(row) }
+    if show_legend { Output::text(format!("{header}{row}{footer}")) } else { Output::text(row) }
 }

@@ -4,7 +4,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::commands::{Caller, Output, lines};
+use super::commands::{Caller, Output, join_lines};
 use super::{Host, kubeadm};
 
 /// The output lines of a command, readable while it runs. Clones share the same lines.
@@ -13,13 +13,13 @@ pub struct Log(Arc<Mutex<Vec<String>>>);
 
 impl Log {
     /// Appends a line.
-    pub fn say(&self, line: impl Into<String>) {
+    pub fn push(&self, line: impl Into<String>) {
         self.lines().push(line.into());
     }
 
     /// Returns all lines so far, each ending with a newline.
     pub fn text(&self) -> String {
-        lines(self.lines().iter())
+        join_lines(self.lines().iter())
     }
 
     fn lines(&self) -> MutexGuard<'_, Vec<String>> {
@@ -40,45 +40,43 @@ struct Unit {
 /// The transient units of one host.
 #[derive(Default)]
 pub struct Units {
-    known: Mutex<BTreeMap<String, Unit>>,
+    by_name: Mutex<BTreeMap<String, Unit>>,
 }
 
 /// Returns `true` if these `journalctl` arguments select the log of one unit invocation.
-pub fn is_asked(arguments: &[&str]) -> bool {
-    arguments.iter().any(|word| word.starts_with("_SYSTEMD_INVOCATION_ID="))
+pub fn is_invocation_query(arguments: &[&str]) -> bool {
+    arguments.iter().any(|arg| arg.starts_with("_SYSTEMD_INVOCATION_ID="))
 }
 
 impl Units {
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Unit>> {
-        self.known.lock()
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Unit>> {
+        self.by_name.lock()
     }
 
     /// Implements `journalctl _SYSTEMD_INVOCATION_ID=ID`.
-    pub fn lines(&self, arguments: &[&str]) -> Output {
-        let known = self.known();
-        let is_meant = |unit: &&Unit| {
-            arguments
-                .iter()
-                .any(|word| word.strip_prefix("_SYSTEMD_INVOCATION_ID=") == Some(&unit.invocation))
+    pub fn journal(&self, arguments: &[&str]) -> Output {
+        let units = self.lock();
+        let is_selected = |unit: &&Unit| {
+            arguments.iter().any(|arg| arg.strip_prefix("_SYSTEMD_INVOCATION_ID=") == Some(&unit.invocation))
         };
-        Output::text(known.values().find(is_meant).map(|unit| unit.log.text()).unwrap_or_default())
+        Output::text(units.values().find(is_selected).map(|unit| unit.log.text()).unwrap_or_default())
     }
 
     /// Returns the `pgrep -a` lines of the units that are still running kubeadm.
-    pub fn kubeadms(&self, host: &Host) -> Vec<String> {
+    pub fn kubeadm_processes(&self, host: &Host) -> Vec<String> {
         let boots = host.machine().power().borrow().boots;
-        let runs = |unit: &&Unit| unit.boots == boots && unit.status.lock().is_none();
-        let known = self.known();
-        let running = known.values().filter(runs).filter(|unit| unit.command.starts_with("kubeadm "));
+        let is_running = |unit: &&Unit| unit.boots == boots && unit.status.lock().is_none();
+        let units = self.lock();
+        let running = units.values().filter(is_running).filter(|unit| unit.command.starts_with("kubeadm "));
         running.map(|unit| format!("5230 /usr/bin/{}", unit.command)).collect()
     }
 
     /// Implements `systemctl show UNIT`.
     pub fn show(&self, host: &Host, name: &str) -> Output {
         let boots = host.machine().power().borrow().boots;
-        let mut known = self.known();
-        known.retain(|_, unit| unit.boots == boots);
-        let Some(unit) = known.get(name) else {
+        let mut units = self.lock();
+        units.retain(|_, unit| unit.boots == boots);
+        let Some(unit) = units.get(name) else {
             return Output::text(
                 "LoadState=not-found\nActiveState=inactive\nSubState=dead\nExecMainStatus=0\n",
             );
@@ -97,8 +95,8 @@ impl Units {
     }
 
     /// Implements `systemctl stop UNIT` and `systemctl reset-failed UNIT` by unloading the unit.
-    pub fn forget(&self, name: &str) -> Output {
-        match self.known().remove(name) {
+    pub fn unload(&self, name: &str) -> Output {
+        match self.lock().remove(name) {
             Some(_) => Output::default(),
             None => {
                 Output::failure(5, format!("Failed to stop {name}.service: Unit {name}.service not loaded."))
@@ -108,53 +106,53 @@ impl Units {
 }
 
 /// Implements `systemd-run --unit=NAME COMMAND`, which runs the command in the background.
-pub fn begin(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
+pub fn systemd_run(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     if !caller.is_root {
         return Output::failure(
             1,
             "Failed to start transient service unit: Interactive authentication required.",
         );
     }
-    let name = arguments.iter().find_map(|word| word.strip_prefix("--unit=")).unwrap_or("run-u1").to_owned();
-    let words = arguments.iter().skip_while(|word| word.starts_with('-'));
-    let words: Vec<String> = words.map(|word| (*word).to_owned()).collect();
-    let installs = words.iter().any(|word| word.contains("apt-get") && word.contains(" install "));
-    let is_left_alone = arguments.contains(&"--setenv=NEEDRESTART_SUSPEND=1");
+    let name = arguments.iter().find_map(|arg| arg.strip_prefix("--unit=")).unwrap_or("run-u1").to_owned();
+    let argv = arguments.iter().skip_while(|arg| arg.starts_with('-'));
+    let argv: Vec<String> = argv.map(|arg| (*arg).to_owned()).collect();
+    let is_install = argv.iter().any(|arg| arg.contains("apt-get") && arg.contains(" install "));
+    let needrestart_suspended = arguments.contains(&"--setenv=NEEDRESTART_SUSPEND=1");
     let (log, status) = (Log::default(), Arc::new(Mutex::new(None)));
     let boots = host.machine().power().borrow().boots;
-    let mut known = host.inner.software.units.known();
-    if known.contains_key(&name) {
+    let mut units = host.inner.software.units.lock();
+    if units.contains_key(&name) {
         return Output::failure(
             1,
             format!("Failed to start transient service unit: Unit {name}.service was already loaded."),
         );
     }
-    let invocation = format!("{:032x}", crate::world::fingerprint(&format!("{name}{}", known.len())));
-    known.insert(
+    let invocation = format!("{:032x}", crate::world::fingerprint(&format!("{name}{}", units.len())));
+    units.insert(
         name,
-        Unit { command: words.join(" "), log: log.clone(), status: status.clone(), invocation, boots },
+        Unit { command: argv.join(" "), log: log.clone(), status: status.clone(), invocation, boots },
     );
     let (host, stop) = (host.clone(), host.inner.stop.clone());
-    let work = async move {
-        let ended = work(&host, &words, &log).await;
-        if installs && !is_left_alone {
+    let task = async move {
+        let exit_status = run_unit_command(&host, &argv, &log).await;
+        if is_install && !needrestart_suspended {
             host.restart_services();
         }
-        *status.lock() = Some(ended);
+        *status.lock() = Some(exit_status);
     };
-    tokio::spawn(stop.run_until_cancelled_owned(work));
+    tokio::spawn(stop.run_until_cancelled_owned(task));
     Output::default()
 }
 
-async fn work(host: &Host, words: &[String], log: &Log) -> u32 {
+async fn run_unit_command(host: &Host, argv: &[String], log: &Log) -> u32 {
     let root = Caller { is_root: true, ..Caller::default() };
-    if let Some(("kubeadm", rest)) = words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
+    if let Some(("kubeadm", rest)) = argv.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
         return kubeadm::run(host, &rest, &root, log).await.status;
     }
-    let output = host.execute(words, &root).await;
+    let output = host.execute(argv, &root).await;
     for text in [&output.stdout, &output.stderr] {
-        String::from_utf8_lossy(text).lines().for_each(|line| log.say(line));
+        String::from_utf8_lossy(text).lines().for_each(|line| log.push(line));
     }
     output.status
 }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use super::event::Action;
 use super::node::NodeSpec;
 use super::settings::Span;
-use crate::world::letters;
+use crate::world::name_hash;
 
 /// A tool or person that updates nodes independently of pitstop. A tool behaves as it does with its default settings.
 #[derive(Clone, Debug, Deserialize)]
@@ -66,7 +66,7 @@ pub enum ActorKind {
 
 impl ActorKind {
     /// Returns `true` if the tool replaces nodes with new ones that have different names.
-    pub fn replaces(self) -> bool {
+    pub fn replaces_machines(self) -> bool {
         matches!(self, ActorKind::Kops | ActorKind::ClusterApi)
     }
 }
@@ -92,7 +92,7 @@ pub struct Relief {
 
 impl ActorSpec {
     /// Returns the names of the nodes that the actor updates, in order.
-    pub fn turns(&self, nodes: &[NodeSpec]) -> Vec<String> {
+    pub fn target_nodes(&self, nodes: &[NodeSpec]) -> Vec<String> {
         if !self.nodes.is_empty() {
             return self.nodes.clone();
         }
@@ -106,15 +106,15 @@ impl ActorSpec {
     }
 
     /// Returns the spec of the machine that replaces `old`. It stays off until the actor launches it.
-    pub fn successor(&self, old: &NodeSpec) -> NodeSpec {
+    pub fn replacement_for(&self, old: &NodeSpec) -> NodeSpec {
         let zone = old
             .labels
-            .get(super::node::ZONE)
+            .get(super::node::ZONE_LABEL)
             .map(|zone| format!("-{}", zone.trim_start_matches("zone-")))
             .unwrap_or_default();
         let role = if old.control_plane { "control-plane" } else { "nodes" };
         NodeSpec {
-            name: format!("{role}{zone}-{}", letters(&format!("successor of {}", old.name), 4)),
+            name: format!("{role}{zone}-{}", name_hash(&format!("successor of {}", old.name), 4)),
             address: String::new(),
             annotations: std::collections::BTreeMap::new(),
             cordoned: false,

@@ -3,71 +3,71 @@
 use serde_json::{Value, json};
 
 use super::workload::{Budget, Kind, Policy, Workload};
-use super::{NamespaceSpec, Scenario, captured, custom, reviewer, system};
+use super::{NamespaceSpec, Scenario, admission, captured, custom, system};
 use crate::machine::Machine;
 use crate::store::resources::{
     CRON_JOBS, CSI_NODES, DAEMON_SETS, DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, JOBS, NAMESPACES, NODES,
     PERSISTENT_VOLUME_CLAIMS, POD_DISRUPTION_BUDGETS, PODS, Resource, SERVICES, STATEFUL_SETS,
     VALIDATING_WEBHOOKS,
 };
-use crate::store::{Deletion, Store, clock};
+use crate::store::{DeleteOptions, Store, clock};
 use crate::world::context::Context;
 use crate::world::pods::{self, BEHAVIOUR};
 use crate::world::releases::RELEASE;
 use crate::world::{attachments, nodes, settle};
 
-const PER_DEPLOYMENT: u32 = 10;
+const PODS_PER_DEPLOYMENT: u32 = 10;
 
 /// Fills `store` with the scenario's cluster in a steady state, as if it had been running for the scenario's age.
 /// Periodically calls `on_progress` with the number of pods created so far.
-pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], tell: &dyn Fn(usize)) {
+pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_progress: &dyn Fn(usize)) {
     let context = Context::new(store.clone(), machines, scenario, crate::pace::Pace::default()).settling();
     if let Some(capture) = &scenario.captured {
-        captured::put(&context, capture);
-        settle(store, machines, scenario, tell);
-        captured::finish(&context, capture);
+        captured::create_objects(&context, capture);
+        settle(store, machines, scenario, on_progress);
+        captured::restore_restart_counts(&context, capture);
         return;
     }
-    for namespace in system::NAMESPACES_OF_EVERY_CLUSTER {
-        put_namespace(&context, namespace);
+    for namespace in system::SYSTEM_NAMESPACES {
+        ensure_namespace(&context, namespace);
     }
-    for (place, (name, spec)) in context.specs.iter().enumerate() {
+    for (index, (name, spec)) in context.specs.iter().enumerate() {
         if let Some(machine) = context.machines.get(name).filter(|_| !spec.is_spare()) {
-            let node = nodes::object(spec, machine, &context.cluster, place, &context.stamp(name));
+            let node = nodes::build_node(spec, machine, &context.cluster, index, &context.stamp(name));
             if let Some(node) = context.create(&NODES, node) {
                 context.create(&CSI_NODES, nodes::csi_node(&node, spec.volumes));
             }
         }
     }
-    system::put(&context);
+    system::create_objects(&context);
     for namespace in &scenario.namespaces {
-        put_namespace(&context, &namespace.name);
+        ensure_namespace(&context, &namespace.name);
     }
     for object in &scenario.objects {
-        custom::put(&context, object);
+        custom::create_object(&context, object);
     }
     for webhook in &scenario.webhooks {
-        reviewer::put(&context, webhook);
+        admission::create_configuration(&context, webhook);
     }
     for workload in &scenario.workloads {
-        put_workload(&context, workload);
+        create_workload(&context, workload);
     }
-    for workload in generated(scenario.size.pods) {
-        put_workload(&context, &workload);
+    for workload in generate_workloads(scenario.size.pods) {
+        create_workload(&context, &workload);
     }
     for budget in &scenario.budgets {
-        put_budget(&context, budget);
+        create_pdb(&context, budget);
     }
-    settle(store, machines, scenario, tell);
+    settle(store, machines, scenario, on_progress);
     for namespace in scenario.namespaces.iter().filter(|namespace| namespace.terminating) {
-        terminate(store, namespace);
+        terminate_namespace(store, namespace);
     }
 }
 
 /// Generates Deployments with `pods` pods in total. Each has up to ten pods and a PDB with `maxUnavailable: 1`, and
 /// each namespace has up to ten Deployments.
-fn generated(pods: u32) -> Vec<Workload> {
-    let count = pods.div_ceil(PER_DEPLOYMENT);
+fn generate_workloads(pods: u32) -> Vec<Workload> {
+    let count = pods.div_ceil(PODS_PER_DEPLOYMENT);
     (0..count)
         .map(|number| {
             let budget = Budget { max_unavailable: Some(super::Amount::Count(1)), ..Budget::default() };
@@ -76,7 +76,7 @@ fn generated(pods: u32) -> Vec<Workload> {
                 &format!("load-{:02}", number / 10),
                 &format!("app-{number:03}"),
             );
-            workload.replicas = PER_DEPLOYMENT.min(pods - number * PER_DEPLOYMENT);
+            workload.replicas = PODS_PER_DEPLOYMENT.min(pods - number * PODS_PER_DEPLOYMENT);
             workload.budget = Some(budget);
             workload
         })
@@ -84,7 +84,7 @@ fn generated(pods: u32) -> Vec<Workload> {
 }
 
 /// Creates a namespace unless it already exists.
-pub fn put_namespace(context: &Context, name: &str) {
+pub fn ensure_namespace(context: &Context, name: &str) {
     let namespace = json!({
         "metadata": { "name": name, "labels": { "kubernetes.io/metadata.name": name } },
         "spec": { "finalizers": ["kubernetes"] }, "status": { "phase": "Active" },
@@ -93,32 +93,32 @@ pub fn put_namespace(context: &Context, name: &str) {
 }
 
 /// Starts deleting a namespace, after adding a finalizer that keeps it terminating.
-fn terminate(store: &Store, namespace: &NamespaceSpec) {
-    let held = store.modify(&NAMESPACES, "", &namespace.name, |object| {
+fn terminate_namespace(store: &Store, namespace: &NamespaceSpec) {
+    let updated = store.modify(&NAMESPACES, "", &namespace.name, |object| {
         object["spec"]["finalizers"] = json!(["kubernetes", "sim.pitstop.dev/held"]);
     });
-    if held.is_ok() {
-        let _ = store.delete(&NAMESPACES, "", &namespace.name, &Deletion::default());
+    if updated.is_ok() {
+        let _ = store.delete(&NAMESPACES, "", &namespace.name, &DeleteOptions::default());
     }
 }
 
 /// Creates a workload with its namespace and any Service, webhook, autoscaler and PDB.
-pub fn put_workload(context: &Context, workload: &Workload) {
-    put_namespace(context, &workload.namespace);
-    let (resource, mut object) = object(context, workload);
+pub fn create_workload(context: &Context, workload: &Workload) {
+    ensure_namespace(context, &workload.namespace);
+    let (resource, mut object) = workload_object(context, workload);
     if let Some(manager) = &workload.managed_by {
         object["metadata"]["managedFields"] =
-            written_by(context, manager, resource, &json!({ "f:replicas": {} }));
+            managed_fields(context, manager, resource, &json!({ "f:replicas": {} }));
     }
     context.create(resource, object);
     if let Some(port) = workload.port {
-        put_service(context, workload, port);
+        create_service(context, workload, port);
         if workload.webhook {
-            put_webhook(context, workload, port);
+            create_webhook(context, workload, port);
         }
     }
     if let Some(bounds) = &workload.autoscale {
-        let scaler = json!({
+        let hpa = json!({
             "metadata": { "name": workload.name, "namespace": workload.namespace },
             "spec": {
                 "minReplicas": bounds.min, "maxReplicas": bounds.max,
@@ -127,7 +127,7 @@ pub fn put_workload(context: &Context, workload: &Workload) {
                     "name": "cpu", "target": { "type": "Utilization", "averageUtilization": 80 } } }],
             },
         });
-        context.create(&HORIZONTAL_POD_AUTOSCALERS, scaler);
+        context.create(&HORIZONTAL_POD_AUTOSCALERS, hpa);
     }
     if let Some(budget) = &workload.budget {
         let mut budget = budget.clone();
@@ -139,12 +139,12 @@ pub fn put_workload(context: &Context, workload: &Workload) {
             budget.managed_by.clone_from(&workload.managed_by);
         }
         budget.selector.insert("app".to_owned(), workload.name.clone());
-        put_budget(context, &budget);
+        create_pdb(context, &budget);
     }
 }
 
 /// Returns `managedFields` in which `manager` owns the given spec fields.
-fn written_by(context: &Context, manager: &str, resource: &Resource, spec: &Value) -> Value {
+fn managed_fields(context: &Context, manager: &str, resource: &Resource, spec: &Value) -> Value {
     json!([{
         "manager": manager, "operation": "Update", "apiVersion": resource.api_version(),
         "time": context.stamp(manager), "fieldsType": "FieldsV1", "fieldsV1": { "f:spec": spec },
@@ -152,30 +152,30 @@ fn written_by(context: &Context, manager: &str, resource: &Resource, spec: &Valu
 }
 
 /// Returns a predictable UID for a custom object, so that pods can reference it as their owner.
-pub fn uid_of(name: &str) -> String {
+pub fn custom_object_uid(name: &str) -> String {
     format!("uid-of-{name}")
 }
 
 /// Builds a pod's `ownerReferences` from `GROUP/VERSION KIND NAME`.
-fn operator_reference(text: &str) -> Value {
-    let mut words = text.split_whitespace();
-    let mut next = || words.next().unwrap_or_default();
+fn parse_owner_reference(text: &str) -> Value {
+    let mut parts = text.split_whitespace();
+    let mut next = || parts.next().unwrap_or_default();
     let (api_version, kind, name) = (next(), next(), next());
-    json!([{ "apiVersion": api_version, "kind": kind, "name": name, "uid": uid_of(name),
+    json!([{ "apiVersion": api_version, "kind": kind, "name": name, "uid": custom_object_uid(name),
              "controller": true, "blockOwnerDeletion": true }])
 }
 
-fn object(context: &Context, workload: &Workload) -> (&'static Resource, Value) {
+fn workload_object(context: &Context, workload: &Workload) -> (&'static Resource, Value) {
     let metadata = json!({
         "name": workload.name, "namespace": workload.namespace, "labels": { "app": workload.name },
     });
-    let template = template(workload);
+    let template = pod_template(workload);
     let selector = json!({ "matchLabels": { "app": workload.name } });
     match workload.kind {
         Kind::Deployment => (
             &DEPLOYMENTS,
             json!({ "metadata": metadata, "spec": {
-            "replicas": workload.replicas, "selector": selector, "template": template, "strategy": strategy(workload),
+            "replicas": workload.replicas, "selector": selector, "template": template, "strategy": deployment_strategy(workload),
             "revisionHistoryLimit": 10, "progressDeadlineSeconds": 600,
         } }),
         ),
@@ -201,9 +201,9 @@ fn object(context: &Context, workload: &Workload) -> (&'static Resource, Value) 
             pod["metadata"]["name"] = workload.name.clone().into();
             pod["metadata"]["namespace"] = workload.namespace.clone().into();
             if let Some(owner) = &workload.owned_by {
-                pod["metadata"]["ownerReferences"] = operator_reference(owner);
+                pod["metadata"]["ownerReferences"] = parse_owner_reference(owner);
             }
-            pods::complete_spec(context, &mut pod["spec"]);
+            pods::apply_defaults(context, &mut pod["spec"]);
             if workload.claim {
                 let spec = claim_spec();
                 let name = format!("{}-data", workload.name);
@@ -220,7 +220,7 @@ fn object(context: &Context, workload: &Workload) -> (&'static Resource, Value) 
 fn cron_job(context: &Context, workload: &Workload, metadata: &Value, template: &Value) -> Value {
     let ago = |span: super::Span| {
         let seconds = i64::try_from(span.0.as_secs()).unwrap_or_default();
-        clock::seconds(clock::shifted(context.store.clock().timestamp(), -seconds))
+        clock::format_seconds(clock::add_seconds(context.store.clock().timestamp(), -seconds))
     };
     let mut cron = json!({ "metadata": metadata, "spec": {
         "schedule": workload.schedule.as_deref().unwrap_or("0 3 * * *"), "concurrencyPolicy": "Forbid", "suspend": false,
@@ -254,20 +254,20 @@ fn claim_spec() -> Value {
     json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "20Gi" } } })
 }
 
-fn strategy(workload: &Workload) -> Value {
-    let share = || Value::from("25%");
-    let surge = workload.max_surge.as_ref().map_or_else(share, Value::from);
-    let unavailable = workload.max_unavailable.as_ref().map_or_else(share, Value::from);
+fn deployment_strategy(workload: &Workload) -> Value {
+    let default_limit = || Value::from("25%");
+    let surge = workload.max_surge.as_ref().map_or_else(default_limit, Value::from);
+    let unavailable = workload.max_unavailable.as_ref().map_or_else(default_limit, Value::from);
     json!({ "type": "RollingUpdate", "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable } })
 }
 
-fn template(workload: &Workload) -> Value {
+fn pod_template(workload: &Workload) -> Value {
     let mut labels = json!({ "app": workload.name });
     for (key, value) in &workload.labels {
         labels[key] = value.clone().into();
     }
     let mut metadata = json!({ "labels": labels });
-    for (key, value) in annotations(workload) {
+    for (key, value) in pod_annotations(workload) {
         metadata["annotations"][key] = value.into();
     }
     if let Some(finalizer) = &workload.finalizer {
@@ -276,7 +276,7 @@ fn template(workload: &Workload) -> Value {
     json!({ "metadata": metadata, "spec": pod_spec(workload) })
 }
 
-fn annotations(workload: &Workload) -> Vec<(String, String)> {
+fn pod_annotations(workload: &Workload) -> Vec<(String, String)> {
     let mut all: Vec<(String, String)> =
         workload.annotations.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     for (stage, span) in [
@@ -293,7 +293,7 @@ fn annotations(workload: &Workload) -> Vec<(String, String)> {
         all.push((pods::LOG.to_owned(), workload.log.join("\n")));
     }
     if workload.local {
-        all.push((attachments::LOCAL.to_owned(), "true".to_owned()));
+        all.push((attachments::LOCAL_VOLUME_ANNOTATION.to_owned(), "true".to_owned()));
     }
     if workload.crash {
         all.push((format!("{BEHAVIOUR}crash"), "true".to_owned()));
@@ -346,12 +346,12 @@ fn pod_spec(workload: &Workload) -> Value {
     if workload.host_network {
         spec["hostNetwork"] = true.into();
     }
-    place(workload, &mut spec);
+    add_scheduling_constraints(workload, &mut spec);
     spec
 }
 
 /// Adds the workload's tolerations, affinities and topology spread constraint to a pod spec.
-fn place(workload: &Workload, spec: &mut Value) {
+fn add_scheduling_constraints(workload: &Workload, spec: &mut Value) {
     let mut tolerations: Vec<Value> = Vec::new();
     if workload.tolerate_control_plane {
         tolerations
@@ -366,25 +366,25 @@ fn place(workload: &Workload, spec: &mut Value) {
     if !tolerations.is_empty() {
         spec["tolerations"] = tolerations.into();
     }
-    let own = json!({ "matchLabels": { "app": workload.name } });
+    let own_pods = json!({ "matchLabels": { "app": workload.name } });
     if workload.spread {
         spec["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
-            json!([{ "labelSelector": own, "topologyKey": "kubernetes.io/hostname" }]);
+            json!([{ "labelSelector": own_pods, "topologyKey": "kubernetes.io/hostname" }]);
     }
     if !workload.affinity.is_empty() {
-        let need = |(key, values): (&String, &Vec<String>)| json!({ "key": key, "operator": "In", "values": values });
-        let needs: Vec<Value> = workload.affinity.iter().map(need).collect();
+        let to_expression = |(key, values): (&String, &Vec<String>)| json!({ "key": key, "operator": "In", "values": values });
+        let expressions: Vec<Value> = workload.affinity.iter().map(to_expression).collect();
         spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
-            json!({ "nodeSelectorTerms": [{ "matchExpressions": needs }] });
+            json!({ "nodeSelectorTerms": [{ "matchExpressions": expressions }] });
     }
     if let Some(label) = &workload.spread_over {
         spec["topologySpreadConstraints"] = json!([{
-            "maxSkew": 1, "topologyKey": label, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": own,
+            "maxSkew": 1, "topologyKey": label, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": own_pods,
         }]);
     }
 }
 
-fn put_webhook(context: &Context, workload: &Workload, port: u16) {
+fn create_webhook(context: &Context, workload: &Workload, port: u16) {
     let webhook = json!({
         "metadata": { "name": workload.name },
         "webhooks": [{
@@ -399,12 +399,12 @@ fn put_webhook(context: &Context, workload: &Workload, port: u16) {
     context.create(&VALIDATING_WEBHOOKS, webhook);
 }
 
-fn put_service(context: &Context, workload: &Workload, port: u16) {
+fn create_service(context: &Context, workload: &Workload, port: u16) {
     let service = json!({
         "metadata": { "name": workload.name, "namespace": workload.namespace, "labels": { "app": workload.name } },
         "spec": {
             "selector": { "app": workload.name }, "type": "ClusterIP",
-            "clusterIP": system::service_address(&workload.namespace, &workload.name),
+            "clusterIP": system::cluster_ip(&workload.namespace, &workload.name),
             "ports": [{ "name": "main", "port": port, "targetPort": port, "protocol": "TCP" }],
         },
         "status": { "loadBalancer": {} },
@@ -412,8 +412,8 @@ fn put_service(context: &Context, workload: &Workload, port: u16) {
     context.create(&SERVICES, service);
 }
 
-fn put_budget(context: &Context, budget: &Budget) {
-    put_namespace(context, &budget.namespace);
+fn create_pdb(context: &Context, budget: &Budget) {
+    ensure_namespace(context, &budget.namespace);
     let selector =
         if budget.selector.is_empty() { json!({}) } else { json!({ "matchLabels": budget.selector }) };
     let mut spec = if budget.no_selector { json!({}) } else { json!({ "selector": selector }) };
@@ -434,10 +434,10 @@ fn put_budget(context: &Context, budget: &Budget) {
     if let Some(manager) = &budget.managed_by {
         let fields: Value =
             spec.as_object().into_iter().flatten().map(|(key, _)| (format!("f:{key}"), json!({}))).collect();
-        metadata["managedFields"] = written_by(context, manager, &POD_DISRUPTION_BUDGETS, &fields);
+        metadata["managedFields"] = managed_fields(context, manager, &POD_DISRUPTION_BUDGETS, &fields);
     }
     if let Some(release) = budget.release {
-        metadata["annotations"][RELEASE] = release.word().into();
+        metadata["annotations"][RELEASE] = release.as_str().into();
     }
     context.create(&POD_DISRUPTION_BUDGETS, json!({ "metadata": metadata, "spec": spec }));
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::build::{put_namespace, uid_of};
-use crate::store::kinds::definition;
+use super::build::{custom_object_uid, ensure_namespace};
+use crate::store::kinds::build_crd;
 use crate::store::resources::CUSTOM_RESOURCE_DEFINITIONS;
 use crate::world::context::Context;
 
@@ -32,8 +32,8 @@ pub struct CustomObject {
 
 impl CustomObject {
     /// Returns an error message if the name is empty or the kind is malformed.
-    pub fn check(&self) -> Result<(), String> {
-        if self.name.is_empty() || definition(&self.kind, None, true, false).is_none() {
+    pub fn validate(&self) -> Result<(), String> {
+        if self.name.is_empty() || build_crd(&self.kind, None, true, false).is_none() {
             return Err(format!("the object {:?} needs a name, and a kind as GROUP/VERSION KIND", self.name));
         }
         Ok(())
@@ -41,23 +41,23 @@ impl CustomObject {
 }
 
 /// Creates a custom object, along with its definition and namespace if they are missing.
-pub fn put(context: &Context, object: &CustomObject) {
+pub fn create_object(context: &Context, object: &CustomObject) {
     let plural = object.plural.as_deref();
-    let Some(defined) = definition(&object.kind, plural, object.namespace.is_some(), object.scale) else {
+    let Some(crd) = build_crd(&object.kind, plural, object.namespace.is_some(), object.scale) else {
         return;
     };
     // Another object of this kind may already have installed the definition.
-    context.create(&CUSTOM_RESOURCE_DEFINITIONS, defined);
+    context.create(&CUSTOM_RESOURCE_DEFINITIONS, crd);
     let (api_version, kind) = object.kind.split_once(' ').unwrap_or_default();
     let Some(resource) = context.store.kinds().find_kind(api_version, kind) else { return };
-    let mut made = json!({
-        "metadata": { "name": object.name, "uid": uid_of(&object.name), "labels": object.labels,
+    let mut manifest = json!({
+        "metadata": { "name": object.name, "uid": custom_object_uid(&object.name), "labels": object.labels,
                       "annotations": object.annotations },
         "spec": object.spec, "status": object.status,
     });
     if let Some(namespace) = &object.namespace {
-        put_namespace(context, namespace);
-        made["metadata"]["namespace"] = namespace.clone().into();
+        ensure_namespace(context, namespace);
+        manifest["metadata"]["namespace"] = namespace.clone().into();
     }
-    context.create(resource, made);
+    context.create(resource, manifest);
 }

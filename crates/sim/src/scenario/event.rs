@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::settings::Span;
-use crate::api::faults::{Effect, Matching};
+use crate::api::faults::{Effect, RequestFilter};
 use crate::api::webhook::Webhook;
 use crate::etcd::MemberFaults;
 use crate::host::HostFaults;
@@ -140,7 +140,7 @@ pub enum Action {
     ApiFault {
         /// The requests to affect. Defaults to all.
         #[serde(default)]
-        matching: Matching,
+        matching: RequestFilter,
         effect: Effect,
         /// The number of requests to affect. Unlimited by default.
         times: Option<u32>,
@@ -182,5 +182,5 @@ impl Action {
 
 /// Returns `true` if `name` equals `pattern`, or starts with the prefix before its trailing `*`.
 pub fn is_match(pattern: &str, name: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == name, |head| name.starts_with(head))
+    pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
 }

@@ -4,13 +4,13 @@
 //! so pods are running, PDBs are computed and leases are fresh before the first request is served.
 
 pub mod actor;
+mod admission;
 pub mod build;
 pub mod captured;
 mod custom;
 pub mod event;
 mod node;
 mod params;
-mod reviewer;
 mod settings;
 mod system;
 pub mod workload;
@@ -28,7 +28,7 @@ pub use build::populate;
 pub use captured::Capture;
 pub use custom::CustomObject;
 pub use event::{Action, Event};
-pub use node::{NodeSpec, Reboot, Unsteady, ZONE};
+pub use node::{NodeSpec, Reboot, Unsteady, ZONE_LABEL};
 pub use settings::{ClusterSpec, Size, Span, Timings};
 pub use workload::{Amount, Autoscale, Budget, Kind, Policy, Release, Workload};
 
@@ -108,7 +108,7 @@ pub struct Scenario {
     pub captured: Option<Arc<Capture>>,
     /// A seed for varying pod timings per owner. The same seed gives the same timings.
     #[serde(skip)]
-    pub luck: Option<u64>,
+    pub jitter_seed: Option<u64>,
 }
 
 /// A namespace in a scenario.
@@ -122,79 +122,79 @@ pub struct NamespaceSpec {
 }
 
 /// The limit on generated pods. Larger clusters need more memory than most machines have.
-const MOST_PODS: u32 = 300_000;
+const MAX_PODS: u32 = 300_000;
 
 impl Scenario {
     /// Loads a built-in scenario by name, or a file if `reference` contains a path separator or ends in `.toml` or
     /// `.json`. Size parameters may follow a colon, as in `big:workers=50,pods=2000`.
-    pub fn load(what: &str) -> Result<Scenario, ScenarioError> {
-        let Some(path) = Self::file(what) else { return Self::named(what) };
+    pub fn load(reference: &str) -> Result<Scenario, ScenarioError> {
+        let Some(path) = Self::file_path(reference) else { return Self::built_in(reference) };
         let text = std::fs::read_to_string(path)
             .map_err(|source| ScenarioError::Unreadable { path: path.display().to_string(), source })?;
-        Self::in_file(what, &text)
+        Self::from_file_content(reference, &text)
     }
 
     /// Returns the file that `reference` points to, or `None` if it should be treated as a built-in scenario's name.
-    pub fn file(what: &str) -> Option<&Path> {
-        let (name, _) = params::split(what);
+    pub fn file_path(reference: &str) -> Option<&Path> {
+        let (name, _) = params::split(reference);
         let path = Path::new(name);
-        let is_named = |known: &(&str, &str)| known.0 == name;
+        let has_name = |entry: &(&str, &str)| entry.0 == name;
         let is_path =
             name.contains(['/', '\\']) || path.extension().is_some_and(|e| e == "toml" || e == "json");
-        (is_path || !BUILT_IN.iter().any(is_named) && path.is_file()).then_some(path)
+        (is_path || !BUILT_IN.iter().any(has_name) && path.is_file()).then_some(path)
     }
 
     /// Parses the content of a scenario file, applying any parameters in `reference`.
-    pub fn in_file(what: &str, text: &str) -> Result<Scenario, ScenarioError> {
-        let (name, parameters) = params::split(what);
+    pub fn from_file_content(reference: &str, text: &str) -> Result<Scenario, ScenarioError> {
+        let (name, parameters) = params::split(reference);
         if text.trim().is_empty() {
             return Err(ScenarioError::Invalid { name: name.to_owned(), message: "it is empty".to_owned() });
         }
-        Self::finish(name, text, parameters)
+        Self::parse_with_parameters(name, text, parameters)
     }
 
     /// Loads a built-in scenario by name, with optional parameters after a colon.
-    pub fn named(what: &str) -> Result<Scenario, ScenarioError> {
-        let (name, parameters) = params::split(what);
+    pub fn built_in(reference: &str) -> Result<Scenario, ScenarioError> {
+        let (name, parameters) = params::split(reference);
         let Some((_, text)) = BUILT_IN.iter().find(|(known, _)| *known == name) else {
             let known = BUILT_IN.iter().map(|(known, _)| *known).collect::<Vec<_>>().join(", ");
             return Err(ScenarioError::Unknown { name: name.to_owned(), known });
         };
-        Self::finish(name, text, parameters)
+        Self::parse_with_parameters(name, text, parameters)
     }
 
     /// Parses and validates a TOML scenario or a capture.
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
-        Self::finish("text", text, "")
+        Self::parse_with_parameters("text", text, "")
     }
 
-    fn finish(name: &str, text: &str, parameters: &str) -> Result<Scenario, ScenarioError> {
+    fn parse_with_parameters(name: &str, text: &str, parameters: &str) -> Result<Scenario, ScenarioError> {
         let invalid = |message: String| ScenarioError::Invalid { name: name.to_owned(), message };
         if captured::is_capture(text) {
             if !parameters.is_empty() {
                 return Err(invalid("a captured cluster has the size that it has".to_owned()));
             }
-            return Capture::parse(text).map(Capture::scenario).map_err(invalid);
+            return Capture::parse(text).map(Capture::into_scenario).map_err(invalid);
         }
         let mut scenario: Scenario = toml::from_str(text).map_err(|error| invalid(error.to_string()))?;
         params::apply(&mut scenario.size, parameters).map_err(invalid)?;
         if !parameters.is_empty() {
-            scenario.fit_control_planes();
+            scenario.cap_control_plane_replicas();
         }
-        scenario.check().map_err(invalid)?;
+        scenario.validate().map_err(invalid)?;
         Ok(scenario)
     }
 
     /// Limits workloads that run once per control-plane node to the number of such nodes, as kubeadm and its add-ons
     /// do.
-    fn fit_control_planes(&mut self) {
-        let all = self.node_specs().iter().filter(|node| node.control_plane).count();
-        let all = u32::try_from(all).unwrap_or(u32::MAX);
-        let is_theirs = |workload: &&mut Workload| {
+    fn cap_control_plane_replicas(&mut self) {
+        let control_planes = self.node_specs().iter().filter(|node| node.control_plane).count();
+        let control_planes = u32::try_from(control_planes).unwrap_or(u32::MAX);
+        let is_per_control_plane = |workload: &&mut Workload| {
             workload.spread && workload.node_selector.contains_key("node-role.kubernetes.io/control-plane")
         };
-        for workload in self.workloads.iter_mut().filter(is_theirs) {
-            workload.replicas = workload.replicas.min(all);
+        for workload in self.workloads.iter_mut().filter(is_per_control_plane) {
+            workload.replicas = workload.replicas.min(control_planes);
         }
     }
 
@@ -209,9 +209,9 @@ impl Scenario {
     }
 
     /// Checks the constraints that the types cannot express.
-    fn check(&self) -> Result<(), String> {
-        if self.size.pods > MOST_PODS {
-            return Err(format!("{} pods are more than memory holds: at most {MOST_PODS}", self.size.pods));
+    fn validate(&self) -> Result<(), String> {
+        if self.size.pods > MAX_PODS {
+            return Err(format!("{} pods are more than memory holds: at most {MAX_PODS}", self.size.pods));
         }
         let nodes = self.node_specs();
         if !nodes.iter().any(|node| node.control_plane) {
@@ -219,13 +219,13 @@ impl Scenario {
         }
         for event in &self.events {
             if let Some(node) = event.action.node()
-                && !nodes.iter().any(|known| known.name == node)
+                && !nodes.iter().any(|spec| spec.name == node)
             {
                 return Err(format!("an event names the node {node:?}, which does not exist"));
             }
         }
-        self.check_actors(&nodes)?;
-        self.objects.iter().try_for_each(CustomObject::check)?;
+        self.validate_actors(&nodes)?;
+        self.objects.iter().try_for_each(CustomObject::validate)?;
         for workload in &self.workloads {
             if workload.name.is_empty() || workload.namespace.is_empty() {
                 return Err("a workload needs a name and a namespace".to_owned());
@@ -242,17 +242,17 @@ impl Scenario {
         Ok(())
     }
 
-    fn check_actors(&self, nodes: &[NodeSpec]) -> Result<(), String> {
-        let is_known = |name: &str| nodes.iter().any(|known| known.name == name && !known.is_spare());
+    fn validate_actors(&self, nodes: &[NodeSpec]) -> Result<(), String> {
+        let exists = |name: &str| nodes.iter().any(|spec| spec.name == name && !spec.is_spare());
         for actor in &self.actors {
-            let helper = actor.relief.as_ref().and_then(|relief| relief.action.node());
+            let relief_node = actor.relief.as_ref().and_then(|relief| relief.action.node());
             if let Some(name) =
-                actor.nodes.iter().map(String::as_str).chain(helper).find(|name| !is_known(name))
+                actor.nodes.iter().map(String::as_str).chain(relief_node).find(|name| !exists(name))
             {
                 return Err(format!("an actor names the node {name:?}, which does not exist"));
             }
         }
-        let replacing = self.actors.iter().filter(|actor| actor.kind.replaces()).count();
+        let replacing = self.actors.iter().filter(|actor| actor.kind.replaces_machines()).count();
         if replacing > 1 {
             return Err("only one actor can put new machines in the place of old ones".to_owned());
         }
@@ -265,23 +265,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_built_in_scenario_is_valid() {
+    fn built_in_scenarios_are_valid() {
         for (name, _) in BUILT_IN {
-            let scenario = Scenario::named(name).unwrap_or_else(|error| panic!("{error}"));
+            let scenario = Scenario::built_in(name).unwrap_or_else(|error| panic!("{error}"));
             assert!(!scenario.description.is_empty(), "{name} has no description");
             assert!(!scenario.machines().is_empty());
         }
     }
 
     #[test]
-    fn parameters_change_sizes() {
-        let scenario = Scenario::named("big:workers=7,pods=30").unwrap();
+    fn parameters_override_sizes() {
+        let scenario = Scenario::built_in("big:workers=7,pods=30").unwrap();
         assert_eq!((scenario.size.workers, scenario.size.pods), (7, 30));
         assert_eq!(scenario.machines().len(), scenario.size.control_planes as usize + 7);
     }
 
     #[test]
-    fn what_is_not_known_is_an_error() {
+    fn rejects_unknown_keys_names_and_files() {
         for text in [
             "colour = 1",
             "[size]\nworker = 3",
@@ -291,7 +291,7 @@ mod tests {
         ] {
             assert!(matches!(Scenario::parse(text), Err(ScenarioError::Invalid { .. })), "{text}");
         }
-        assert!(matches!(Scenario::named("nope"), Err(ScenarioError::Unknown { .. })));
+        assert!(matches!(Scenario::built_in("nope"), Err(ScenarioError::Unknown { .. })));
         assert!(matches!(Scenario::load("big:workers=x"), Err(ScenarioError::Invalid { .. })));
         assert!(matches!(Scenario::load("./no/such.toml"), Err(ScenarioError::Unreadable { .. })));
     }

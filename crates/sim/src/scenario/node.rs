@@ -9,10 +9,10 @@ use super::settings::Span;
 use super::{Scenario, captured};
 use crate::etcd::MemberFaults;
 use crate::host::HostFaults;
-use crate::machine::{BOOT, MachineSpec, RebootOutcome};
+use crate::machine::{BOOT_DURATION, MachineSpec, RebootOutcome};
 
 /// The label that holds a node's zone.
-pub const ZONE: &str = "topology.kubernetes.io/zone";
+pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// A node and its machine. A `[[node]]` entry overrides the generated node of the same name, or adds a new one.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -107,18 +107,18 @@ impl NodeSpec {
                 Reboot::NeverReturns => RebootOutcome::NeverReturns,
                 Reboot::Ignored => RebootOutcome::Ignored,
             },
-            boot: BOOT,
+            boot: BOOT_DURATION,
         }
     }
 }
 
 /// Assigns zones round-robin from `zone-a` to the nodes that have none, separately for control-plane nodes and workers.
-fn spread(nodes: &mut [NodeSpec], zones: u32) {
+fn assign_zones(nodes: &mut [NodeSpec], zones: u32) {
     for control_plane in [true, false] {
-        let all = nodes.iter_mut().filter(|node| node.control_plane == control_plane);
-        for (node, zone) in all.zip((0..zones).cycle()) {
+        let same_role = nodes.iter_mut().filter(|node| node.control_plane == control_plane);
+        for (node, zone) in same_role.zip((0..zones).cycle()) {
             let letter = char::from(b'a' + u8::try_from(zone % 26).unwrap_or_default());
-            node.labels.entry(ZONE.to_owned()).or_insert_with(|| format!("zone-{letter}"));
+            node.labels.entry(ZONE_LABEL.to_owned()).or_insert_with(|| format!("zone-{letter}"));
         }
     }
 }
@@ -130,7 +130,7 @@ pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
     let mut nodes: Vec<NodeSpec> = (1..=scenario.size.control_planes)
         .map(|n| generated(format!("cp-{n}"), true))
         .chain((1..=scenario.size.workers).map(|n| generated(format!("worker-{n}"), false)))
-        .chain(scenario.captured.iter().flat_map(|capture| captured::specs(capture)))
+        .chain(scenario.captured.iter().flat_map(|capture| captured::node_specs(capture)))
         .collect();
     for spec in &scenario.nodes {
         match nodes.iter_mut().find(|node| node.name == spec.name) {
@@ -143,23 +143,23 @@ pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
         }
     }
     nodes.sort_by_key(|node| !node.control_plane);
-    spread(&mut nodes, scenario.size.zones);
-    for actor in scenario.actors.iter().filter(|actor| actor.kind.replaces()) {
-        let turns = actor.turns(&nodes);
-        let old = turns.iter().filter_map(|name| nodes.iter().find(|node| node.name == *name));
-        let fresh: Vec<NodeSpec> = old.map(|old| actor.successor(old)).collect();
-        nodes.extend(fresh);
+    assign_zones(&mut nodes, scenario.size.zones);
+    for actor in scenario.actors.iter().filter(|actor| actor.kind.replaces_machines()) {
+        let targets = actor.target_nodes(&nodes);
+        let old = targets.iter().filter_map(|name| nodes.iter().find(|node| node.name == *name));
+        let replacements: Vec<NodeSpec> = old.map(|old| actor.replacement_for(old)).collect();
+        nodes.extend(replacements);
     }
     let (mut control_planes, mut workers) = (10, 0);
     for node in &mut nodes {
-        let place = if node.control_plane { &mut control_planes } else { &mut workers };
-        *place += 1;
+        let counter = if node.control_plane { &mut control_planes } else { &mut workers };
+        *counter += 1;
         node.off |= node.lost.is_some();
         if !node.address.parse().is_ok_and(|address: Ipv4Addr| address.is_loopback()) {
             let (high, low) = if node.control_plane {
-                (0, *place)
+                (0, *counter)
             } else {
-                (1 + (*place - 1) / 240, 11 + (*place - 1) % 240)
+                (1 + (*counter - 1) / 240, 11 + (*counter - 1) % 240)
             };
             node.address = format!("127.10.{high}.{low}");
         }
@@ -172,20 +172,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn named_nodes_refine_or_join_the_generated_ones() {
+    fn listed_nodes_override_or_extend_generated_ones() {
         let text = "[size]\ncontrol_planes = 1\nworkers = 1\n[[node]]\nname = \"cp-1\"\noff = true\n[[node]]\nname = \"gpu\"";
         let nodes = Scenario::parse(text).unwrap().node_specs();
-        let seen: Vec<_> = nodes.iter().map(|n| (n.name.as_str(), n.control_plane, n.off)).collect();
-        assert_eq!(seen, [("cp-1", true, true), ("worker-1", false, false), ("gpu", false, false)]);
+        let actual: Vec<_> = nodes.iter().map(|n| (n.name.as_str(), n.control_plane, n.off)).collect();
+        assert_eq!(actual, [("cp-1", true, true), ("worker-1", false, false), ("gpu", false, false)]);
         assert_eq!(nodes[0].address, "127.10.0.11");
         assert_eq!(nodes[2].address, "127.10.1.12");
-        let foreign = "[size]\nworkers = 1\n[[node]]\nname = \"worker-1\"\naddress = \"10.0.1.11\"";
-        let nodes = Scenario::parse(foreign).unwrap().node_specs();
+        let non_loopback = "[size]\nworkers = 1\n[[node]]\nname = \"worker-1\"\naddress = \"10.0.1.11\"";
+        let nodes = Scenario::parse(non_loopback).unwrap().node_specs();
         assert_eq!(nodes[3].address, "127.10.1.11", "no address of somebody else's host");
     }
 
     #[test]
-    fn addresses_of_many_workers_differ() {
+    fn addresses_are_unique_in_large_cluster() {
         let nodes = Scenario::parse("[size]\nworkers = 600").unwrap().node_specs();
         let addresses: std::collections::BTreeSet<_> = nodes.iter().map(|n| &n.address).collect();
         assert_eq!(addresses.len(), 603);

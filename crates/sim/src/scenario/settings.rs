@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use crate::machine::BOOT;
+use crate::machine::BOOT_DURATION;
 
 /// The number of generated nodes, pods and zones.
 #[derive(Clone, Debug, Deserialize)]
@@ -89,7 +89,7 @@ impl Default for Timings {
             pod_start: seconds(2),
             pod_ready: seconds(3),
             pod_stop: seconds(3),
-            boot: Span(BOOT),
+            boot: Span(BOOT_DURATION),
             kubelet_start: seconds(4),
             lease_renew: seconds(10),
             node_grace: seconds(40),
@@ -108,7 +108,7 @@ pub struct Span(pub Duration);
 impl Span {
     /// Parses a duration. Returns `None` if it is malformed or negative.
     pub fn parse(text: &str) -> Option<Span> {
-        parse(text).map(Span)
+        parse_duration(text).map(Span)
     }
 }
 
@@ -126,7 +126,7 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
-fn parse(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     if let Some(days) = text.strip_suffix('d') {
         return days.trim().parse().ok().map(|days: u32| Duration::from_hours(u64::from(days) * 24));
     }
@@ -139,11 +139,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_lengths_of_time() {
-        assert_eq!(parse("100ms"), Some(Duration::from_millis(100)));
-        assert_eq!(parse("1h 30m"), Some(Duration::from_mins(90)));
-        assert_eq!(parse("23d"), Some(Duration::from_hours(23 * 24)));
-        assert_eq!(parse("-5s"), None);
-        assert_eq!(parse("soon"), None);
+    fn parses_durations() {
+        assert_eq!(parse_duration("100ms"), Some(Duration::from_millis(100)));
+        assert_eq!(parse_duration("1h 30m"), Some(Duration::from_mins(90)));
+        assert_eq!(parse_duration("23d"), Some(Duration::from_hours(23 * 24)));
+        assert_eq!(parse_duration("-5s"), None);
+        assert_eq!(parse_duration("soon"), None);
     }
 }

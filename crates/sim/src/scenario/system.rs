@@ -2,29 +2,28 @@
 
 use serde_json::{Value, json};
 
-use super::build::{put_namespace, put_workload};
+use super::build::{create_workload, ensure_namespace};
 use super::workload::{Amount, Budget, Kind, Workload};
 use crate::store::resources::{CONFIG_MAPS, DAEMON_SETS, PRIORITY_CLASSES, SERVICES, STORAGE_CLASSES};
 use crate::world::attachments::DRIVER;
 use crate::world::context::Context;
 
 /// The namespaces that exist in every cluster.
-pub const NAMESPACES_OF_EVERY_CLUSTER: [&str; 4] =
-    ["default", "kube-node-lease", "kube-public", "kube-system"];
-const HOME: &str = "kube-system";
+pub const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
+const KUBE_SYSTEM: &str = "kube-system";
 
 /// Creates the objects that a capture lacks: the system namespaces, the kubeadm configuration and the `kubernetes`
 /// Service.
-pub fn put_bare(context: &Context) {
-    for namespace in NAMESPACES_OF_EVERY_CLUSTER {
-        put_namespace(context, namespace);
+pub fn create_base_objects(context: &Context) {
+    for namespace in SYSTEM_NAMESPACES {
+        ensure_namespace(context, namespace);
     }
-    put_service(context, "default", "kubernetes", "127.96.0.1", &Value::Null, 443);
-    put_kubeadm_config(context);
+    create_service(context, "default", "kubernetes", "127.96.0.1", &Value::Null, 443);
+    create_kubeadm_config(context);
 }
 
 /// Creates the priority classes, default storage class, `kubernetes` Service, kubeadm configuration and add-ons.
-pub fn put(context: &Context) {
+pub fn create_objects(context: &Context) {
     for (name, value) in
         [("system-cluster-critical", 2_000_000_000_u32), ("system-node-critical", 2_000_001_000)]
     {
@@ -42,16 +41,28 @@ pub fn put(context: &Context) {
             "provisioner": DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
         }),
     );
-    put_service(context, "default", "kubernetes", "127.96.0.1", &Value::Null, 443);
-    put_kubeadm_config(context);
-    put_dns(context);
+    create_service(context, "default", "kubernetes", "127.96.0.1", &Value::Null, 443);
+    create_kubeadm_config(context);
+    create_coredns(context);
     let version = context.cluster.version.clone();
-    put_daemon(context, HOME, "kube-proxy", &format!("registry.k8s.io/kube-proxy:{version}"), "k8s-app");
-    put_daemon(context, "kube-flannel", "kube-flannel-ds", "ghcr.io/flannel-io/flannel:v0.27.4", "app");
+    create_daemon_set(
+        context,
+        KUBE_SYSTEM,
+        "kube-proxy",
+        &format!("registry.k8s.io/kube-proxy:{version}"),
+        "k8s-app",
+    );
+    create_daemon_set(
+        context,
+        "kube-flannel",
+        "kube-flannel-ds",
+        "ghcr.io/flannel-io/flannel:v0.27.4",
+        "app",
+    );
 }
 
-fn put_dns(context: &Context) {
-    let mut dns = Workload::new(Kind::Deployment, HOME, "coredns");
+fn create_coredns(context: &Context) {
+    let mut dns = Workload::new(Kind::Deployment, KUBE_SYSTEM, "coredns");
     dns.replicas = 2;
     dns.image = Some("registry.k8s.io/coredns/coredns:v1.12.1".to_owned());
     dns.labels.insert("k8s-app".to_owned(), "kube-dns".to_owned());
@@ -59,25 +70,32 @@ fn put_dns(context: &Context) {
     dns.priority_class = Some("system-cluster-critical".to_owned());
     dns.max_unavailable = Some(Amount::Count(1));
     dns.budget = Some(Budget { max_unavailable: Some(Amount::Count(1)), ..Budget::default() });
-    put_workload(context, &dns);
-    put_service(context, HOME, "kube-dns", "127.96.0.10", &json!({ "k8s-app": "kube-dns" }), 53);
+    create_workload(context, &dns);
+    create_service(context, KUBE_SYSTEM, "kube-dns", "127.96.0.10", &json!({ "k8s-app": "kube-dns" }), 53);
 }
 
 /// Creates a DaemonSet that tolerates all taints.
-fn put_daemon(context: &Context, namespace: &str, name: &str, image: &str, label: &str) {
+fn create_daemon_set(context: &Context, namespace: &str, name: &str, image: &str, label: &str) {
     let mut daemon = Workload::new(Kind::DaemonSet, namespace, name);
     daemon.image = Some(image.to_owned());
     daemon.labels.insert(label.to_owned(), name.to_owned());
     daemon.priority_class = Some("system-node-critical".to_owned());
     daemon.host_network = true;
-    put_workload(context, &daemon);
+    create_workload(context, &daemon);
     let key = crate::world::Key::new(namespace, name);
     context.modify(&DAEMON_SETS, &key, |set| {
         set["spec"]["template"]["spec"]["tolerations"] = json!([{ "operator": "Exists" }]);
     });
 }
 
-fn put_service(context: &Context, namespace: &str, name: &str, address: &str, selector: &Value, port: u16) {
+fn create_service(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    address: &str,
+    selector: &Value,
+    port: u16,
+) {
     let mut service = json!({
         "metadata": { "name": name, "namespace": namespace },
         "spec": {
@@ -94,12 +112,12 @@ fn put_service(context: &Context, namespace: &str, name: &str, address: &str, se
 }
 
 /// Derives a Service's cluster IP from its namespace and name.
-pub fn service_address(namespace: &str, name: &str) -> String {
+pub fn cluster_ip(namespace: &str, name: &str) -> String {
     let number = crate::world::fingerprint(&format!("{namespace}/{name}"));
     format!("127.{}.{}.{}", 97 + number % 14, number >> 8 & 0xff, 1 + (number >> 16 & 0xff) % 254)
 }
 
-fn put_kubeadm_config(context: &Context) {
+fn create_kubeadm_config(context: &Context) {
     let is_spare = |name: &str| context.specs.get(name).is_some_and(super::NodeSpec::is_spare);
     let first =
         context.machines.values().find(|machine| machine.is_control_plane() && !is_spare(machine.name()));
@@ -112,6 +130,6 @@ fn put_kubeadm_config(context: &Context) {
         context.cluster.version
     );
     context.create(&CONFIG_MAPS, json!({
-        "metadata": { "name": "kubeadm-config", "namespace": HOME }, "data": { "ClusterConfiguration": text },
+        "metadata": { "name": "kubeadm-config", "namespace": KUBE_SYSTEM }, "data": { "ClusterConfiguration": text },
     }));
 }

@@ -183,7 +183,7 @@ pub enum Release {
 
 impl Release {
     /// Returns the value used in the PDB's annotation.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Release::Cordoned => "cordoned",
             Release::Detached => "detached",

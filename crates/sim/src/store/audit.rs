@@ -6,11 +6,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 /// The maximum number of entries in the audit log.
-pub const KEPT: usize = 16_384;
+pub const MAX_ENTRIES: usize = 16_384;
 
 /// A mutating request and its outcome.
 #[derive(Debug, Clone, Serialize)]
-pub struct Audit {
+pub struct AuditEntry {
     /// The response time in RFC 3339 format, with microsecond precision.
     pub time: String,
     /// The Kubernetes verb: `create`, `update`, `patch`, `delete` or `deletecollection`.
@@ -31,20 +31,20 @@ pub struct Audit {
 /// The most recent audit entries, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct AuditLog {
-    entries: VecDeque<Audit>,
+    entries: VecDeque<AuditEntry>,
 }
 
 impl AuditLog {
     /// Appends an entry, dropping the oldest if the log is full.
-    pub(super) fn push(&mut self, entry: Audit) {
+    pub(super) fn push(&mut self, entry: AuditEntry) {
         self.entries.push_back(entry);
-        if self.entries.len() > KEPT {
+        if self.entries.len() > MAX_ENTRIES {
             self.entries.pop_front();
         }
     }
 
     /// Returns a copy of all entries.
-    pub(super) fn all(&self) -> Vec<Audit> {
+    pub(super) fn to_vec(&self) -> Vec<AuditEntry> {
         self.entries.iter().cloned().collect()
     }
 }

@@ -30,22 +30,22 @@ impl Clock {
 }
 
 /// Formats a time as RFC 3339 with second precision, as in `creationTimestamp`.
-pub fn seconds(at: Timestamp) -> String {
-    format_as("%Y-%m-%dT%H:%M:%SZ", at)
+pub fn format_seconds(time: Timestamp) -> String {
+    format_as("%Y-%m-%dT%H:%M:%SZ", time)
 }
 
 /// Formats a time as RFC 3339 with microsecond precision, as in a lease's `renewTime`.
-pub fn micros(at: Timestamp) -> String {
-    format_as("%Y-%m-%dT%H:%M:%S.%6fZ", at)
+pub fn format_micros(time: Timestamp) -> String {
+    format_as("%Y-%m-%dT%H:%M:%S.%6fZ", time)
 }
 
-fn format_as(format: &str, at: Timestamp) -> String {
-    strtime::format(format, at).unwrap_or_else(|_| at.to_string())
+fn format_as(format: &str, time: Timestamp) -> String {
+    strtime::format(format, time).unwrap_or_else(|_| time.to_string())
 }
 
 /// Adds `seconds`, which may be negative, to `time`. Returns `time` unchanged on overflow.
-pub fn shifted(at: Timestamp, seconds: i64) -> Timestamp {
-    Span::new().try_seconds(seconds).ok().and_then(|span| at.checked_add(span).ok()).unwrap_or(at)
+pub fn add_seconds(time: Timestamp, seconds: i64) -> Timestamp {
+    Span::new().try_seconds(seconds).ok().and_then(|span| time.checked_add(span).ok()).unwrap_or(time)
 }
 
 /// Parses an RFC 3339 timestamp.
@@ -58,15 +58,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_the_two_forms() {
-        let at: Timestamp = "2026-03-04T05:06:07.123456789Z".parse().unwrap();
-        assert_eq!(seconds(at), "2026-03-04T05:06:07Z");
-        assert_eq!(micros(at), "2026-03-04T05:06:07.123456Z");
-        assert_eq!(seconds(shifted(at, -8)), "2026-03-04T05:05:59Z");
+    fn formats_with_second_and_microsecond_precision() {
+        let time: Timestamp = "2026-03-04T05:06:07.123456789Z".parse().unwrap();
+        assert_eq!(format_seconds(time), "2026-03-04T05:06:07Z");
+        assert_eq!(format_micros(time), "2026-03-04T05:06:07.123456Z");
+        assert_eq!(format_seconds(add_seconds(time, -8)), "2026-03-04T05:05:59Z");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn follows_the_paused_clock() {
+    async fn advances_with_paused_tokio_clock() {
         let clock = Clock::new();
         let before = clock.timestamp();
         tokio::time::advance(Duration::from_secs(90)).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::kinds::defines;
+use super::kinds::is_crd;
 use super::resources::{EVENTS, NAMESPACES, PODS, Resource};
 use super::{Key, Object, State, Status, clock, key, meta};
 
@@ -27,7 +27,7 @@ pub enum Propagation {
 
 /// The options and preconditions of a delete request.
 #[derive(Debug, Clone, Default)]
-pub struct Deletion {
+pub struct DeleteOptions {
     /// The grace period in seconds, or `None` to use the pod's own.
     pub grace: Option<i64>,
     /// The UID that the object must have.
@@ -38,96 +38,108 @@ pub struct Deletion {
     pub dry_run: bool,
 }
 
-impl Deletion {
+impl DeleteOptions {
     /// Returns options with a zero grace period, as a kubelet uses for a stopped pod.
-    pub fn now() -> Deletion {
-        Deletion { grace: Some(0), ..Deletion::default() }
+    pub fn now() -> DeleteOptions {
+        DeleteOptions { grace: Some(0), ..DeleteOptions::default() }
     }
 
     /// Fails with 409 if the object does not have the required UID or resource version.
-    pub fn check(&self, r: &Resource, object: &Value) -> Result<(), Status> {
-        let mut shown = Status::conflict(r, meta::name(object), "");
-        let mut refuse = |what: &str, wanted: &str, has: &str, why: &str| {
-            shown.message = format!(
-                "Operation cannot be fulfilled on {} {:?}: the {what} in the precondition ({wanted}) does not match \
-                 the {what} in record ({has}). {why}",
-                r.kind,
+    pub fn check_preconditions(&self, resource: &Resource, object: &Value) -> Result<(), Status> {
+        let mut conflict = Status::conflict(resource, meta::name(object), "");
+        let mut reject = |field: &str, expected: &str, actual: &str, hint: &str| {
+            conflict.message = format!(
+                "Operation cannot be fulfilled on {} {:?}: the {field} in the precondition ({expected}) does not match \
+                 the {field} in record ({actual}). {hint}",
+                resource.kind,
                 meta::name(object)
             );
-            Err(shown.clone())
+            Err(conflict.clone())
         };
         let (uid, version) = (meta::uid(object), meta::text(object, "resourceVersion"));
-        if let Some(wanted) = self.uid.as_deref().filter(|wanted| *wanted != uid) {
-            return refuse("UID", wanted, uid, "The object might have been deleted and then recreated");
+        if let Some(expected) = self.uid.as_deref().filter(|expected| *expected != uid) {
+            return reject("UID", expected, uid, "The object might have been deleted and then recreated");
         }
-        if let Some(wanted) = self.resource_version.as_deref().filter(|wanted| *wanted != version) {
-            return refuse("ResourceVersion", wanted, version, "The object might have been modified");
+        if let Some(expected) = self.resource_version.as_deref().filter(|expected| *expected != version) {
+            return reject("ResourceVersion", expected, version, "The object might have been modified");
         }
         Ok(())
     }
 }
 
 /// Returns the effective grace period of a pod, or `None` for other kinds (`CheckGracefulDelete`).
-fn grace_of(r: &Resource, object: &Value, asked: Option<i64>) -> Option<i64> {
-    if *r != PODS {
+fn grace_period(resource: &Resource, object: &Value, requested: Option<i64>) -> Option<i64> {
+    if *resource != PODS {
         return None;
     }
-    let own = object["spec"]["terminationGracePeriodSeconds"].as_i64();
-    let period = asked.or(own).unwrap_or(30);
+    let pod_default = object["spec"]["terminationGracePeriodSeconds"].as_i64();
+    let period = requested.or(pod_default).unwrap_or(30);
     let phase = object["status"]["phase"].as_str().unwrap_or_default();
-    let runs_nowhere = object["spec"]["nodeName"].as_str().unwrap_or_default().is_empty();
-    if runs_nowhere || matches!(phase, "Failed" | "Succeeded") {
+    let is_unscheduled = object["spec"]["nodeName"].as_str().unwrap_or_default().is_empty();
+    if is_unscheduled || matches!(phase, "Failed" | "Succeeded") {
         return Some(0);
     }
     Some(if period < 0 { 1 } else { period })
 }
 
 /// The effect of a delete request on an object.
-enum Verdict {
-    Gone,
+enum DeleteOutcome {
+    Removed,
     /// The object stays, updated with a deletion timestamp.
     Marked(Value),
     /// The object is already being deleted and does not change.
     Pending,
 }
 
-fn judge(r: &Resource, current: &Value, how: &Deletion, has_dependents: bool, now: Timestamp) -> Verdict {
+fn evaluate_deletion(
+    resource: &Resource,
+    current: &Value,
+    options: &DeleteOptions,
+    has_dependents: bool,
+    now: Timestamp,
+) -> DeleteOutcome {
     let mut next = current.clone();
     let mut finalizers: Vec<String> = meta::finalizers(current).into_iter().map(str::to_owned).collect();
-    if how.propagation == Propagation::Foreground && has_dependents {
-        let mark = "foregroundDeletion".to_owned();
-        if !finalizers.contains(&mark) {
-            finalizers.push(mark);
+    if options.propagation == Propagation::Foreground && has_dependents {
+        let finalizer = "foregroundDeletion".to_owned();
+        if !finalizers.contains(&finalizer) {
+            finalizers.push(finalizer);
             meta::set_finalizers(&mut next, &finalizers);
         }
     }
-    let mut grace = grace_of(r, current, how.grace);
+    let mut grace = grace_period(resource, current, options.grace);
     if meta::is_deleting(current) {
-        let running = current["metadata"]["deletionGracePeriodSeconds"].as_i64();
-        match (running, how.grace) {
-            (Some(running), Some(asked)) if asked < running && *r == PODS => {
-                let asked = asked.max(0);
-                grace = Some(asked);
-                let at = clock::parse(meta::text(current, "deletionTimestamp")).unwrap_or(now);
-                mark(&mut next, clock::shifted(at, asked - running), asked);
+        let current_grace = current["metadata"]["deletionGracePeriodSeconds"].as_i64();
+        match (current_grace, options.grace) {
+            (Some(current_grace), Some(requested)) if requested < current_grace && *resource == PODS => {
+                let requested = requested.max(0);
+                grace = Some(requested);
+                let deadline = clock::parse(meta::text(current, "deletionTimestamp")).unwrap_or(now);
+                mark_deleting(&mut next, clock::add_seconds(deadline, requested - current_grace), requested);
             }
-            (Some(running), _) if running > 0 || !finalizers.is_empty() => return Verdict::Pending,
-            (None, _) if !finalizers.is_empty() => return Verdict::Pending,
+            (Some(current_grace), _) if current_grace > 0 || !finalizers.is_empty() => {
+                return DeleteOutcome::Pending;
+            }
+            (None, _) if !finalizers.is_empty() => return DeleteOutcome::Pending,
             _ => grace = Some(0),
         }
     } else {
         let seconds = grace.unwrap_or(0);
-        mark(&mut next, clock::shifted(now, seconds), seconds);
+        mark_deleting(&mut next, clock::add_seconds(now, seconds), seconds);
         if let Some(generation) = current["metadata"]["generation"].as_i64() {
             next["metadata"]["generation"] = json!(generation + 1);
         }
     }
-    if finalizers.is_empty() && grace.unwrap_or(0) == 0 { Verdict::Gone } else { Verdict::Marked(next) }
+    if finalizers.is_empty() && grace.unwrap_or(0) == 0 {
+        DeleteOutcome::Removed
+    } else {
+        DeleteOutcome::Marked(next)
+    }
 }
 
-fn mark(object: &mut Value, at: Timestamp, grace: i64) {
+fn mark_deleting(object: &mut Value, deadline: Timestamp, grace: i64) {
     let metadata = meta::metadata_mut(object);
-    metadata.insert("deletionTimestamp".into(), json!(clock::seconds(at)));
+    metadata.insert("deletionTimestamp".into(), json!(clock::format_seconds(deadline)));
     metadata.insert("deletionGracePeriodSeconds".into(), json!(grace));
 }
 
@@ -135,34 +147,34 @@ impl State {
     /// Deletes an object, and returns its latest state and whether it was removed.
     pub(super) fn delete(
         &mut self,
-        r: &'static Resource,
+        resource: &'static Resource,
         key: &Key,
-        how: &Deletion,
+        options: &DeleteOptions,
         now: Timestamp,
     ) -> Result<(Object, bool), Status> {
-        let current = self.get(r, key).cloned().ok_or_else(|| Status::not_found(r, &key.1))?;
-        how.check(r, &current)?;
-        if *r == NAMESPACES {
-            return Ok(self.delete_namespace(&current, how, now));
+        let current = self.get(resource, key).cloned().ok_or_else(|| Status::not_found(resource, &key.1))?;
+        options.check_preconditions(resource, &current)?;
+        if *resource == NAMESPACES {
+            return Ok(self.delete_namespace(&current, options, now));
         }
         let uid = meta::uid(&current).to_owned();
-        if how.propagation == Propagation::Orphan && !how.dry_run {
-            self.orphan(&uid);
+        if options.propagation == Propagation::Orphan && !options.dry_run {
+            self.orphan_dependents(&uid);
         }
-        match judge(r, &current, how, self.dependents.contains_key(&uid), now) {
-            Verdict::Pending => Ok((current, false)),
-            Verdict::Marked(next) if how.dry_run => Ok((Object::new(next), false)),
-            Verdict::Gone if how.dry_run => Ok((current, true)),
-            Verdict::Marked(next) => {
-                let object = if next == *current { current } else { self.put(r, next) };
-                if how.propagation == Propagation::Foreground {
-                    self.collect(&uid, now);
+        match evaluate_deletion(resource, &current, options, self.dependents.contains_key(&uid), now) {
+            DeleteOutcome::Pending => Ok((current, false)),
+            DeleteOutcome::Marked(next) if options.dry_run => Ok((Object::new(next), false)),
+            DeleteOutcome::Removed if options.dry_run => Ok((current, true)),
+            DeleteOutcome::Marked(next) => {
+                let object = if next == *current { current } else { self.put(resource, next) };
+                if options.propagation == Propagation::Foreground {
+                    self.collect_dependents(&uid, now);
                 }
-                let gone = self.get(r, key).is_none();
-                Ok((object, gone))
+                let is_removed = self.get(resource, key).is_none();
+                Ok((object, is_removed))
             }
-            Verdict::Gone => {
-                let object = self.remove(r, key, now).unwrap_or(current);
+            DeleteOutcome::Removed => {
+                let object = self.remove(resource, key, now).unwrap_or(current);
                 Ok((object, true))
             }
         }
@@ -170,126 +182,149 @@ impl State {
 
     /// Removes an object, then deletes its dependents and finishes any foreground owner or terminating namespace that
     /// was waiting for it.
-    pub(super) fn remove(&mut self, r: &'static Resource, key: &Key, now: Timestamp) -> Option<Object> {
-        let gone = self.take(r, key)?;
-        self.collect(meta::uid(&gone), now);
-        for owner in meta::owner_uids(&gone) {
-            self.release(&owner, now);
+    pub(super) fn remove(
+        &mut self,
+        resource: &'static Resource,
+        key: &Key,
+        now: Timestamp,
+    ) -> Option<Object> {
+        let removed = self.take(resource, key)?;
+        self.collect_dependents(meta::uid(&removed), now);
+        for owner in meta::owner_uids(&removed) {
+            self.finish_foreground_deletion(&owner, now);
         }
-        if defines(r)
-            && let Some(kind) = Arc::make_mut(&mut self.kinds).forget(&gone)
+        if is_crd(resource)
+            && let Some(kind) = Arc::make_mut(&mut self.kinds).unregister(&removed)
         {
             for object in self.list(kind, None) {
                 self.remove(kind, &super::key(meta::namespace(&object), meta::name(&object)), now);
             }
         }
-        if *r == NAMESPACES {
-            self.empty(&key.1, now);
-        } else if r.namespaced {
+        if *resource == NAMESPACES {
+            self.delete_namespace_content(&key.1, now);
+        } else if resource.namespaced {
             self.finish_namespace(&key.0, now);
         }
-        Some(gone)
+        Some(removed)
     }
 
     /// Deletes the dependents of `uid` that have no other existing owner.
-    fn collect(&mut self, uid: &str, now: Timestamp) {
+    fn collect_dependents(&mut self, uid: &str, now: Timestamp) {
         let dependents: BTreeSet<String> = self.dependents.get(uid).cloned().unwrap_or_default();
         for dependent in dependents {
-            let Some((r, key)) = self.uids.get(&dependent).cloned() else { continue };
-            let Some(object) = self.get(r, &key).cloned() else { continue };
-            let others = meta::owner_uids(&object);
-            let lives = others.iter().any(|owner| owner != uid && self.uids.contains_key(owner));
-            if !lives {
+            let Some((resource, key)) = self.uids.get(&dependent).cloned() else { continue };
+            let Some(object) = self.get(resource, &key).cloned() else { continue };
+            let owners = meta::owner_uids(&object);
+            let has_other_owner = owners.iter().any(|owner| owner != uid && self.uids.contains_key(owner));
+            if !has_other_owner {
                 let foreground = self.uids.contains_key(uid);
                 let propagation = if foreground { Propagation::Foreground } else { Propagation::Background };
-                let _ = self.delete(r, &key, &Deletion { propagation, ..Deletion::default() }, now);
+                let _ = self.delete(
+                    resource,
+                    &key,
+                    &DeleteOptions { propagation, ..DeleteOptions::default() },
+                    now,
+                );
             }
         }
     }
 
     /// Completes the foreground deletion of an owner once it has no dependents.
-    fn release(&mut self, uid: &str, now: Timestamp) {
+    fn finish_foreground_deletion(&mut self, uid: &str, now: Timestamp) {
         if self.dependents.contains_key(uid) {
             return;
         }
-        let Some((r, key)) = self.uids.get(uid).cloned() else { return };
-        let Some(owner) = self.get(r, &key).cloned() else { return };
-        let all = meta::finalizers(&owner);
-        if !all.contains(&"foregroundDeletion") {
+        let Some((resource, key)) = self.uids.get(uid).cloned() else { return };
+        let Some(owner) = self.get(resource, &key).cloned() else { return };
+        let finalizers = meta::finalizers(&owner);
+        if !finalizers.contains(&"foregroundDeletion") {
             return;
         }
-        let rest: Vec<String> =
-            all.into_iter().filter(|f| *f != "foregroundDeletion").map(str::to_owned).collect();
-        let done = rest.is_empty();
+        let remaining: Vec<String> =
+            finalizers.into_iter().filter(|f| *f != "foregroundDeletion").map(str::to_owned).collect();
+        let done = remaining.is_empty();
         let mut next = Value::clone(&owner);
-        meta::set_finalizers(&mut next, &rest);
-        self.put(r, next);
+        meta::set_finalizers(&mut next, &remaining);
+        self.put(resource, next);
         if done {
-            self.remove(r, &key, now);
+            self.remove(resource, &key, now);
         }
     }
 
     /// Removes the owner reference to `uid` from its dependents.
-    fn orphan(&mut self, uid: &str) {
+    fn orphan_dependents(&mut self, uid: &str) {
         let dependents: BTreeSet<String> = self.dependents.get(uid).cloned().unwrap_or_default();
         for dependent in dependents {
-            let Some((r, key)) = self.uids.get(&dependent).cloned() else { continue };
-            let Some(object) = self.get(r, &key).cloned() else { continue };
+            let Some((resource, key)) = self.uids.get(&dependent).cloned() else { continue };
+            let Some(object) = self.get(resource, &key).cloned() else { continue };
             let mut next = Value::clone(&object);
             if let Some(owners) = next["metadata"]["ownerReferences"].as_array_mut() {
                 owners.retain(|owner| owner["uid"] != uid);
             }
-            self.put(r, next);
+            self.put(resource, next);
         }
     }
 
-    fn delete_namespace(&mut self, current: &Object, how: &Deletion, now: Timestamp) -> (Object, bool) {
+    fn delete_namespace(
+        &mut self,
+        current: &Object,
+        options: &DeleteOptions,
+        now: Timestamp,
+    ) -> (Object, bool) {
         let name = meta::name(current).to_owned();
         let mut next = Value::clone(current);
         if !meta::is_deleting(current) {
-            meta::metadata_mut(&mut next).insert("deletionTimestamp".into(), json!(clock::seconds(now)));
+            meta::metadata_mut(&mut next)
+                .insert("deletionTimestamp".into(), json!(clock::format_seconds(now)));
         }
         next["status"]["phase"] = json!("Terminating");
-        if how.dry_run {
+        if options.dry_run {
             return (Object::new(next), false);
         }
         let marked = if next == **current { current.clone() } else { self.put(&NAMESPACES, next) };
-        self.empty(&name, now);
+        self.delete_namespace_content(&name, now);
         self.finish_namespace(&name, now);
-        let gone = self.get(&NAMESPACES, &key("", &name)).is_none();
-        (marked, gone)
+        let is_removed = self.get(&NAMESPACES, &key("", &name)).is_none();
+        (marked, is_removed)
     }
 
-    fn empty(&mut self, namespace: &str, now: Timestamp) {
-        for r in Arc::clone(&self.kinds).all().filter(|r| r.namespaced) {
-            for object in self.list(r, Some(namespace)) {
-                let _ = self.delete(r, &key(namespace, meta::name(&object)), &Deletion::default(), now);
+    fn delete_namespace_content(&mut self, namespace: &str, now: Timestamp) {
+        for resource in Arc::clone(&self.kinds).all().filter(|resource| resource.namespaced) {
+            for object in self.list(resource, Some(namespace)) {
+                let _ = self.delete(
+                    resource,
+                    &key(namespace, meta::name(&object)),
+                    &DeleteOptions::default(),
+                    now,
+                );
             }
         }
     }
 
     /// Removes a terminating namespace if it is empty and has no finalizer other than `kubernetes`.
     fn finish_namespace(&mut self, name: &str, now: Timestamp) {
-        let place = key("", name);
-        let Some(namespace) = self.get(&NAMESPACES, &place) else { return };
+        let namespace_key = key("", name);
+        let Some(namespace) = self.get(&NAMESPACES, &namespace_key) else { return };
         if !meta::is_deleting(namespace) || !meta::finalizers(namespace).is_empty() {
             return;
         }
-        let foreign = namespace["spec"]["finalizers"]
+        let has_other_finalizer = namespace["spec"]["finalizers"]
             .as_array()
-            .is_some_and(|all| all.iter().any(|f| f.as_str() != Some("kubernetes")));
+            .is_some_and(|finalizers| finalizers.iter().any(|f| f.as_str() != Some("kubernetes")));
         // Events emitted during termination do not keep a namespace alive.
-        let told = self.list(&EVENTS, Some(name));
-        let empty = self
+        let events = self.list(&EVENTS, Some(name));
+        let is_empty = self
             .kinds
             .all()
-            .filter(|r| r.namespaced && r.plural != EVENTS.plural)
-            .all(|r| self.objects.get(&(r.group, r.plural)).is_none_or(|t| !has_namespace(t, name)));
-        if empty && !foreign {
-            for event in told {
+            .filter(|resource| resource.namespaced && resource.plural != EVENTS.plural)
+            .all(|resource| {
+                self.objects.get(&(resource.group, resource.plural)).is_none_or(|t| !has_namespace(t, name))
+            });
+        if is_empty && !has_other_finalizer {
+            for event in events {
                 self.take(&EVENTS, &key(name, meta::name(&event)));
             }
-            self.remove(&NAMESPACES, &place, now);
+            self.remove(&NAMESPACES, &namespace_key, now);
         }
     }
 }

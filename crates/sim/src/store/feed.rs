@@ -5,10 +5,10 @@ use std::collections::{HashMap, VecDeque};
 use tokio::sync::watch;
 
 use super::resources::Resource;
-use super::{Object, Store, Table, table};
+use super::{GroupResource, Object, Store, group_resource};
 
 /// The number of changes per kind that a watch can replay.
-pub const WINDOW: usize = 8192;
+pub const HISTORY_CAPACITY: usize = 8192;
 
 /// Whether a write added, modified or deleted an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,30 +42,30 @@ pub struct Gone {
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The changes of all kinds, with consecutive revisions. Controllers read these.
-    all: Changes,
-    by_kind: HashMap<Table, Changes>,
+    all: ChangeWindow,
+    by_kind: HashMap<GroupResource, ChangeWindow>,
     /// The revision of the last compaction.
     compacted: u64,
 }
 
 #[derive(Debug)]
-struct Changes {
-    kept: VecDeque<Change>,
+struct ChangeWindow {
+    retained: VecDeque<Change>,
     /// The revision of the newest dropped change, or that of the empty store if none was dropped.
     dropped: u64,
 }
 
-impl Default for Changes {
-    fn default() -> Changes {
-        Changes { kept: VecDeque::new(), dropped: 1 }
+impl Default for ChangeWindow {
+    fn default() -> ChangeWindow {
+        ChangeWindow { retained: VecDeque::new(), dropped: 1 }
     }
 }
 
-impl Changes {
+impl ChangeWindow {
     fn push(&mut self, change: Change) {
-        self.kept.push_back(change);
-        if self.kept.len() > WINDOW
-            && let Some(oldest) = self.kept.pop_front()
+        self.retained.push_back(change);
+        if self.retained.len() > HISTORY_CAPACITY
+            && let Some(oldest) = self.retained.pop_front()
         {
             self.dropped = oldest.revision;
         }
@@ -75,21 +75,21 @@ impl Changes {
         if since < self.dropped { Err(Gone { oldest: self.dropped }) } else { Ok(()) }
     }
 
-    fn after(&self, since: u64) -> Option<&Change> {
-        self.kept.get(self.kept.partition_point(|change| change.revision <= since))
+    fn first_after(&self, since: u64) -> Option<&Change> {
+        self.retained.get(self.retained.partition_point(|change| change.revision <= since))
     }
 }
 
 impl History {
     /// Records a change, dropping the oldest if a window is full.
     pub(super) fn push(&mut self, change: Change) {
-        self.by_kind.entry(table(change.resource)).or_default().push(change.clone());
+        self.by_kind.entry(group_resource(change.resource)).or_default().push(change.clone());
         self.all.push(change);
     }
 
     /// Discards all changes. `revision` must be the store's current revision.
     pub(super) fn compact(&mut self, revision: u64) {
-        self.all = Changes { dropped: revision, ..Changes::default() };
+        self.all = ChangeWindow { dropped: revision, ..ChangeWindow::default() };
         self.by_kind.clear();
         self.compacted = revision;
     }
@@ -100,28 +100,32 @@ impl History {
     }
 
     /// Returns the changes of a kind after `since`, newest first.
-    pub(super) fn newest_down_to(
+    pub(super) fn newest_first_since(
         &self,
-        r: &Resource,
+        resource: &Resource,
         since: u64,
     ) -> Result<impl Iterator<Item = &Change>, Gone> {
         self.check(since)?;
-        let changes = self.by_kind.get(&table(r));
+        let changes = self.by_kind.get(&group_resource(resource));
         changes.map_or(Ok(()), |changes| changes.check(since))?;
-        let kept = changes.into_iter().flat_map(|changes| changes.kept.iter().rev());
-        Ok(kept.take_while(move |change| change.revision > since))
+        let retained = changes.into_iter().flat_map(|changes| changes.retained.iter().rev());
+        Ok(retained.take_while(move |change| change.revision > since))
     }
 
     /// Returns the first change after `since`, of one kind or of any.
-    pub(super) fn after(&self, r: Option<&Resource>, since: u64) -> Result<Option<Change>, Gone> {
+    pub(super) fn first_after(
+        &self,
+        resource: Option<&Resource>,
+        since: u64,
+    ) -> Result<Option<Change>, Gone> {
         self.check(since)?;
-        let changes = match r {
+        let changes = match resource {
             None => Some(&self.all),
-            Some(r) => self.by_kind.get(&table(r)),
+            Some(resource) => self.by_kind.get(&group_resource(resource)),
         };
         let Some(changes) = changes else { return Ok(None) };
         changes.check(since)?;
-        Ok(changes.after(since).cloned())
+        Ok(changes.first_after(since).cloned())
     }
 }
 
@@ -131,7 +135,7 @@ pub struct Subscription {
     store: Store,
     resource: Option<&'static Resource>,
     since: u64,
-    news: watch::Receiver<u64>,
+    notifier: watch::Receiver<u64>,
 }
 
 impl Subscription {
@@ -140,9 +144,9 @@ impl Subscription {
         store: Store,
         resource: Option<&'static Resource>,
         since: u64,
-        news: watch::Receiver<u64>,
+        notifier: watch::Receiver<u64>,
     ) -> Subscription {
-        Subscription { store, resource, since, news }
+        Subscription { store, resource, since, notifier }
     }
 
     /// Waits for the next change. Returns `None` if the subscriber fell behind the history, in which case it must list
@@ -152,14 +156,14 @@ impl Subscription {
             match self.try_next() {
                 Ok(Some(change)) => return Some(change),
                 Err(Gone { .. }) => return None,
-                Ok(None) => self.news.changed().await.ok()?,
+                Ok(None) => self.notifier.changed().await.ok()?,
             }
         }
     }
 
     /// Returns the next change without waiting. Fails if the subscriber fell behind the history.
     pub fn try_next(&mut self) -> Result<Option<Change>, Gone> {
-        self.news.mark_unchanged();
+        self.notifier.mark_unchanged();
         let (seen, change) = self.store.change_after(self.resource, self.since)?;
         self.since = change.as_ref().map_or(seen, |change| change.revision);
         Ok(change)

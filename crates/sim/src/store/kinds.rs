@@ -29,22 +29,22 @@ impl Kinds {
     }
 
     /// Registers the kind that a CRD defines, replacing any previous definition.
-    pub(super) fn define(&mut self, definition: &Value) {
-        self.forget(definition);
-        self.custom.extend(resource_of(definition));
+    pub(super) fn register(&mut self, definition: &Value) {
+        self.unregister(definition);
+        self.custom.extend(intern_resource(definition));
     }
 
     /// Unregisters and returns the kind that a CRD defines.
-    pub(super) fn forget(&mut self, definition: &Value) -> Option<&'static Resource> {
-        let place = self.custom.iter().position(|r| r.qualified() == meta::name(definition))?;
-        Some(self.custom.remove(place))
+    pub(super) fn unregister(&mut self, definition: &Value) -> Option<&'static Resource> {
+        let index = self.custom.iter().position(|r| r.qualified_name() == meta::name(definition))?;
+        Some(self.custom.remove(index))
     }
 }
 
 /// Returns the resource for a CRD's storage version. Resources are leaked to get a static lifetime, and interned so
 /// that each leaks only once.
-fn resource_of(definition: &Value) -> Option<&'static Resource> {
-    static MADE: Mutex<Vec<&'static Resource>> = Mutex::new(Vec::new());
+fn intern_resource(definition: &Value) -> Option<&'static Resource> {
+    static INTERNED: Mutex<Vec<&'static Resource>> = Mutex::new(Vec::new());
     let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
     let version = spec["versions"].as_array()?.iter().find(|version| version["storage"] == true)?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -53,37 +53,37 @@ fn resource_of(definition: &Value) -> Option<&'static Resource> {
     let version_name = text(&version["name"]);
     let has = |subresource: &str| !version["subresources"][subresource].is_null();
     let (status, scale, namespaced) = (has("status"), has("scale"), spec["scope"] == "Namespaced");
-    let mut made = MADE.lock();
+    let mut interned = INTERNED.lock();
     let is_same = |r: &&&'static Resource| {
         (r.group, r.version, r.plural, r.kind) == (&*group, &*version_name, &*plural, &*kind)
             && (r.status, r.scale, r.namespaced) == (status, scale, namespaced)
     };
-    if let Some(known) = made.iter().find(is_same) {
-        return Some(known);
+    if let Some(existing) = interned.iter().find(is_same) {
+        return Some(existing);
     }
-    let keep = |text: String| &*Box::leak(text.into_boxed_str());
-    let keep_all = |all: Vec<String>| &*Box::leak(all.into_iter().map(keep).collect::<Box<[&str]>>());
+    let leak = |text: String| &*Box::leak(text.into_boxed_str());
+    let leak_all = |all: Vec<String>| &*Box::leak(all.into_iter().map(leak).collect::<Box<[&str]>>());
     let resource = Resource {
-        singular: keep(names["singular"].as_str().map_or_else(|| kind.to_lowercase(), str::to_owned)),
-        short_names: keep_all(list(&names["shortNames"])),
-        categories: keep_all(list(&names["categories"])),
-        group: keep(group),
-        version: keep(version_name),
-        plural: keep(plural),
-        kind: keep(kind),
+        singular: leak(names["singular"].as_str().map_or_else(|| kind.to_lowercase(), str::to_owned)),
+        short_names: leak_all(list(&names["shortNames"])),
+        categories: leak_all(list(&names["categories"])),
+        group: leak(group),
+        version: leak(version_name),
+        plural: leak(plural),
+        kind: leak(kind),
         namespaced,
         status,
         scale,
         generation: true,
     };
     let resource: &'static Resource = Box::leak(Box::new(resource));
-    made.push(resource);
+    interned.push(resource);
     Some(resource)
 }
 
 /// Builds a CRD for `type_name`, given as `GROUP/VERSION KIND`. Returns `None` if that is malformed.
-pub fn definition(what: &str, plural: Option<&str>, namespaced: bool, scale: bool) -> Option<Value> {
-    let (api_version, kind) = what.split_once(' ')?;
+pub fn build_crd(type_name: &str, plural: Option<&str>, namespaced: bool, scale: bool) -> Option<Value> {
+    let (api_version, kind) = type_name.split_once(' ')?;
     let (group, version) = api_version.split_once('/')?;
     let singular = kind.to_lowercase();
     let plural = plural.map_or_else(|| format!("{singular}s"), str::to_owned);
@@ -101,12 +101,12 @@ pub fn definition(what: &str, plural: Option<&str>, namespaced: bool, scale: boo
                 "schema": { "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } },
             }],
         },
-        "status": established(&plural, kind),
+        "status": established_status(&plural, kind),
     }))
 }
 
 /// Returns the status of an established CRD.
-pub fn established(plural: &str, kind: &str) -> Value {
+pub fn established_status(plural: &str, kind: &str) -> Value {
     let condition =
         |kind: &str, reason: &str| serde_json::json!({ "type": kind, "status": "True", "reason": reason });
     serde_json::json!({
@@ -116,6 +116,6 @@ pub fn established(plural: &str, kind: &str) -> Value {
 }
 
 /// Returns `true` if the resource is CustomResourceDefinition.
-pub(super) fn defines(r: &Resource) -> bool {
-    *r == CUSTOM_RESOURCE_DEFINITIONS
+pub(super) fn is_crd(resource: &Resource) -> bool {
+    *resource == CUSTOM_RESOURCE_DEFINITIONS
 }

@@ -54,7 +54,7 @@ pub fn child_mut<'a>(object: &'a mut Value, field: &str) -> &'a mut Map<String, 
 pub fn finalizers(object: &Value) -> Vec<&str> {
     object["metadata"]["finalizers"]
         .as_array()
-        .map(|all| all.iter().filter_map(Value::as_str).collect())
+        .map(|items| items.iter().filter_map(Value::as_str).collect())
         .unwrap_or_default()
 }
 
@@ -72,7 +72,7 @@ pub fn set_finalizers(object: &mut Value, finalizers: &[String]) {
 pub fn owner_uids(object: &Value) -> BTreeSet<String> {
     object["metadata"]["ownerReferences"]
         .as_array()
-        .map(|all| all.iter().filter_map(|o| o["uid"].as_str()).map(str::to_owned).collect())
+        .map(|items| items.iter().filter_map(|o| o["uid"].as_str()).map(str::to_owned).collect())
         .unwrap_or_default()
 }
 
@@ -86,12 +86,12 @@ pub fn new_uid() -> String {
 }
 
 /// Appends five random characters to `base`, as the API server does for `generateName`.
-pub fn generated(base: &str) -> String {
-    const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+pub fn generate_name(base: &str) -> String {
+    const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut rng = rand::rng();
-    let suffix: String = (0..5).map(|_| char::from(LETTERS[rng.random_range(0..LETTERS.len())])).collect();
-    let kept: String = base.chars().take(58).collect();
-    format!("{kept}{suffix}")
+    let suffix: String = (0..5).map(|_| char::from(ALPHABET[rng.random_range(0..ALPHABET.len())])).collect();
+    let prefix: String = base.chars().take(58).collect();
+    format!("{prefix}{suffix}")
 }
 
 #[cfg(test)]
@@ -99,12 +99,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn makes_names_and_uids() {
+    fn generates_uids_and_names() {
         let uid = new_uid();
         assert_eq!(uid.len(), 36);
         assert_eq!(&uid[14..15], "4");
         assert_ne!(uid, new_uid());
-        let name = generated("web-");
+        let name = generate_name("web-");
         assert_eq!(name.len(), 9);
         assert!(name.starts_with("web-"));
     }

@@ -38,11 +38,11 @@ impl Resource {
 
     /// Returns `true` if a CRD defines the resource, so that the server has no schema for it.
     pub fn is_custom(&self) -> bool {
-        !ALL.iter().any(|known| **known == *self)
+        !ALL.iter().any(|builtin| **builtin == *self)
     }
 
     /// Returns the name used in error messages, such as `pods` or `deployments.apps`.
-    pub fn qualified(&self) -> String {
+    pub fn qualified_name(&self) -> String {
         if self.group.is_empty() { self.plural.to_owned() } else { format!("{}.{}", self.plural, self.group) }
     }
 
@@ -148,12 +148,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_by_url_and_by_kind() {
+    fn finds_resources_and_builds_paths() {
         let kinds = super::super::Kinds::default();
         assert_eq!(kinds.find("apps", "v1", "deployments"), Some(&DEPLOYMENTS));
         assert_eq!(kinds.find("apps", "v1beta1", "deployments"), None);
         assert_eq!(kinds.find_kind("policy/v1", "PodDisruptionBudget"), Some(&POD_DISRUPTION_BUDGETS));
-        assert_eq!(DEPLOYMENTS.qualified(), "deployments.apps");
+        assert_eq!(DEPLOYMENTS.qualified_name(), "deployments.apps");
         assert_eq!(PODS.path("a", "b"), "/api/v1/namespaces/a/pods/b");
         assert_eq!(NODES.path("", "n"), "/api/v1/nodes/n");
     }

@@ -34,7 +34,7 @@ pub struct FieldError {
 
 impl FieldError {
     /// Creates a `FIELD: Invalid value: VALUE: DETAIL` error.
-    pub fn invalid(field: &str, value: &Value, why: &str) -> FieldError {
+    pub fn invalid(field: &str, value: &Value, detail: &str) -> FieldError {
         let value = match value {
             Value::String(text) => format!("{text:?}"),
             other => other.to_string(),
@@ -42,35 +42,35 @@ impl FieldError {
         FieldError {
             reason: "FieldValueInvalid",
             field: field.to_owned(),
-            message: format!("Invalid value: {value}: {why}"),
+            message: format!("Invalid value: {value}: {detail}"),
         }
     }
 
     /// Creates a `FIELD: Required value: DETAIL` error.
-    pub fn required(field: &str, why: &str) -> FieldError {
+    pub fn required(field: &str, detail: &str) -> FieldError {
         let message =
-            if why.is_empty() { "Required value".to_owned() } else { format!("Required value: {why}") };
+            if detail.is_empty() { "Required value".to_owned() } else { format!("Required value: {detail}") };
         FieldError { reason: "FieldValueRequired", field: field.to_owned(), message }
     }
 
     /// Creates a `FIELD: Forbidden: DETAIL` error.
-    pub fn forbidden(field: &str, why: &str) -> FieldError {
+    pub fn forbidden(field: &str, detail: &str) -> FieldError {
         FieldError {
             reason: "FieldValueForbidden",
             field: field.to_owned(),
-            message: format!("Forbidden: {why}"),
+            message: format!("Forbidden: {detail}"),
         }
     }
 
-    fn line(&self) -> String {
+    fn describe(&self) -> String {
         format!("{}: {}", self.field, self.message)
     }
 }
 
-fn details(r: &Resource, name: &str) -> Value {
-    let mut details = json!({ "name": name, "kind": r.plural });
-    if !r.group.is_empty() {
-        details["group"] = json!(r.group);
+fn object_details(resource: &Resource, name: &str) -> Value {
+    let mut details = json!({ "name": name, "kind": resource.plural });
+    if !resource.group.is_empty() {
+        details["group"] = json!(resource.group);
     }
     details
 }
@@ -90,10 +90,10 @@ impl Status {
     }
 
     /// Creates a 404 error for a missing object.
-    pub fn not_found(r: &Resource, name: &str) -> Status {
+    pub fn not_found(resource: &Resource, name: &str) -> Status {
         Status {
-            details: Some(details(r, name)),
-            ..Status::new(404, "NotFound", format!("{} {name:?} not found", r.qualified()))
+            details: Some(object_details(resource, name)),
+            ..Status::new(404, "NotFound", format!("{} {name:?} not found", resource.qualified_name()))
         }
     }
 
@@ -106,62 +106,74 @@ impl Status {
     }
 
     /// Creates a 409 error for a name that is already in use.
-    pub fn already_exists(r: &Resource, name: &str) -> Status {
+    pub fn already_exists(resource: &Resource, name: &str) -> Status {
         Status {
-            details: Some(details(r, name)),
-            ..Status::new(409, "AlreadyExists", format!("{} {name:?} already exists", r.qualified()))
+            details: Some(object_details(resource, name)),
+            ..Status::new(
+                409,
+                "AlreadyExists",
+                format!("{} {name:?} already exists", resource.qualified_name()),
+            )
         }
     }
 
     /// Creates a 409 error for a write or precondition that conflicts with the current state.
-    pub fn conflict(r: &Resource, name: &str, why: &str) -> Status {
+    pub fn conflict(resource: &Resource, name: &str, detail: &str) -> Status {
         Status {
-            details: Some(details(r, name)),
+            details: Some(object_details(resource, name)),
             ..Status::new(
                 409,
                 "Conflict",
-                format!("Operation cannot be fulfilled on {} {name:?}: {why}", r.qualified()),
+                format!("Operation cannot be fulfilled on {} {name:?}: {detail}", resource.qualified_name()),
             )
         }
     }
 
     /// Creates a 409 error for a stale `resourceVersion`.
-    pub fn modified(r: &Resource, name: &str) -> Status {
+    pub fn modified(resource: &Resource, name: &str) -> Status {
         Status::conflict(
-            r,
+            resource,
             name,
             "the object has been modified; please apply your changes to the latest version and try again",
         )
     }
 
     /// Creates a 403 error for an object, or for the whole resource if `name` is empty.
-    pub fn forbidden(r: &Resource, name: &str, why: &str) -> Status {
-        let what = if name.is_empty() { r.qualified() } else { format!("{} {name:?}", r.qualified()) };
+    pub fn forbidden(resource: &Resource, name: &str, detail: &str) -> Status {
+        let subject = if name.is_empty() {
+            resource.qualified_name()
+        } else {
+            format!("{} {name:?}", resource.qualified_name())
+        };
         Status {
-            details: Some(details(r, name)),
-            ..Status::new(403, "Forbidden", format!("{what} is forbidden: {why}"))
+            details: Some(object_details(resource, name)),
+            ..Status::new(403, "Forbidden", format!("{subject} is forbidden: {detail}"))
         }
     }
 
     /// Creates a 422 error with one cause per field error.
-    pub fn invalid(r: &Resource, name: &str, errors: &[FieldError]) -> Status {
-        let mut details = json!({ "name": name, "kind": r.kind });
-        if !r.group.is_empty() {
-            details["group"] = json!(r.group);
+    pub fn invalid(resource: &Resource, name: &str, errors: &[FieldError]) -> Status {
+        let mut details = json!({ "name": name, "kind": resource.kind });
+        if !resource.group.is_empty() {
+            details["group"] = json!(resource.group);
         }
         details["causes"] = errors
             .iter()
             .map(|e| json!({ "reason": e.reason, "message": e.message, "field": e.field }))
             .collect();
-        let lines: Vec<String> = errors.iter().map(FieldError::line).collect();
-        let all = match lines.as_slice() {
-            [one] => one.clone(),
+        let lines: Vec<String> = errors.iter().map(FieldError::describe).collect();
+        let summary = match lines.as_slice() {
+            [only] => only.clone(),
             many => format!("[{}]", many.join(", ")),
         };
-        let kind = if r.group.is_empty() { r.kind.to_owned() } else { format!("{}.{}", r.kind, r.group) };
+        let kind = if resource.group.is_empty() {
+            resource.kind.to_owned()
+        } else {
+            format!("{}.{}", resource.kind, resource.group)
+        };
         Status {
             details: Some(details),
-            ..Status::new(422, "Invalid", format!("{kind} {name:?} is invalid: {all}"))
+            ..Status::new(422, "Invalid", format!("{kind} {name:?} is invalid: {summary}"))
         }
     }
 
@@ -185,14 +197,14 @@ impl Status {
 
     /// Sets `details.retryAfterSeconds` and the `Retry-After` header. A value of 0 omits both.
     #[must_use]
-    pub fn retry_after(mut self, seconds: u32) -> Status {
+    pub fn with_retry_after(mut self, seconds: u32) -> Status {
         self.retry_after = seconds;
         self
     }
 
     /// Appends an entry to `details.causes`.
     #[must_use]
-    pub fn cause(mut self, reason: &str, message: &str, field: Option<&str>) -> Status {
+    pub fn with_cause(mut self, reason: &str, message: &str, field: Option<&str>) -> Status {
         let mut cause = json!({ "reason": reason, "message": message });
         if let Some(field) = field {
             cause["field"] = json!(field);
@@ -242,11 +254,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_errors_as_the_server_does() {
-        let gone = Status::not_found(&DEPLOYMENTS, "web");
-        assert_eq!(gone.message, "deployments.apps \"web\" not found");
+    fn messages_match_api_server() {
+        let not_found = Status::not_found(&DEPLOYMENTS, "web");
+        assert_eq!(not_found.message, "deployments.apps \"web\" not found");
         assert_eq!(
-            gone.to_value()["details"],
+            not_found.to_value()["details"],
             json!({ "name": "web", "kind": "deployments", "group": "apps" })
         );
         let name = FieldError::invalid("metadata.name", &json!("X"), "no");
@@ -256,9 +268,9 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_written_only_above_zero() {
-        let full = Status::new(429, "TooManyRequests", "x").cause("DisruptionBudget", "y", None);
-        assert_eq!(full.to_value()["details"].get("retryAfterSeconds"), None);
-        assert_eq!(full.retry_after(10).to_value()["details"]["retryAfterSeconds"], 10);
+    fn omits_zero_retry_after() {
+        let throttled = Status::new(429, "TooManyRequests", "x").with_cause("DisruptionBudget", "y", None);
+        assert_eq!(throttled.to_value()["details"].get("retryAfterSeconds"), None);
+        assert_eq!(throttled.with_retry_after(10).to_value()["details"]["retryAfterSeconds"], 10);
     }
 }

@@ -13,7 +13,7 @@ fn pod(name: &str) -> Value {
     })
 }
 
-fn owned(name: &str, owner: &Object) -> Value {
+fn owned_pod(name: &str, owner: &Object) -> Value {
     let mut object = pod(name);
     object["metadata"]["ownerReferences"] =
         json!([{ "kind": owner["kind"], "name": meta::name(owner), "uid": meta::uid(owner) }]);
@@ -21,21 +21,21 @@ fn owned(name: &str, owner: &Object) -> Value {
 }
 
 #[test]
-fn create_fills_identity_and_refuses_twins() {
+fn create_sets_identity_and_rejects_duplicates() {
     let store = Store::new();
-    let made = store.create(&PODS, pod("x")).unwrap();
-    assert_eq!(made["metadata"]["resourceVersion"], "2");
-    assert_eq!(made["apiVersion"], "v1");
-    assert_eq!(meta::uid(&made).len(), 36);
-    let twin = store.create(&PODS, pod("x")).unwrap_err();
-    assert_eq!((twin.code, twin.reason), (409, "AlreadyExists"));
-    assert_eq!(twin.message, "pods \"x\" already exists");
+    let created = store.create(&PODS, pod("x")).unwrap();
+    assert_eq!(created["metadata"]["resourceVersion"], "2");
+    assert_eq!(created["apiVersion"], "v1");
+    assert_eq!(meta::uid(&created).len(), 36);
+    let duplicate = store.create(&PODS, pod("x")).unwrap_err();
+    assert_eq!((duplicate.code, duplicate.reason), (409, "AlreadyExists"));
+    assert_eq!(duplicate.message, "pods \"x\" already exists");
     let named = json!({ "metadata": { "generateName": "x-", "namespace": "a" } });
     assert_eq!(meta::name(&store.create(&PODS, named).unwrap()).len(), 7);
 }
 
 #[test]
-fn replace_checks_the_version_and_counts_generations() {
+fn replace_checks_version_and_increments_generation() {
     let store = Store::new();
     let object = json!({ "metadata": { "name": "d", "namespace": "a" }, "spec": { "replicas": 1 } });
     let first = store.create(&DEPLOYMENTS, object).unwrap();
@@ -54,91 +54,88 @@ fn replace_checks_the_version_and_counts_generations() {
 }
 
 #[test]
-fn pods_get_grace_which_only_shrinks() {
+fn pod_grace_period_can_only_shrink() {
     let store = Store::new();
     store.create(&PODS, pod("x")).unwrap();
-    let (marked, gone) = store.delete_reporting(&PODS, "a", "x", &Deletion::default()).unwrap();
-    assert!(!gone);
+    let (marked, is_removed) = store.delete_with_outcome(&PODS, "a", "x", &DeleteOptions::default()).unwrap();
+    assert!(!is_removed);
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 30);
-    let longer = Deletion { grace: Some(60), ..Deletion::default() };
+    let longer = DeleteOptions { grace: Some(60), ..DeleteOptions::default() };
     let same = store.delete(&PODS, "a", "x", &longer).unwrap();
     assert_eq!(same["metadata"]["deletionGracePeriodSeconds"], 30);
-    let shorter = Deletion { grace: Some(5), ..Deletion::default() };
-    let cut = store.delete(&PODS, "a", "x", &shorter).unwrap();
-    assert_eq!(cut["metadata"]["deletionGracePeriodSeconds"], 5);
-    assert!(store.delete_reporting(&PODS, "a", "x", &Deletion::now()).unwrap().1);
+    let shorter = DeleteOptions { grace: Some(5), ..DeleteOptions::default() };
+    let shortened = store.delete(&PODS, "a", "x", &shorter).unwrap();
+    assert_eq!(shortened["metadata"]["deletionGracePeriodSeconds"], 5);
+    assert!(store.delete_with_outcome(&PODS, "a", "x", &DeleteOptions::now()).unwrap().1);
     assert!(store.get(&PODS, "a", "x").is_none());
 }
 
 #[test]
-fn pods_that_run_nowhere_go_at_once() {
+fn unscheduled_pod_is_removed_immediately() {
     let store = Store::new();
     let mut pending = pod("x");
     pending["spec"]["nodeName"] = json!("");
     store.create(&PODS, pending).unwrap();
-    assert!(store.delete_reporting(&PODS, "a", "x", &Deletion::default()).unwrap().1);
+    assert!(store.delete_with_outcome(&PODS, "a", "x", &DeleteOptions::default()).unwrap().1);
 }
 
 #[test]
-fn finalizers_hold_an_object() {
+fn finalizer_blocks_removal() {
     let store = Store::new();
     let mut held = pod("x");
     held["metadata"]["finalizers"] = json!(["keep"]);
     store.create(&PODS, held).unwrap();
-    assert!(!store.delete_reporting(&PODS, "a", "x", &Deletion::now()).unwrap().1);
+    assert!(!store.delete_with_outcome(&PODS, "a", "x", &DeleteOptions::now()).unwrap().1);
     store.modify(&PODS, "a", "x", |p| meta::set_finalizers(p, &[])).unwrap();
     assert!(store.get(&PODS, "a", "x").is_none());
 }
 
 #[test]
-fn preconditions_refuse_another_object() {
+fn delete_rejects_uid_mismatch() {
     let store = Store::new();
     store.create(&PODS, pod("x")).unwrap();
-    let other = Deletion { uid: Some("u".into()), ..Deletion::default() };
-    let refused = store.delete(&PODS, "a", "x", &other).unwrap_err();
-    assert_eq!(refused.code, 409);
-    assert!(
-        refused.message.contains("the UID in the precondition (u) does not match"),
-        "{}",
-        refused.message
-    );
+    let other = DeleteOptions { uid: Some("u".into()), ..DeleteOptions::default() };
+    let error = store.delete(&PODS, "a", "x", &other).unwrap_err();
+    assert_eq!(error.code, 409);
+    assert!(error.message.contains("the UID in the precondition (u) does not match"), "{}", error.message);
 }
 
 #[test]
-fn dependents_follow_their_owner() {
+fn deleting_owner_deletes_dependents() {
     let store = Store::new();
     let set = store.create(&REPLICA_SETS, json!({ "metadata": { "name": "r", "namespace": "a" } })).unwrap();
-    store.create(&PODS, owned("x", &set)).unwrap();
-    store.delete(&REPLICA_SETS, "a", "r", &Deletion::default()).unwrap();
+    store.create(&PODS, owned_pod("x", &set)).unwrap();
+    store.delete(&REPLICA_SETS, "a", "r", &DeleteOptions::default()).unwrap();
     assert!(meta::is_deleting(&store.get(&PODS, "a", "x").unwrap()));
 }
 
 #[test]
-fn foreground_waits_and_orphan_lets_go() {
+fn honors_foreground_and_orphan_propagation() {
     let store = Store::new();
     let set = store.create(&REPLICA_SETS, json!({ "metadata": { "name": "r", "namespace": "a" } })).unwrap();
-    store.create(&PODS, owned("x", &set)).unwrap();
-    let foreground = Deletion { propagation: Propagation::Foreground, ..Deletion::default() };
-    assert!(!store.delete_reporting(&REPLICA_SETS, "a", "r", &foreground).unwrap().1);
+    store.create(&PODS, owned_pod("x", &set)).unwrap();
+    let foreground = DeleteOptions { propagation: Propagation::Foreground, ..DeleteOptions::default() };
+    assert!(!store.delete_with_outcome(&REPLICA_SETS, "a", "r", &foreground).unwrap().1);
     store.remove(&PODS, "a", "x");
     assert!(store.get(&REPLICA_SETS, "a", "r").is_none());
 
     let set = store.create(&REPLICA_SETS, json!({ "metadata": { "name": "s", "namespace": "a" } })).unwrap();
-    store.create(&PODS, owned("y", &set)).unwrap();
-    let orphan = Deletion { propagation: Propagation::Orphan, ..Deletion::default() };
+    store.create(&PODS, owned_pod("y", &set)).unwrap();
+    let orphan = DeleteOptions { propagation: Propagation::Orphan, ..DeleteOptions::default() };
     store.delete(&REPLICA_SETS, "a", "s", &orphan).unwrap();
-    let left = store.get(&PODS, "a", "y").unwrap();
-    assert!(!meta::is_deleting(&left) && meta::owner_uids(&left).is_empty());
+    let orphaned = store.get(&PODS, "a", "y").unwrap();
+    assert!(!meta::is_deleting(&orphaned) && meta::owner_uids(&orphaned).is_empty());
 }
 
 #[test]
-fn a_namespace_goes_when_it_is_empty() {
+fn terminating_namespace_is_removed_when_empty() {
     let store = Store::new();
     store.create(&NAMESPACES, json!({ "metadata": { "name": "a" } })).unwrap();
     store.create(&PODS, pod("x")).unwrap();
-    let (left, gone) = store.delete_reporting(&NAMESPACES, "", "a", &Deletion::default()).unwrap();
-    assert!(!gone);
-    assert_eq!(left["status"]["phase"], "Terminating");
+    let (namespace, is_removed) =
+        store.delete_with_outcome(&NAMESPACES, "", "a", &DeleteOptions::default()).unwrap();
+    assert!(!is_removed);
+    assert_eq!(namespace["status"]["phase"], "Terminating");
     // An event emitted while the pod stops must not keep the namespace alive.
     store.create(&EVENTS, json!({ "metadata": { "name": "killing", "namespace": "a" } })).unwrap();
     store.remove(&PODS, "a", "x");
@@ -147,15 +144,15 @@ fn a_namespace_goes_when_it_is_empty() {
 }
 
 #[tokio::test]
-async fn subscriptions_see_every_change_in_order() {
+async fn subscription_receives_changes_in_order() {
     let store = Store::new();
-    let mut feed = store.subscribe(None).unwrap();
+    let mut subscription = store.subscribe(None).unwrap();
     store.create(&NODES, json!({ "metadata": { "name": "n" } })).unwrap();
     store.modify(&NODES, "", "n", |n| n["spec"]["unschedulable"] = json!(true)).unwrap();
     store.remove(&NODES, "", "n");
     let mut seen = Vec::new();
     for _ in 0..3 {
-        seen.push(feed.next().await.unwrap());
+        seen.push(subscription.next().await.unwrap());
     }
     let kinds: Vec<ChangeKind> = seen.iter().map(|c| c.kind).collect();
     assert_eq!(kinds, [ChangeKind::Added, ChangeKind::Modified, ChangeKind::Deleted]);
@@ -168,10 +165,10 @@ async fn subscriptions_see_every_change_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_subscription_wakes() {
+async fn write_wakes_waiting_subscription() {
     let store = Store::new();
-    let mut feed = store.subscribe(None).unwrap();
-    let waiting = tokio::spawn(async move { feed.next().await.map(|c| c.kind) });
+    let mut subscription = store.subscribe(None).unwrap();
+    let waiting = tokio::spawn(async move { subscription.next().await.map(|c| c.kind) });
     tokio::task::yield_now().await;
     store.create(&NODES, json!({ "metadata": { "name": "n" } })).unwrap();
     assert_eq!(waiting.await.unwrap(), Some(ChangeKind::Added));

@@ -28,30 +28,30 @@ impl Controller for Attachments {
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == PODS && has_claims(&change.object) && !node_of(&change.object).is_empty() {
-            context.mark(Key::cluster(node_of(&change.object)));
+            context.enqueue(Key::cluster(node_of(&change.object)));
         }
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
-        let wanted = wanted(context, &key.name);
+        let desired = volumes_in_use(context, &key.name);
         let present = context.index.attached_to(&key.name).cloned().unwrap_or_default();
-        for volume in wanted.difference(&present) {
+        for volume in desired.difference(&present) {
             attach(context, &key.name, volume);
         }
-        for volume in present.difference(&wanted) {
-            let place = attachment_name(&key.name, volume);
-            let due = *self
+        for volume in present.difference(&desired) {
+            let attachment = attachment_name(&key.name, volume);
+            let detach_at = *self
                 .unused_since
-                .entry(place.clone())
-                .or_insert_with(|| context.moment(context.timings.detach));
-            if due > Instant::now() {
-                context.mark_at(key.clone(), due);
+                .entry(attachment.clone())
+                .or_insert_with(|| context.deadline_after(context.timings.detach));
+            if detach_at > Instant::now() {
+                context.enqueue_at(key.clone(), detach_at);
             } else {
-                self.unused_since.remove(&place);
-                context.store.remove(&VOLUME_ATTACHMENTS, "", &place);
+                self.unused_since.remove(&attachment);
+                context.store.remove(&VOLUME_ATTACHMENTS, "", &attachment);
             }
         }
-        for volume in &wanted {
+        for volume in &desired {
             self.unused_since.remove(&attachment_name(&key.name, volume));
         }
     }
@@ -62,7 +62,7 @@ fn has_claims(pod: &Value) -> bool {
 }
 
 /// Returns the volumes that a node's non-terminal pods use.
-fn wanted(context: &Context, node: &str) -> BTreeSet<String> {
+fn volumes_in_use(context: &Context, node: &str) -> BTreeSet<String> {
     let running = context.index.pods_on(node).filter(|pod| !is_terminal(pod));
     running.flat_map(|pod| claimed_volumes(pod, context)).collect()
 }
@@ -83,11 +83,11 @@ fn attach(context: &Context, node: &str, volume: &str) {
 }
 
 /// The annotation on pods whose volumes are local to the node where they first start.
-pub const LOCAL: &str = "sim.pitstop.dev/local";
+pub const LOCAL_VOLUME_ANNOTATION: &str = "sim.pitstop.dev/local";
 
 /// Creates local PersistentVolumes on `node` for the claims of a pod that is annotated to use them.
-pub fn provision(context: &Context, pod: &Value, node: &str) {
-    if annotation(pod, LOCAL) != "true" {
+pub fn provision_local_volumes(context: &Context, pod: &Value, node: &str) {
+    if annotation(pod, LOCAL_VOLUME_ANNOTATION) != "true" {
         return;
     }
     for volume in items(pod, "/spec/volumes") {

@@ -6,17 +6,17 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::events::{self, Events};
+use super::events::{self, EventRecorder};
 use super::index::Index;
 use super::read::{Key, fingerprint, is_deleting};
-use super::settle::Newborn;
-use super::work::Work;
+use super::settle::PodBatch;
+use super::work_queue::WorkQueue;
 use crate::api::faults::Faults;
 use crate::machine::Machine;
 use crate::pace::Pace;
 use crate::scenario::{ClusterSpec, NodeSpec, Scenario, Timings, Unsteady};
 use crate::store::resources::{self, Resource};
-use crate::store::{Change, Deletion, Object, Store, clock};
+use crate::store::{Change, DeleteOptions, Object, Store, clock};
 
 /// The environment in which a controller runs. Writes to the store are delivered as changes before the next work item
 /// is processed.
@@ -30,14 +30,14 @@ pub struct Context {
     /// The node specs by name, as their kubelets would register them.
     pub specs: BTreeMap<String, NodeSpec>,
     /// Each node's position among all nodes, which determines its pod CIDR.
-    pub places: HashMap<String, usize>,
+    pub node_indexes: HashMap<String, usize>,
     pub cluster: ClusterSpec,
     /// The simulated delays, at speed 1.
     pub timings: Timings,
     pub kubelets: BTreeSet<String>,
     pub is_disruption_stalled: bool,
     /// The nodes whose kubelet and containers are restarting without a reboot.
-    pub starting_anew: BTreeSet<String>,
+    pub restarting: BTreeSet<String>,
     /// The nodes whose readiness is about to start flapping.
     pub unsteady: Vec<(String, Unsteady)>,
     pub stalled_leaders: BTreeSet<String>,
@@ -47,14 +47,14 @@ pub struct Context {
     pub is_api_down: bool,
     pub has_quorum: bool,
     /// The pods whose creation is deferred while settling.
-    pub(super) newborn: VecDeque<Newborn>,
-    pub(super) work: Work,
+    pub(super) pending_pods: VecDeque<PodBatch>,
+    pub(super) work: WorkQueue,
     /// The index of the controller that is currently running.
     pub(super) current: usize,
-    pub(super) wants_resume: bool,
-    pub(super) events: Events,
+    pub(super) resume_requested: bool,
+    pub(super) events: EventRecorder,
     pace: Pace,
-    luck: Option<u64>,
+    jitter_seed: Option<u64>,
     /// Whether a scenario is being populated. While settling, all delays are zero and periodic work is skipped.
     is_settling: bool,
 }
@@ -71,25 +71,25 @@ impl Context {
             index: Index::default(),
             control_planes: machines.values().filter(|machine| machine.is_control_plane()).cloned().collect(),
             machines,
-            places: specs.keys().cloned().zip(0..).collect(),
+            node_indexes: specs.keys().cloned().zip(0..).collect(),
             specs,
             cluster: scenario.cluster.clone(),
             timings: scenario.timings.clone(),
             kubelets: BTreeSet::new(),
             is_disruption_stalled: false,
-            starting_anew: BTreeSet::new(),
+            restarting: BTreeSet::new(),
             unsteady: Vec::new(),
             stalled_leaders: BTreeSet::new(),
             faults: Faults::new(),
             is_api_down: false,
             has_quorum: true,
-            newborn: VecDeque::new(),
-            work: Work::default(),
+            pending_pods: VecDeque::new(),
+            work: WorkQueue::default(),
             current: 0,
-            wants_resume: false,
-            events: Events::default(),
+            resume_requested: false,
+            events: EventRecorder::default(),
             pace,
-            luck: scenario.luck,
+            jitter_seed: scenario.jitter_seed,
             is_settling: false,
         }
     }
@@ -102,18 +102,18 @@ impl Context {
     }
 
     /// Rebuilds the index from the store. This is needed at startup and after falling behind the history.
-    pub fn read_all(&mut self) {
+    pub fn rebuild_index(&mut self) {
         self.index = Index::default();
         for resource in self.store.kinds().all() {
             for object in self.store.list(resource, None) {
-                self.index.take(resource, &object);
+                self.index.insert(resource, &object);
             }
         }
     }
 
     /// Applies a change to the index.
-    pub fn fold(&mut self, change: &Change) {
-        self.index.fold(change);
+    pub fn index_change(&mut self, change: &Change) {
+        self.index.apply(change);
     }
 
     /// Returns `true` while a scenario is being populated.
@@ -123,20 +123,20 @@ impl Context {
 
     /// Converts a simulated `duration` to real time, which is zero while settling.
     pub fn delay(&self, duration: impl Into<Duration>) -> Duration {
-        if self.is_settling { Duration::ZERO } else { self.pace.of(duration.into()) }
+        if self.is_settling { Duration::ZERO } else { self.pace.scale(duration.into()) }
     }
 
     /// Scales `base` by a factor from 0.5 to 3 that is fixed for each seed, stage and pod owner. Returns `base` if
     /// there is no jitter seed.
-    pub fn varied(&self, pod: &Value, stage: &str, usual: Duration) -> Duration {
-        let Some(luck) = self.luck else { return usual };
+    pub fn jittered(&self, pod: &Value, stage: &str, base: Duration) -> Duration {
+        let Some(seed) = self.jitter_seed else { return base };
         let owner = super::read::controller_uid(pod);
-        let share = fingerprint(&format!("{luck} {stage} {owner}")) % 1000;
-        usual.mul_f64(0.5 * 6_f64.powf(f64::from(share) / 999.0))
+        let sample = fingerprint(&format!("{seed} {stage} {owner}")) % 1000;
+        base.mul_f64(0.5 * 6_f64.powf(f64::from(sample) / 999.0))
     }
 
     /// Returns the instant at which the simulated `duration` will have passed.
-    pub fn moment(&self, duration: impl Into<Duration>) -> Instant {
+    pub fn deadline_after(&self, duration: impl Into<Duration>) -> Instant {
         Instant::now() + self.delay(duration)
     }
 
@@ -147,41 +147,41 @@ impl Context {
     }
 
     /// Queues `key` for the current controller.
-    pub fn mark(&mut self, key: Key) {
+    pub fn enqueue(&mut self, key: Key) {
         self.work.push((self.current, key));
     }
 
     /// Queues `key` for the current controller at `deadline`, or immediately if that has passed.
-    pub fn mark_at(&mut self, key: Key, at: Instant) {
-        if at <= Instant::now() {
-            self.mark(key);
+    pub fn enqueue_at(&mut self, key: Key, deadline: Instant) {
+        if deadline <= Instant::now() {
+            self.enqueue(key);
         } else {
-            self.work.push_at((self.current, key), at);
+            self.work.push_at((self.current, key), deadline);
         }
     }
 
     /// Queues `key` for the current controller after a simulated delay.
-    pub fn mark_after(&mut self, key: Key, duration: impl Into<Duration>) {
-        let at = self.moment(duration);
-        self.mark_at(key, at);
+    pub fn enqueue_after(&mut self, key: Key, duration: impl Into<Duration>) {
+        let deadline = self.deadline_after(duration);
+        self.enqueue_at(key, deadline);
     }
 
     /// Queues the next periodic sync of `key` for the current controller. Does nothing while settling.
-    pub fn mark_every(&mut self, key: Key, duration: impl Into<Duration>) {
+    pub fn enqueue_periodic(&mut self, key: Key, duration: impl Into<Duration>) {
         if !self.is_settling {
-            self.mark_after(key, duration);
+            self.enqueue_after(key, duration);
         }
     }
 
     /// Makes all controllers process the work that they deferred.
     pub fn resume(&mut self) {
-        self.wants_resume = true;
+        self.resume_requested = true;
     }
 
     /// Returns the timestamp for fields such as `lastTransitionTime`. While settling, it is a time in the past derived
     /// from `key`.
     pub fn stamp(&self, key: &str) -> String {
-        clock::seconds(self.stamp_at(key))
+        clock::format_seconds(self.stamp_at(key))
     }
 
     /// Returns the unformatted time behind `stamp`. While settling, a lost node's key yields the time when its machine
@@ -190,16 +190,16 @@ impl Context {
         let now = self.store.clock().timestamp();
         let lost = self.specs.get(key).and_then(|spec| spec.lost).filter(|_| !self.kubelets.contains(key));
         match lost.filter(|_| self.is_settling) {
-            Some(lost) => clock::shifted(now, -i64::try_from(lost.0.as_secs()).unwrap_or_default()),
+            Some(lost) => clock::add_seconds(now, -i64::try_from(lost.0.as_secs()).unwrap_or_default()),
             None if self.is_settling => self.ago(fingerprint(key) % 400 + 100),
             None => now,
         }
     }
 
     /// Returns the time that lies `permille` thousandths of the cluster's age in the past.
-    fn ago(&self, share: u32) -> jiff::Timestamp {
+    fn ago(&self, permille: u32) -> jiff::Timestamp {
         let age = i64::try_from(self.cluster.age.0.as_secs()).unwrap_or_default();
-        clock::shifted(self.store.clock().timestamp(), -(age * i64::from(share) / 1000))
+        clock::add_seconds(self.store.clock().timestamp(), -(age * i64::from(permille) / 1000))
     }
 
     /// Returns an object from the store, if it exists.
@@ -209,15 +209,19 @@ impl Context {
 
     /// Creates an object. Returns `None` if the name is taken or the namespace is terminating.
     pub fn create(&self, resource: &'static Resource, mut object: Value) -> Option<Object> {
-        let home = object["metadata"]["namespace"].as_str().unwrap_or_default();
-        if self.store.get(&resources::NAMESPACES, "", home).is_some_and(|home| is_deleting(&home)) {
+        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+        if self
+            .store
+            .get(&resources::NAMESPACES, "", namespace)
+            .is_some_and(|namespace| is_deleting(&namespace))
+        {
             return None;
         }
         if object["apiVersion"].is_null() {
             object["apiVersion"] = resource.api_version().into();
             object["kind"] = resource.kind.into();
         }
-        self.date(resource, &mut object);
+        self.backdate(resource, &mut object);
         self.store.create(resource, object).ok()
     }
 
@@ -230,18 +234,18 @@ impl Context {
     /// settling.
     pub fn create_pods(&mut self, pod: Value, count: usize) -> Vec<Object> {
         if self.is_settling {
-            self.newborn.push_back(Newborn::new(pod, count));
+            self.pending_pods.push_back(PodBatch::new(pod, count));
             return Vec::new();
         }
         std::iter::repeat_n(pod, count).filter_map(|pod| self.create(&resources::PODS, pod)).collect()
     }
 
     /// While settling, gives a new object a creation timestamp in the past.
-    pub fn date(&self, resource: &Resource, object: &mut Value) {
+    pub fn backdate(&self, resource: &Resource, object: &mut Value) {
         if self.is_settling && object["metadata"]["creationTimestamp"].is_null() {
             let name = object["metadata"]["name"].as_str().or(object["metadata"]["generateName"].as_str());
-            let share = share_of_age(resource, name.unwrap_or_default());
-            object["metadata"]["creationTimestamp"] = clock::seconds(self.ago(share)).into();
+            let permille = age_permille(resource, name.unwrap_or_default());
+            object["metadata"]["creationTimestamp"] = clock::format_seconds(self.ago(permille)).into();
         }
     }
 
@@ -257,30 +261,30 @@ impl Context {
 
     /// Deletes an object with default options, provided that it has this UID.
     pub fn delete(&self, resource: &'static Resource, key: &Key, uid: &str) {
-        let how = Deletion { uid: Some(uid.to_owned()), ..Deletion::default() };
-        let _ = self.store.delete(resource, &key.namespace, &key.name, &how);
+        let options = DeleteOptions { uid: Some(uid.to_owned()), ..DeleteOptions::default() };
+        let _ = self.store.delete(resource, &key.namespace, &key.name, &options);
     }
 
     /// Deletes the pod with this UID with a zero grace period, which removes it unless it has finalizers.
     pub fn delete_now(&self, key: &Key, uid: &str) {
-        let how = Deletion { uid: Some(uid.to_owned()), grace: Some(0), ..Deletion::default() };
-        let _ = self.store.delete(&resources::PODS, &key.namespace, &key.name, &how);
+        let options = DeleteOptions { uid: Some(uid.to_owned()), grace: Some(0), ..DeleteOptions::default() };
+        let _ = self.store.delete(&resources::PODS, &key.namespace, &key.name, &options);
     }
 
     /// Records a Normal event for an object. Does nothing while settling.
-    pub fn tell(&mut self, about: &Value, reason: &str, message: &str, component: &str) {
-        self.record("Normal", about, reason, message, component);
+    pub fn record_normal(&mut self, object: &Value, reason: &str, message: &str, component: &str) {
+        self.record_event("Normal", object, reason, message, component);
     }
 
     /// Records a Warning event for an object. Does nothing while settling.
-    pub fn warn(&mut self, about: &Value, reason: &str, message: &str, component: &str) {
-        self.record("Warning", about, reason, message, component);
+    pub fn record_warning(&mut self, object: &Value, reason: &str, message: &str, component: &str) {
+        self.record_event("Warning", object, reason, message, component);
     }
 
-    fn record(&mut self, kind: &str, about: &Value, reason: &str, message: &str, component: &str) {
+    fn record_event(&mut self, kind: &str, object: &Value, reason: &str, message: &str, component: &str) {
         if !self.is_settling {
-            let note = events::Note { kind, reason, message, component };
-            self.events.record(&self.store, about, &note);
+            let note = events::NewEvent { kind, reason, message, component };
+            self.events.record(&self.store, object, &note);
         }
     }
 
@@ -297,7 +301,7 @@ impl Context {
 
 /// Returns an object's age in thousandths of the cluster's age. Cluster-scoped objects are the oldest and pods the
 /// youngest.
-fn share_of_age(resource: &Resource, name: &str) -> u32 {
+fn age_permille(resource: &Resource, name: &str) -> u32 {
     if !resource.namespaced {
         1000
     } else if *resource == resources::PODS {

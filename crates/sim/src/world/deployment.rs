@@ -5,18 +5,18 @@ use serde_json::{Map, Value, json};
 
 use super::context::{Context, owner_reference};
 use super::read::{
-    Key, annotation, generation, int, is_deleting, letters, name, replicas, set_condition, text, uid,
+    Key, annotation, generation, int, is_deleting, name, name_hash, replicas, set_condition, text, uid,
 };
-use super::replicaset::{is_owned_by, is_status_only, mark_owner_of};
-use super::rollout::{self, Set};
+use super::replicaset::{enqueue_owner, is_owned_by, is_status_only};
+use super::rollout::{self, ReplicaCounts};
 use super::{Change, Controller};
 use crate::store::Object;
 use crate::store::resources::{DEPLOYMENTS, REPLICA_SETS};
 
 const COMPONENT: &str = "deployment-controller";
-const REVISION: &str = "deployment.kubernetes.io/revision";
+const REVISION_ANNOTATION: &str = "deployment.kubernetes.io/revision";
 /// The label that distinguishes the ReplicaSets of a Deployment.
-const HASH: &str = "pod-template-hash";
+const HASH_LABEL: &str = "pod-template-hash";
 
 /// The Deployment controller. Its work queue keys identify Deployments.
 pub struct Deployments;
@@ -26,7 +26,7 @@ impl Controller for Deployments {
         "deployment"
     }
 
-    fn only_counts(&self, key: &Key, context: &Context) -> bool {
+    fn only_aggregates(&self, key: &Key, context: &Context) -> bool {
         let deployment = context.get(&DEPLOYMENTS, key);
         deployment.is_some_and(|deployment| context.index.owned_by(uid(&deployment)).next().is_some())
     }
@@ -34,10 +34,10 @@ impl Controller for Deployments {
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == DEPLOYMENTS {
             if !is_status_only(change) {
-                context.mark(Key::of(&change.object));
+                context.enqueue(Key::of(&change.object));
             }
         } else if *change.resource == REPLICA_SETS {
-            mark_owner_of(&change.object, context, DEPLOYMENTS.kind);
+            enqueue_owner(&change.object, context, DEPLOYMENTS.kind);
         }
     }
 
@@ -50,18 +50,18 @@ impl Controller for Deployments {
             context.index.owned_by(uid(&deployment)).filter(|(plural, _)| *plural == REPLICA_SETS.plural);
         let mut sets: Vec<Object> = owned.filter_map(|(_, key)| context.get(&REPLICA_SETS, key)).collect();
         sets.retain(|set| is_owned_by(set, &deployment));
-        let place = sets.iter().position(|set| is_same_template(set, &deployment));
+        let position = sets.iter().position(|set| is_same_template(set, &deployment));
         let paused = deployment["spec"]["paused"] == true;
-        let new = match place {
-            Some(place) => Some(sets.remove(place)),
+        let new = match position {
+            Some(position) => Some(sets.remove(position)),
             None if paused => None,
-            None => create_set(context, &deployment, &sets),
+            None => create_replica_set(context, &deployment, &sets),
         };
         if !paused && let Some(new) = &new {
-            keep_revision(context, &deployment, new, &sets);
-            replace(context, &deployment, new, &sets);
-            clean_up(context, &deployment, &sets);
-            if place.is_none() && context.is_settling() {
+            sync_revision(context, &deployment, new, &sets);
+            advance_rollout(context, &deployment, new, &sets);
+            prune_old_replica_sets(context, &deployment, &sets);
+            if position.is_none() && context.is_settling() {
                 return; // the next look when its ReplicaSet has pods
             }
         }
@@ -71,21 +71,24 @@ impl Controller for Deployments {
 
 /// Returns whether the ReplicaSet has the Deployment's current pod template, like upstream's `EqualIgnoreHash`.
 fn is_same_template(set: &Value, deployment: &Value) -> bool {
-    let (ours, wanted) = (&set["spec"]["template"], &deployment["spec"]["template"]);
-    let (metadata, other) = (&ours["metadata"], &wanted["metadata"]);
-    ours["spec"] == wanted["spec"]
-        && fields(&metadata["labels"], HASH).eq(fields(&other["labels"], HASH))
-        && fields(metadata, "labels").eq(fields(other, "labels"))
+    let (actual, desired) = (&set["spec"]["template"], &deployment["spec"]["template"]);
+    let (metadata, other) = (&actual["metadata"], &desired["metadata"]);
+    actual["spec"] == desired["spec"]
+        && fields_except(&metadata["labels"], HASH_LABEL).eq(fields_except(&other["labels"], HASH_LABEL))
+        && fields_except(metadata, "labels").eq(fields_except(other, "labels"))
 }
 
 /// Iterates over the non-empty fields of a JSON object, skipping `excluded`.
-fn fields<'a>(map: &'a Value, but: &'static str) -> impl Iterator<Item = (&'a String, &'a Value)> {
+fn fields_except<'a>(
+    map: &'a Value,
+    excluded: &'static str,
+) -> impl Iterator<Item = (&'a String, &'a Value)> {
     let is_empty = |value: &Value| value.is_null() || value.as_object().is_some_and(Map::is_empty);
-    map.as_object().into_iter().flatten().filter(move |(key, value)| *key != but && !is_empty(value))
+    map.as_object().into_iter().flatten().filter(move |(key, value)| *key != excluded && !is_empty(value))
 }
 
 /// Returns a copy of `template` without empty metadata fields.
-fn strip(template: &Value) -> Value {
+fn strip_empty_metadata(template: &Value) -> Value {
     let mut template = template.clone();
     if let Some(metadata) = template["metadata"].as_object_mut() {
         metadata.retain(|_, value| !value.is_null() && value.as_object().is_none_or(|map| !map.is_empty()));
@@ -93,18 +96,18 @@ fn strip(template: &Value) -> Value {
     template
 }
 
-fn create_set(context: &mut Context, deployment: &Object, others: &[Object]) -> Option<Object> {
-    let template = strip(&deployment["spec"]["template"]);
-    let hash = letters(&template.to_string(), 10);
+fn create_replica_set(context: &mut Context, deployment: &Object, others: &[Object]) -> Option<Object> {
+    let template = strip_empty_metadata(&deployment["spec"]["template"]);
+    let hash = name_hash(&template.to_string(), 10);
     let mut template = template;
-    template["metadata"]["labels"][HASH] = hash.clone().into();
+    template["metadata"]["labels"][HASH_LABEL] = hash.clone().into();
     let mut selector = deployment["spec"]["selector"].clone();
-    selector["matchLabels"][HASH] = hash.clone().into();
+    selector["matchLabels"][HASH_LABEL] = hash.clone().into();
     let revision = others.iter().map(|set| revision(set)).max().unwrap_or_default() + 1;
     let set = json!({
         "metadata": {
             "name": format!("{}-{hash}", name(deployment)), "namespace": deployment["metadata"]["namespace"],
-            "labels": template["metadata"]["labels"], "annotations": { REVISION: revision.to_string() },
+            "labels": template["metadata"]["labels"], "annotations": { REVISION_ANNOTATION: revision.to_string() },
             "ownerReferences": owner_reference(&DEPLOYMENTS, deployment),
         },
         "spec": {
@@ -117,52 +120,59 @@ fn create_set(context: &mut Context, deployment: &Object, others: &[Object]) -> 
 }
 
 fn revision(set: &Value) -> i64 {
-    annotation(set, REVISION).parse().unwrap_or_default()
+    annotation(set, REVISION_ANNOTATION).parse().unwrap_or_default()
 }
 
 /// Gives the new ReplicaSet the highest revision and copies that revision to the Deployment.
-fn keep_revision(context: &Context, deployment: &Object, new: &Object, old: &[Object]) {
+fn sync_revision(context: &Context, deployment: &Object, new: &Object, old: &[Object]) {
     let highest = old.iter().map(|set| revision(set)).max().unwrap_or_default();
     let number = if revision(new) > highest { revision(new) } else { highest + 1 };
-    let put = |object: &mut Value| object["metadata"]["annotations"][REVISION] = number.to_string().into();
+    let set_revision = |object: &mut Value| {
+        object["metadata"]["annotations"][REVISION_ANNOTATION] = number.to_string().into()
+    };
     if revision(new) != number {
-        context.modify(&REPLICA_SETS, &Key::of(new), put);
+        context.modify(&REPLICA_SETS, &Key::of(new), set_revision);
     }
-    if annotation(deployment, REVISION) != number.to_string() {
-        context.modify(&DEPLOYMENTS, &Key::of(deployment), put);
+    if annotation(deployment, REVISION_ANNOTATION) != number.to_string() {
+        context.modify(&DEPLOYMENTS, &Key::of(deployment), set_revision);
     }
 }
 
 /// Advances the rollout from the `old` ReplicaSets to `new` by one step.
-fn replace(context: &mut Context, deployment: &Object, new: &Object, old: &[Object]) {
-    let wanted = replicas(deployment);
+fn advance_rollout(context: &mut Context, deployment: &Object, new: &Object, old: &[Object]) {
+    let desired = replicas(deployment);
     let strategy = &deployment["spec"]["strategy"];
     if text(strategy, "/type") == "Recreate" {
         for set in old {
             scale(context, deployment, set, 0);
         }
-        let is_gone = |set: &Object| int(set, "/status/replicas").unwrap_or_default() == 0;
-        let lingers = old.iter().any(|set| context.index.pods_of(uid(set)).next().is_some());
-        if old.iter().all(is_gone) && !lingers {
-            scale(context, deployment, new, wanted);
+        let is_scaled_down = |set: &Object| int(set, "/status/replicas").unwrap_or_default() == 0;
+        let has_old_pods = old.iter().any(|set| context.index.pods_of(uid(set)).next().is_some());
+        if old.iter().all(is_scaled_down) && !has_old_pods {
+            scale(context, deployment, new, desired);
         }
         return;
     }
-    let room = rollout::room(strategy, wanted);
-    let old_sets: Vec<Set> = old.iter().map(as_set).collect();
-    let total = replicas(new) + old_sets.iter().map(|set| set.wanted).sum::<i64>();
-    let grown = rollout::grow(wanted, room, &as_set(new), total);
+    let limits = rollout::resolve_limits(strategy, desired);
+    let old_sets: Vec<ReplicaCounts> = old.iter().map(replica_counts).collect();
+    let total = replicas(new) + old_sets.iter().map(|set| set.desired).sum::<i64>();
+    let grown = rollout::scale_up_target(desired, limits, &replica_counts(new), total);
     if grown != replicas(new) {
         scale(context, deployment, new, grown);
         return; // the next step when this one is seen
     }
-    for (set, target) in old.iter().zip(rollout::shrink(wanted, room, &as_set(new), &old_sets)) {
+    for (set, target) in
+        old.iter().zip(rollout::scale_down_targets(desired, limits, &replica_counts(new), &old_sets))
+    {
         scale(context, deployment, set, target);
     }
 }
 
-fn as_set(set: &Object) -> Set {
-    Set { wanted: replicas(set), available: int(set, "/status/availableReplicas").unwrap_or_default() }
+fn replica_counts(set: &Object) -> ReplicaCounts {
+    ReplicaCounts {
+        desired: replicas(set),
+        available: int(set, "/status/availableReplicas").unwrap_or_default(),
+    }
 }
 
 fn scale(context: &mut Context, deployment: &Object, set: &Object, to: i64) {
@@ -170,40 +180,40 @@ fn scale(context: &mut Context, deployment: &Object, set: &Object, to: i64) {
     if from == to {
         return;
     }
-    let wanted = replicas(deployment);
+    let desired = replicas(deployment);
     context.modify(&REPLICA_SETS, &Key::of(set), |set| {
         set["spec"]["replicas"] = to.into();
         set["metadata"]["annotations"]["deployment.kubernetes.io/desired-replicas"] =
-            wanted.to_string().into();
+            desired.to_string().into();
     });
-    let way = if to > from { "up" } else { "down" };
-    let message = format!("Scaled {way} replica set {} from {from} to {to}", name(set));
-    context.tell(deployment, "ScalingReplicaSet", &message, COMPONENT);
+    let direction = if to > from { "up" } else { "down" };
+    let message = format!("Scaled {direction} replica set {} from {from} to {to}", name(set));
+    context.record_normal(deployment, "ScalingReplicaSet", &message, COMPONENT);
 }
 
 /// Deletes the oldest empty ReplicaSets beyond `revisionHistoryLimit`.
-fn clean_up(context: &Context, deployment: &Object, old: &[Object]) {
-    let kept = int(deployment, "/spec/revisionHistoryLimit").unwrap_or(10);
+fn prune_old_replica_sets(context: &Context, deployment: &Object, old: &[Object]) {
+    let history_limit = int(deployment, "/spec/revisionHistoryLimit").unwrap_or(10);
     let mut empty: Vec<&Object> =
         old.iter().filter(|set| replicas(set) == 0 && int(set, "/status/replicas") == Some(0)).collect();
     empty.sort_by_key(|set| revision(set));
-    let excess = empty.len().saturating_sub(usize::try_from(kept).unwrap_or_default());
+    let excess = empty.len().saturating_sub(usize::try_from(history_limit).unwrap_or_default());
     for set in &empty[..excess] {
         context.delete(&REPLICA_SETS, &Key::of(set), uid(set));
     }
 }
 
 fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Option<&Object>, old: &[Object]) {
-    let wanted = replicas(deployment);
-    let room = rollout::room(&deployment["spec"]["strategy"], wanted);
-    let of = |set: &Object, field: &str| int(set, &format!("/status/{field}")).unwrap_or_default();
-    let sum = |field: &str| new.into_iter().chain(old).map(|set| of(set, field)).sum::<i64>();
+    let desired = replicas(deployment);
+    let limits = rollout::resolve_limits(&deployment["spec"]["strategy"], desired);
+    let status_count = |set: &Object, field: &str| int(set, &format!("/status/{field}")).unwrap_or_default();
+    let sum = |field: &str| new.into_iter().chain(old).map(|set| status_count(set, field)).sum::<i64>();
     let (total, ready, available) = (sum("replicas"), sum("readyReplicas"), sum("availableReplicas"));
-    let updated = new.map_or(0, |set| of(set, "replicas"));
+    let updated = new.map_or(0, |set| status_count(set, "replicas"));
     let observed = generation(deployment);
     let now = context.stamp(&key.name);
-    let is_available = available >= wanted - room.unavailable;
-    let is_complete = updated == wanted && total == wanted && available == wanted;
+    let is_available = available >= desired - limits.unavailable;
+    let is_complete = updated == desired && total == desired && available == desired;
     let set_name = new.map_or("", |set| name(set)).to_owned();
     context.modify(&DEPLOYMENTS, key, |deployment| {
         let conditions = deployment["status"]["conditions"].take();
@@ -213,7 +223,7 @@ fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Opti
             ("updatedReplicas", updated),
             ("readyReplicas", ready),
             ("availableReplicas", available),
-            ("unavailableReplicas", (wanted.max(total) - available).max(0)),
+            ("unavailableReplicas", (desired.max(total) - available).max(0)),
         ] {
             if count > 0 {
                 status[field] = count.into();
@@ -221,12 +231,12 @@ fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Opti
         }
         status["conditions"] = if conditions.is_null() { json!([]) } else { conditions };
         deployment["status"] = status;
-        set_condition(deployment, availability(is_available), &now);
-        set_condition(deployment, progress(is_complete, &set_name), &now);
+        set_condition(deployment, available_condition(is_available), &now);
+        set_condition(deployment, progressing_condition(is_complete, &set_name), &now);
     });
 }
 
-fn availability(is_available: bool) -> Value {
+fn available_condition(is_available: bool) -> Value {
     if is_available {
         json!({ "type": "Available", "status": "True", "reason": "MinimumReplicasAvailable",
                 "message": "Deployment has minimum availability." })
@@ -236,7 +246,7 @@ fn availability(is_available: bool) -> Value {
     }
 }
 
-fn progress(is_complete: bool, set: &str) -> Value {
+fn progressing_condition(is_complete: bool, set: &str) -> Value {
     let (reason, message) = if is_complete {
         ("NewReplicaSetAvailable", format!("ReplicaSet {set:?} has successfully progressed."))
     } else {

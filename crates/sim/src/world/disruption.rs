@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::context::Context;
 use super::read::{Key, condition, generation, int, is_deleting, is_ready, name, set_condition, text};
-use super::scale::{Scales, expected_scale};
+use super::scale::{OwnerLookup, expected_scale};
 use super::select::{labels, matches};
 use super::{Change, Controller};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
@@ -24,12 +24,12 @@ const COMPONENT: &str = "controllermanager";
 #[derive(Default)]
 pub struct Disruption {
     /// Keys that came due while the controller was stalled.
-    put_off: Vec<Key>,
+    deferred: Vec<Key>,
 }
 
 /// The expected and desired pod counts of a PDB.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Figures {
+pub struct PodCounts {
     /// The value of `status.expectedPods`.
     pub expected: i64,
     /// The value of `status.desiredHealthy`.
@@ -41,7 +41,7 @@ impl Controller for Disruption {
         "disruption"
     }
 
-    fn only_counts(&self, _key: &Key, _desk: &Context) -> bool {
+    fn only_aggregates(&self, _key: &Key, _context: &Context) -> bool {
         true
     }
 
@@ -49,27 +49,27 @@ impl Controller for Disruption {
         if context.is_settling() {
             // While settling, sync each PDB only once, after its pods exist.
             if *change.resource == POD_DISRUPTION_BUDGETS && change.kind == ChangeKind::Added {
-                context.mark(Key::of(&change.object));
+                context.enqueue(Key::of(&change.object));
             }
         } else if *change.resource == POD_DISRUPTION_BUDGETS {
-            context.mark_after(Key::of(&change.object), context.timings.disruption_lag);
+            context.enqueue_after(Key::of(&change.object), context.timings.disruption_lag);
         } else if *change.resource == PODS {
-            let all = budgets_of(context, &change.object);
-            if let Some(first) = all.first() {
-                context.mark_after(Key::of(first), context.timings.disruption_lag);
+            let budgets = matching_budgets(context, &change.object);
+            if let Some(first) = budgets.first() {
+                context.enqueue_after(Key::of(first), context.timings.disruption_lag);
             }
-            if all.len() > 1 && change.kind != ChangeKind::Deleted {
-                warn_of_several(context, &change.object, &all);
+            if budgets.len() > 1 && change.kind != ChangeKind::Deleted {
+                warn_multiple_budgets(context, &change.object, &budgets);
             }
             if has_stale_target(&change.object) {
-                context.mark_every(pod_key(&change.object), DELETION_TIMEOUT);
+                context.enqueue_periodic(pod_key(&change.object), DELETION_TIMEOUT);
             }
         }
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
         if context.is_disruption_stalled {
-            self.put_off.push(key.clone());
+            self.deferred.push(key.clone());
         } else if let Some(pod) = key.name.strip_prefix("pod/") {
             reset_stale_target(context, &Key::new(&key.namespace, pod));
         } else if let Some(budget) = context.get(&POD_DISRUPTION_BUDGETS, key) {
@@ -77,28 +77,28 @@ impl Controller for Disruption {
         }
     }
 
-    fn resume(&mut self, context: &mut Context) {
-        for key in self.put_off.drain(..) {
-            context.mark(key);
+    fn on_resume(&mut self, context: &mut Context) {
+        for key in self.deferred.drain(..) {
+            context.enqueue(key);
         }
     }
 }
 
 /// Returns the PDBs that select `pod`, sorted by name. A missing selector matches no pods and an empty one matches all.
-fn budgets_of(context: &Context, pod: &Value) -> Vec<Object> {
+fn matching_budgets(context: &Context, pod: &Value) -> Vec<Object> {
     let mut budgets = context.store.list(&POD_DISRUPTION_BUDGETS, Some(text(pod, "/metadata/namespace")));
     budgets.retain(|budget| matches(&budget["spec"]["selector"], labels(pod)));
     budgets
 }
 
-fn warn_of_several(context: &mut Context, pod: &Object, budgets: &[Object]) {
+fn warn_multiple_budgets(context: &mut Context, pod: &Object, budgets: &[Object]) {
     let message = format!(
         "Pod {:?}/{:?} matches multiple PodDisruptionBudgets.  Chose {:?} arbitrarily.",
         text(pod, "/metadata/namespace"),
         name(pod),
         name(&budgets[0])
     );
-    context.warn(pod, "MultiplePodDisruptionBudgets", &message, COMPONENT);
+    context.record_warning(pod, "MultiplePodDisruptionBudgets", &message, COMPONENT);
 }
 
 fn sync_budget(context: &mut Context, key: &Key, budget: &Object) {
@@ -106,57 +106,61 @@ fn sync_budget(context: &mut Context, key: &Key, budget: &Object) {
     let pods: Vec<Object> =
         context.index.pods_in(&key.namespace).filter(|pod| matches(selector, labels(pod))).cloned().collect();
     if pods.is_empty() {
-        context.tell(budget, "NoPods", "No matching pods found", COMPONENT);
+        context.record_normal(budget, "NoPods", "No matching pods found", COMPONENT);
     }
-    let figures = match figures(context, budget, &pods) {
-        Ok((figures, unmanaged)) => {
+    let counts = match compute_pod_counts(context, budget, &pods) {
+        Ok((counts, unmanaged)) => {
             if !unmanaged.is_empty() {
-                warn_of_unmanaged(context, budget);
+                warn_unmanaged_pods(context, budget);
             }
-            figures
+            counts
         }
         Err(error) => {
             let message = format!("Failed to calculate the number of expected pods: {error}");
-            context.warn(budget, "CalculateExpectedPodCountFailed", &message, COMPONENT);
+            context.record_warning(budget, "CalculateExpectedPodCountFailed", &message, COMPONENT);
             fail_safe(context, key, &error);
             return;
         }
     };
-    write_status(context, key, &figures, &pods);
+    write_status(context, key, &counts, &pods);
 }
 
-fn warn_of_unmanaged(context: &mut Context, budget: &Object) {
+fn warn_unmanaged_pods(context: &mut Context, budget: &Object) {
     let message = format!(
         "Pods selected by this PodDisruptionBudget (selector: {}) were found to be unmanaged. As a result, the status \
          of the PDB cannot be calculated correctly, which may result in undefined behavior. To account for these pods \
          please set \".spec.minAvailable\" field of the PDB to an integer value.",
         budget["spec"]["selector"]
     );
-    context.warn(budget, "UnmanagedPods", &message, COMPONENT);
+    context.record_warning(budget, "UnmanagedPods", &message, COMPONENT);
 }
 
 /// Computes `expectedPods` and `desiredHealthy`, and also returns the pods that have no controller. Percentages round
 /// up for both `maxUnavailable` and `minAvailable`.
-pub fn figures(
-    scales: &impl Scales,
+pub fn compute_pod_counts(
+    scales: &impl OwnerLookup,
     budget: &Value,
     pods: &[Object],
-) -> Result<(Figures, Vec<String>), String> {
-    let (most, least) = (&budget["spec"]["maxUnavailable"], &budget["spec"]["minAvailable"]);
-    if !most.is_null() {
+) -> Result<(PodCounts, Vec<String>), String> {
+    let (max_unavailable, min_available) =
+        (&budget["spec"]["maxUnavailable"], &budget["spec"]["minAvailable"]);
+    if !max_unavailable.is_null() {
         let (expected, unmanaged) = expected_scale(scales, pods)?;
-        let may_be_away = super::read::scaled(most, expected, true)?;
-        return Ok((Figures { expected, desired: (expected - may_be_away).max(0) }, unmanaged));
+        let allowed_unavailable = super::read::resolve_int_or_percent(max_unavailable, expected, true)?;
+        return Ok((PodCounts { expected, desired: (expected - allowed_unavailable).max(0) }, unmanaged));
     }
-    if let Some(desired) = least.as_i64() {
+    if let Some(desired) = min_available.as_i64() {
         let expected = i64::try_from(pods.len()).unwrap_or(i64::MAX);
-        return Ok((Figures { expected, desired }, Vec::new()));
+        return Ok((PodCounts { expected, desired }, Vec::new()));
     }
-    if least.is_null() {
-        return Ok((Figures { expected: 0, desired: 0 }, Vec::new()));
+    if min_available.is_null() {
+        return Ok((PodCounts { expected: 0, desired: 0 }, Vec::new()));
     }
     let (expected, unmanaged) = expected_scale(scales, pods)?;
-    Ok((Figures { expected, desired: super::read::scaled(least, expected, true)? }, unmanaged))
+    Ok((
+        PodCounts { expected, desired: super::read::resolve_int_or_percent(min_available, expected, true)? },
+        unmanaged,
+    ))
 }
 
 /// Returns the `disruptedPods` entries that have not timed out, and the time until the first of them does.
@@ -166,23 +170,28 @@ fn disrupted_pods(
     pods: &[Object],
 ) -> (BTreeMap<String, Value>, Option<Duration>) {
     let timeout = context.delay(DELETION_TIMEOUT);
-    let (mut kept, mut recheck) = (BTreeMap::new(), None::<Duration>);
-    let Some(entries) = budget["status"]["disruptedPods"].as_object() else { return (kept, None) };
+    let (mut pending, mut recheck) = (BTreeMap::new(), None::<Duration>);
+    let Some(entries) = budget["status"]["disruptedPods"].as_object() else { return (pending, None) };
     for pod in pods.iter().filter(|pod| !is_deleting(pod)) {
         let Some(since) = entries.get(name(pod)) else { continue };
         let age = context.age(since.as_str().unwrap_or_default());
         if age >= timeout {
-            context.warn(pod, "NotDeleted", "Pod was expected by PDB to be deleted but it wasn't", COMPONENT);
+            context.record_warning(
+                pod,
+                "NotDeleted",
+                "Pod was expected by PDB to be deleted but it wasn't",
+                COMPONENT,
+            );
             continue;
         }
-        let left = timeout.saturating_sub(age);
-        recheck = Some(recheck.map_or(left, |least| least.min(left)));
-        kept.insert(name(pod).to_owned(), since.clone());
+        let remaining = timeout.saturating_sub(age);
+        recheck = Some(recheck.map_or(remaining, |shortest| shortest.min(remaining)));
+        pending.insert(name(pod).to_owned(), since.clone());
     }
-    (kept, recheck)
+    (pending, recheck)
 }
 
-fn write_status(context: &mut Context, key: &Key, figures: &Figures, pods: &[Object]) {
+fn write_status(context: &mut Context, key: &Key, counts: &PodCounts, pods: &[Object]) {
     let Some(budget) = context.get(&POD_DISRUPTION_BUDGETS, key) else { return };
     let (disrupted, recheck) = disrupted_pods(context, &budget, pods);
     let healthy = pods
@@ -190,42 +199,42 @@ fn write_status(context: &mut Context, key: &Key, figures: &Figures, pods: &[Obj
         .filter(|pod| !is_deleting(pod) && !disrupted.contains_key(name(pod)) && is_ready(pod))
         .count();
     let healthy = i64::try_from(healthy).unwrap_or(i64::MAX);
-    let allowed = if figures.expected <= 0 { 0 } else { (healthy - figures.desired).max(0) };
+    let allowed = if counts.expected <= 0 { 0 } else { (healthy - counts.desired).max(0) };
     let now = context.stamp(&key.name);
-    let mut next = (*budget).clone();
+    let mut updated = (*budget).clone();
     let observed = generation(&budget);
-    let conditions = next["status"]["conditions"].take();
-    next["status"] = json!({
-        "currentHealthy": healthy, "desiredHealthy": figures.desired, "expectedPods": figures.expected,
+    let conditions = updated["status"]["conditions"].take();
+    updated["status"] = json!({
+        "currentHealthy": healthy, "desiredHealthy": counts.desired, "expectedPods": counts.expected,
         "disruptionsAllowed": allowed, "observedGeneration": observed,
     });
     if !conditions.is_null() {
-        next["status"]["conditions"] = conditions;
+        updated["status"]["conditions"] = conditions;
     }
     if !disrupted.is_empty() {
-        next["status"]["disruptedPods"] = json!(disrupted);
+        updated["status"]["disruptedPods"] = json!(disrupted);
     }
     let (status, reason) =
         if allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
     let state = json!({
         "type": "DisruptionAllowed", "status": status, "reason": reason, "message": "", "observedGeneration": observed,
     });
-    set_condition(&mut next, state, &now);
-    if let Some(left) = recheck {
-        let at = tokio::time::Instant::now() + left + Duration::from_millis(10);
-        context.mark_at(key.clone(), at);
+    set_condition(&mut updated, state, &now);
+    if let Some(remaining) = recheck {
+        let due = tokio::time::Instant::now() + remaining + Duration::from_millis(10);
+        context.enqueue_at(key.clone(), due);
     }
-    if next["status"] != budget["status"] {
-        put(context, key, next);
+    if updated["status"] != budget["status"] {
+        replace_or_requeue(context, key, updated);
     }
 }
 
 /// Replaces the PDB if its resource version is unchanged. A conflict requeues the key, as it does upstream.
-fn put(context: &mut Context, key: &Key, next: Value) {
-    if let Err(refused) = context.store.replace(&POD_DISRUPTION_BUDGETS, next)
-        && refused.code == 409
+fn replace_or_requeue(context: &mut Context, key: &Key, updated: Value) {
+    if let Err(error) = context.store.replace(&POD_DISRUPTION_BUDGETS, updated)
+        && error.code == 409
     {
-        context.mark(key.clone());
+        context.enqueue(key.clone());
     }
 }
 
@@ -233,19 +242,19 @@ fn put(context: &mut Context, key: &Key, next: Value) {
 fn fail_safe(context: &mut Context, key: &Key, error: &str) {
     let now = context.stamp(&key.name);
     let Some(budget) = context.get(&POD_DISRUPTION_BUDGETS, key) else { return };
-    let mut next = (*budget).clone();
-    if next["status"].is_null() {
-        next["status"] = json!({ "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0 });
+    let mut updated = (*budget).clone();
+    if updated["status"].is_null() {
+        updated["status"] = json!({ "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0 });
     }
     let observed = int(&budget, "/status/observedGeneration").unwrap_or_default();
-    next["status"]["disruptionsAllowed"] = 0.into();
+    updated["status"]["disruptionsAllowed"] = 0.into();
     let state = json!({
         "type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": error,
         "observedGeneration": observed,
     });
-    set_condition(&mut next, state, &now);
-    if next["status"] != budget["status"] {
-        put(context, key, next);
+    set_condition(&mut updated, state, &now);
+    if updated["status"] != budget["status"] {
+        replace_or_requeue(context, key, updated);
     }
 }
 
@@ -263,8 +272,8 @@ fn reset_stale_target(context: &mut Context, key: &Key) {
     let since = condition(&pod, "DisruptionTarget").map_or("", |target| text(target, "/lastTransitionTime"));
     let (age, timeout) = (context.age(since), context.delay(DELETION_TIMEOUT));
     if age < timeout {
-        let at = tokio::time::Instant::now() + timeout.saturating_sub(age) + Duration::from_millis(10);
-        context.mark_at(pod_key(&pod), at);
+        let due = tokio::time::Instant::now() + timeout.saturating_sub(age) + Duration::from_millis(10);
+        context.enqueue_at(pod_key(&pod), due);
         return;
     }
     let now = context.stamp(&key.name);

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::context::{Context, owner_reference};
-use super::read::{Key, is_deleting, is_ready, is_terminal, items, letters, name, node_of, text, uid};
+use super::read::{Key, is_deleting, is_ready, is_terminal, items, name, name_hash, node_of, text, uid};
 use super::select::{contains, labels};
 use super::{Change, Controller};
 use crate::machine::Machine;
@@ -21,45 +21,45 @@ impl Controller for Endpoints {
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == SERVICES {
-            context.mark(Key::of(&change.object));
+            context.enqueue(Key::of(&change.object));
         } else if *change.resource == PODS {
             let pod = &change.object;
             for service in context.store.list(&SERVICES, Some(text(pod, "/metadata/namespace"))) {
                 let selector = &service["spec"]["selector"];
                 if selector.is_object() && contains(labels(pod), selector) {
-                    context.mark(Key::of(&service));
+                    context.enqueue(Key::of(&service));
                 }
             }
         }
     }
 
-    fn power(&mut self, machine: &Machine, context: &mut Context) {
+    fn on_power_change(&mut self, machine: &Machine, context: &mut Context) {
         if machine.is_control_plane() {
-            context.mark(kubernetes());
+            context.enqueue(kubernetes_service_key());
         }
     }
 
-    fn resume(&mut self, context: &mut Context) {
-        context.mark(kubernetes());
+    fn on_resume(&mut self, context: &mut Context) {
+        context.enqueue(kubernetes_service_key());
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
         let Some(service) = context.get(&SERVICES, key) else { return };
-        if *key == kubernetes() {
-            write_kubernetes(context, key, &service);
+        if *key == kubernetes_service_key() {
+            write_api_server_endpoints(context, key, &service);
         } else if service["spec"]["selector"].is_object() {
             write_slice(context, &service);
         }
     }
 }
 
-fn kubernetes() -> Key {
+fn kubernetes_service_key() -> Key {
     Key::new("default", "kubernetes")
 }
 
 /// Publishes the addresses of the running API servers. If all are down, no controller runs and the old addresses
 /// remain.
-fn write_kubernetes(context: &Context, key: &Key, service: &Object) {
+fn write_api_server_endpoints(context: &Context, key: &Key, service: &Object) {
     let port = &service["spec"]["ports"][0]["targetPort"];
     let addresses: Vec<String> = context.api_servers().map(|machine| machine.address().to_owned()).collect();
     let slice = json!({
@@ -70,13 +70,13 @@ fn write_kubernetes(context: &Context, key: &Key, service: &Object) {
             .map(|ip| json!({ "addresses": [ip], "conditions": { "ready": true } })).collect::<Vec<_>>(),
         "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
     });
-    put(context, key, slice);
+    upsert_slice(context, key, slice);
     let subsets = json!([{
         "addresses": addresses.iter().map(|ip| json!({ "ip": ip })).collect::<Vec<_>>(),
         "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
     }]);
-    let written = context.modify(&ENDPOINTS, key, |endpoints| endpoints["subsets"] = subsets.clone());
-    if written.is_none() {
+    let updated = context.modify(&ENDPOINTS, key, |endpoints| endpoints["subsets"] = subsets.clone());
+    if updated.is_none() {
         let metadata = json!({ "name": key.name, "namespace": key.namespace });
         context.create(&ENDPOINTS, json!({ "metadata": metadata, "subsets": subsets }));
     }
@@ -101,7 +101,7 @@ fn write_slice(context: &Context, service: &Object) {
         .collect();
     let key = Key::new(
         text(service, "/metadata/namespace"),
-        &format!("{}-{}", name(service), letters(uid(service), 5)),
+        &format!("{}-{}", name(service), name_hash(uid(service), 5)),
     );
     let slice = json!({
         "metadata": {
@@ -115,7 +115,7 @@ fn write_slice(context: &Context, service: &Object) {
         "addressType": "IPv4", "ports": ports,
         "endpoints": pods.iter().map(|pod| endpoint(pod)).collect::<Vec<_>>(),
     });
-    put(context, &key, slice);
+    upsert_slice(context, &key, slice);
 }
 
 /// Builds the endpoint for `pod`. A terminating pod is not `ready`, but is `serving` for as long as it is Ready.
@@ -129,13 +129,13 @@ fn endpoint(pod: &Value) -> Value {
     })
 }
 
-fn put(context: &Context, key: &Key, slice: Value) {
+fn upsert_slice(context: &Context, key: &Key, slice: Value) {
     let (endpoints, ports) = (slice["endpoints"].clone(), slice["ports"].clone());
-    let written = context.modify(&ENDPOINT_SLICES, key, |present| {
-        present["endpoints"] = endpoints;
-        present["ports"] = ports;
+    let updated = context.modify(&ENDPOINT_SLICES, key, |existing| {
+        existing["endpoints"] = endpoints;
+        existing["ports"] = ports;
     });
-    if written.is_none() {
+    if updated.is_none() {
         context.create(&ENDPOINT_SLICES, slice);
     }
 }

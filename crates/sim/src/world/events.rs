@@ -9,10 +9,10 @@ use crate::store::resources::{EVENTS, NODES};
 use crate::store::{Store, clock, meta};
 
 /// The maximum number of Events to keep. A real API server expires them after an hour instead.
-const KEPT: usize = 2000;
+const MAX_EVENTS: usize = 2000;
 
 /// The contents of an Event to record.
-pub struct Note<'a> {
+pub struct NewEvent<'a> {
     /// The Event type, either `Normal` or `Warning`.
     pub kind: &'a str,
     pub reason: &'a str,
@@ -23,54 +23,67 @@ pub struct Note<'a> {
 
 /// Writes Events to the store and deduplicates them.
 #[derive(Default)]
-pub struct Events {
+pub struct EventRecorder {
     /// The namespace and name of each Event, by deduplication key.
     names: HashMap<String, (String, String)>,
     /// Deduplication keys, oldest first.
     order: VecDeque<String>,
 }
 
-impl Events {
+impl EventRecorder {
     /// Records an Event about `object`, or increments the count of an identical Event.
-    pub fn record(&mut self, store: &Store, about: &Value, note: &Note<'_>) {
-        let involved = reference(store, about);
-        let id = format!("{}|{}|{}|{}", text(&involved, "/uid"), note.reason, note.message, note.component);
-        let now = clock::seconds(store.clock().timestamp());
+    pub fn record(&mut self, store: &Store, object: &Value, new_event: &NewEvent<'_>) {
+        let involved = object_reference(store, object);
+        let id = format!(
+            "{}|{}|{}|{}",
+            text(&involved, "/uid"),
+            new_event.reason,
+            new_event.message,
+            new_event.component
+        );
+        let now = clock::format_seconds(store.clock().timestamp());
         if let Some((namespace, name)) = self.names.get(&id) {
-            let counted = store.modify(&EVENTS, namespace, name, |event| {
+            let result = store.modify(&EVENTS, namespace, name, |event| {
                 event["count"] = (event["count"].as_i64().unwrap_or(1) + 1).into();
                 event["lastTimestamp"] = now.clone().into();
             });
-            if counted.is_ok() {
+            if result.is_ok() {
                 return;
             }
         }
-        self.add(store, id, &involved, note, &now);
+        self.create_event(store, id, &involved, new_event, &now);
     }
 
-    fn add(&mut self, store: &Store, id: String, involved: &Value, note: &Note<'_>, now: &str) {
-        let home = match text(involved, "/namespace") {
+    fn create_event(
+        &mut self,
+        store: &Store,
+        id: String,
+        involved: &Value,
+        new_event: &NewEvent<'_>,
+        now: &str,
+    ) {
+        let event_namespace = match text(involved, "/namespace") {
             "" => "default",
             namespace => namespace,
         };
         let name = format!("{}.{:08x}{}", text(involved, "/name"), fingerprint(&id), &meta::new_uid()[..8]);
-        let mut source = json!({ "component": note.component });
-        if note.component == "kubelet" && involved["kind"] == "Node" {
+        let mut source = json!({ "component": new_event.component });
+        if new_event.component == "kubelet" && involved["kind"] == "Node" {
             source["host"] = involved["name"].clone();
         }
         let event = json!({
             "apiVersion": "v1", "kind": "Event",
-            "metadata": { "name": name, "namespace": home },
-            "involvedObject": involved, "type": note.kind, "reason": note.reason, "message": note.message,
+            "metadata": { "name": name, "namespace": event_namespace },
+            "involvedObject": involved, "type": new_event.kind, "reason": new_event.reason, "message": new_event.message,
             "source": source, "firstTimestamp": now, "lastTimestamp": now, "count": 1, "eventTime": null,
-            "reportingComponent": note.component, "reportingInstance": source["host"].as_str().unwrap_or_default(),
+            "reportingComponent": new_event.component, "reportingInstance": source["host"].as_str().unwrap_or_default(),
         });
         if store.create(&EVENTS, event).is_err() {
             return;
         }
-        self.names.insert(id.clone(), (home.to_owned(), name));
+        self.names.insert(id.clone(), (event_namespace.to_owned(), name));
         self.order.push_back(id);
-        if self.order.len() > KEPT
+        if self.order.len() > MAX_EVENTS
             && let Some((namespace, name)) =
                 self.order.pop_front().and_then(|oldest| self.names.remove(&oldest))
         {
@@ -80,7 +93,7 @@ impl Events {
 }
 
 /// Builds the `involvedObject` reference for `object`. Like the kubelet, it uses a node's name as its UID.
-fn reference(store: &Store, object: &Value) -> Value {
+fn object_reference(store: &Store, object: &Value) -> Value {
     let kind = text(object, "/kind");
     let mut involved = json!({
         "apiVersion": object["apiVersion"], "kind": kind, "name": name(object), "uid": uid(object),

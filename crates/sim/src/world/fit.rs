@@ -7,14 +7,15 @@ use serde_json::{Value, json};
 use super::attachments::DRIVER;
 use super::context::Context;
 use super::read::{Key, int, is_active, is_terminal, items, name, namespace, node_of, text};
-use super::select::{accepts_node, labels, matches};
+use super::select::{labels, matches, matches_node};
 use crate::store::Object;
 use crate::store::resources::{CSI_NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 
-const APART: &str = "/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution";
+const ANTI_AFFINITY_TERMS: &str =
+    "/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution";
 
 /// Parses a Kubernetes quantity into millionths of a unit. Returns 0 if the quantity is invalid.
-fn micro(quantity: &Value) -> i128 {
+fn parse_micros(quantity: &Value) -> i128 {
     const SUFFIXES: [(&str, i128); 15] = [
         ("Ki", 1 << 10),
         ("Mi", 1 << 20),
@@ -34,36 +35,41 @@ fn micro(quantity: &Value) -> i128 {
     ];
     let text = quantity.as_str().map_or_else(|| quantity.to_string(), str::to_owned);
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let Some((_, by)) = SUFFIXES.iter().find(|(suffix, _)| *suffix == &text[end..]) else { return 0 };
-    let (whole, part) = text[..end].split_once('.').unwrap_or((&text[..end], ""));
-    let digits = format!("{part:0<6}");
-    let count = |text: &str| text.parse::<i128>().unwrap_or_default();
-    let value = count(whole) * 1_000_000 + count(&digits[..6]);
-    if *by > 0 { value * by } else { value / -by }
+    let Some((_, factor)) = SUFFIXES.iter().find(|(suffix, _)| *suffix == &text[end..]) else { return 0 };
+    let (whole, fraction) = text[..end].split_once('.').unwrap_or((&text[..end], ""));
+    let digits = format!("{fraction:0<6}");
+    let parse = |text: &str| text.parse::<i128>().unwrap_or_default();
+    let value = parse(whole) * 1_000_000 + parse(&digits[..6]);
+    if *factor > 0 { value * factor } else { value / -factor }
 }
 
 /// Sums the requests for `resource` over the pod's containers.
-fn request(pod: &Value, resource: &str) -> i128 {
+fn total_request(pod: &Value, resource: &str) -> i128 {
     items(pod, "/spec/containers")
         .iter()
-        .map(|container| micro(&container["resources"]["requests"][resource]))
+        .map(|container| parse_micros(&container["resources"]["requests"][resource]))
         .sum()
 }
 
 /// Returns kube-scheduler's message for the first resource that `node` lacks for `pod`, or `None` if the pod fits.
-pub fn shortage(pod: &Value, node: &Value, present: impl Fn() -> Vec<Object>) -> Option<String> {
+pub fn insufficient_resource(
+    pod: &Value,
+    node: &Value,
+    pods_on_node: impl Fn() -> Vec<Object>,
+) -> Option<String> {
     let containers = items(pod, "/spec/containers").iter();
-    let asked = containers.filter_map(|container| container["resources"]["requests"].as_object());
-    let resources: BTreeSet<&str> = asked.flat_map(|all| all.keys().map(String::as_str)).collect();
+    let requested = containers.filter_map(|container| container["resources"]["requests"].as_object());
+    let resources: BTreeSet<&str> =
+        requested.flat_map(|requests| requests.keys().map(String::as_str)).collect();
     for resource in resources {
-        let asked = request(pod, resource);
-        if asked == 0 {
+        let requested = total_request(pod, resource);
+        if requested == 0 {
             continue;
         }
-        let others = present();
-        let taken: i128 =
-            others.iter().filter(|pod| !is_terminal(pod)).map(|pod| request(pod, resource)).sum();
-        if taken + asked > micro(&node["status"]["allocatable"][resource]) {
+        let others = pods_on_node();
+        let used: i128 =
+            others.iter().filter(|pod| !is_terminal(pod)).map(|pod| total_request(pod, resource)).sum();
+        if used + requested > parse_micros(&node["status"]["allocatable"][resource]) {
             return Some(format!("Insufficient {resource}"));
         }
     }
@@ -74,23 +80,23 @@ pub fn shortage(pod: &Value, node: &Value, present: impl Fn() -> Vec<Object>) ->
 pub struct Volumes {
     names: BTreeSet<String>,
     /// The volume objects, whose node affinity may restrict the pod to certain nodes.
-    tied: Vec<Object>,
+    objects: Vec<Object>,
 }
 
 impl Volumes {
     /// Looks up the volumes bound to the pod's claims.
-    pub fn of(pod: &Value, context: &Context) -> Self {
+    pub fn for_pod(pod: &Value, context: &Context) -> Self {
         let names = claimed_volumes(pod, context);
-        let tied = names.iter().filter_map(|name| context.get(&PERSISTENT_VOLUMES, &Key::cluster(name)));
-        Self { tied: tied.collect(), names }
+        let volumes = names.iter().filter_map(|name| context.get(&PERSISTENT_VOLUMES, &Key::cluster(name)));
+        Self { objects: volumes.collect(), names }
     }
 
     /// Returns kube-scheduler's message if the volumes' node affinity or the node's attachment limit rules out `node`.
-    pub fn obstacle(&self, node: &Value, context: &Context) -> Option<String> {
+    pub fn rejection_reason(&self, node: &Value, context: &Context) -> Option<String> {
         if self.names.is_empty() {
             return None;
         }
-        if self.tied.iter().any(|volume| !reaches(volume, node)) {
+        if self.objects.iter().any(|volume| !matches_node_affinity(volume, node)) {
             return Some("node(s) had volume node affinity conflict".to_owned());
         }
         let limit = volume_limit(name(node), context)?;
@@ -98,8 +104,8 @@ impl Volumes {
         for pod in context.index.pods_on(name(node)).filter(|pod| !is_terminal(pod)) {
             attached.extend(claimed_volumes(pod, context));
         }
-        let further = self.names.difference(&attached).count();
-        (further > 0 && attached.len() + further > limit)
+        let additional = self.names.difference(&attached).count();
+        (additional > 0 && attached.len() + additional > limit)
             .then(|| "node(s) exceed max volume count".to_owned())
     }
 }
@@ -116,8 +122,8 @@ pub fn claimed_volumes(pod: &Value, context: &Context) -> BTreeSet<String> {
 
 /// Returns the node's volume attachment limit, if its CSINode reports one.
 fn volume_limit(node: &str, context: &Context) -> Option<usize> {
-    let found = context.get(&CSI_NODES, &Key::cluster(node))?;
-    let drivers = items(&found, "/spec/drivers").iter();
+    let csi_node = context.get(&CSI_NODES, &Key::cluster(node))?;
+    let drivers = items(&csi_node, "/spec/drivers").iter();
     // A captured node lists the drivers of its source cluster instead of the simulated one.
     let driver = drivers.clone().find(|driver| text(driver, "/name") == DRIVER);
     let driver =
@@ -125,23 +131,23 @@ fn volume_limit(node: &str, context: &Context) -> Option<usize> {
     int(driver, "/allocatable/count").and_then(|count| usize::try_from(count).ok())
 }
 
-fn reaches(volume: &Value, node: &Value) -> bool {
+fn matches_node_affinity(volume: &Value, node: &Value) -> bool {
     let required = &volume["spec"]["nodeAffinity"]["required"];
     let as_pod = json!({ "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required } } });
-    required.is_null() || accepts_node(&as_pod, node)
+    required.is_null() || matches_node(&as_pod, node)
 }
 
 /// Returns whether the pod has required pod anti-affinity terms.
-pub fn keeps_apart(pod: &Value) -> bool {
-    !items(pod, APART).is_empty()
+pub fn has_anti_affinity(pod: &Value) -> bool {
+    !items(pod, ANTI_AFFINITY_TERMS).is_empty()
 }
 
 /// Returns the namespaces that the pod's anti-affinity terms apply to.
-pub fn homes(pod: &Value) -> BTreeSet<String> {
-    items(pod, APART).iter().flat_map(|term| homes_of(term, pod)).collect()
+pub fn anti_affinity_namespaces(pod: &Value) -> BTreeSet<String> {
+    items(pod, ANTI_AFFINITY_TERMS).iter().flat_map(|term| term_namespaces(term, pod)).collect()
 }
 
-fn homes_of(term: &Value, pod: &Value) -> Vec<String> {
+fn term_namespaces(term: &Value, pod: &Value) -> Vec<String> {
     let listed = items(term, "/namespaces").iter().filter_map(Value::as_str).map(str::to_owned);
     let listed: Vec<String> = listed.collect();
     if listed.is_empty() { vec![namespace(pod).to_owned()] } else { listed }
@@ -151,60 +157,62 @@ fn homes_of(term: &Value, pod: &Value) -> Vec<String> {
 ///
 /// This covers the pod's own terms and the terms of other pods that select it. `anti_affinity_pods` lists the pods
 /// whose terms apply to the pod's namespace.
-pub fn rivals(
+pub fn forbidden_domains(
     pod: &Value,
     context: &Context,
     nodes: &BTreeMap<String, Object>,
-    avoiding: Option<&BTreeSet<Key>>,
+    anti_affinity_pods: Option<&BTreeSet<Key>>,
 ) -> BTreeSet<(String, String)> {
-    let mut places = BTreeSet::new();
+    let mut domains = BTreeSet::new();
     let mut add = |term: &Value, other: &Value| {
         let key = text(term, "/topologyKey");
         let value = nodes.get(node_of(other)).and_then(|node| labels(node)[key].as_str());
-        places.extend(value.map(|value| (key.to_owned(), value.to_owned())));
+        domains.extend(value.map(|value| (key.to_owned(), value.to_owned())));
     };
-    for term in items(pod, APART) {
-        for home in homes_of(term, pod) {
-            for other in context.index.pods_in(&home) {
+    for term in items(pod, ANTI_AFFINITY_TERMS) {
+        for term_namespace in term_namespaces(term, pod) {
+            for other in context.index.pods_in(&term_namespace) {
                 if !is_terminal(other) && matches(&term["labelSelector"], labels(other)) {
                     add(term, other);
                 }
             }
         }
     }
-    let avoiding = avoiding.into_iter().flatten().filter_map(|key| context.index.pod(key));
-    for other in avoiding.filter(|other| !is_terminal(other)) {
-        for term in items(other, APART) {
-            let is_meant = homes_of(term, other).iter().any(|home| home == namespace(pod));
-            if is_meant && matches(&term["labelSelector"], labels(pod)) {
+    let anti_affinity_pods =
+        anti_affinity_pods.into_iter().flatten().filter_map(|key| context.index.pod(key));
+    for other in anti_affinity_pods.filter(|other| !is_terminal(other)) {
+        for term in items(other, ANTI_AFFINITY_TERMS) {
+            let is_in_scope =
+                term_namespaces(term, other).iter().any(|term_namespace| term_namespace == namespace(pod));
+            if is_in_scope && matches(&term["labelSelector"], labels(pod)) {
                 add(term, other);
             }
         }
     }
-    places
+    domains
 }
 
 /// A `DoNotSchedule` topology spread constraint, with the number of matching pods in each domain.
-pub struct Spread {
-    key: String,
+pub struct SpreadConstraint {
+    topology_key: String,
     counts: BTreeMap<String, i64>,
     /// 1 if the pod being scheduled matches the constraint's selector, otherwise 0.
-    own: i64,
-    most: i64,
+    self_match: i64,
+    max_skew: i64,
 }
 
-impl Spread {
+impl SpreadConstraint {
     /// Returns the pod's `DoNotSchedule` constraints.
-    pub fn all(pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Vec<Self> {
+    pub fn for_pod(pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Vec<Self> {
         let rules = items(pod, "/spec/topologySpreadConstraints").iter();
         let hard = rules.filter(|rule| rule["whenUnsatisfiable"] == "DoNotSchedule");
-        hard.map(|rule| Self::of(rule, pod, context, nodes)).collect()
+        hard.map(|rule| Self::new(rule, pod, context, nodes)).collect()
     }
 
-    fn of(rule: &Value, pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Self {
+    fn new(rule: &Value, pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Self {
         let key = text(rule, "/topologyKey");
         let mut counts: BTreeMap<String, i64> = BTreeMap::new();
-        for node in nodes.values().filter(|node| accepts_node(&pod["spec"], node)) {
+        for node in nodes.values().filter(|node| matches_node(&pod["spec"], node)) {
             if let Some(value) = labels(node)[key].as_str()
                 && !counts.contains_key(value)
             {
@@ -212,28 +220,28 @@ impl Spread {
             }
         }
         for other in context.index.pods_in(namespace(pod)) {
-            let place = nodes.get(node_of(other)).and_then(|node| labels(node)[key].as_str());
+            let domain = nodes.get(node_of(other)).and_then(|node| labels(node)[key].as_str());
             if is_active(other)
                 && matches(&rule["labelSelector"], labels(other))
-                && let Some(count) = place.and_then(|place| counts.get_mut(place))
+                && let Some(count) = domain.and_then(|domain| counts.get_mut(domain))
             {
                 *count += 1;
             }
         }
         Self {
-            key: key.to_owned(),
+            topology_key: key.to_owned(),
             counts,
-            own: i64::from(matches(&rule["labelSelector"], labels(pod))),
-            most: rule["maxSkew"].as_i64().unwrap_or(1),
+            self_match: i64::from(matches(&rule["labelSelector"], labels(pod))),
+            max_skew: rule["maxSkew"].as_i64().unwrap_or(1),
         }
     }
 
     /// Returns whether placing the pod on `node` would exceed `maxSkew`. Also true if the node lacks the topology
     /// label.
-    pub fn is_crowded(&self, node: &Value) -> bool {
-        let Some(here) = labels(node)[self.key.as_str()].as_str() else { return true };
-        let least = self.counts.values().min().copied().unwrap_or_default();
-        self.counts.get(here).copied().unwrap_or_default() + self.own - least > self.most
+    pub fn is_violated_by(&self, node: &Value) -> bool {
+        let Some(domain) = labels(node)[self.topology_key.as_str()].as_str() else { return true };
+        let min_count = self.counts.values().min().copied().unwrap_or_default();
+        self.counts.get(domain).copied().unwrap_or_default() + self.self_match - min_count > self.max_skew
     }
 }
 
@@ -242,23 +250,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantities_are_compared_by_their_worth() {
-        let worth = |text: &str| micro(&json!(text));
-        assert_eq!(worth("1"), 1_000_000);
-        assert_eq!(worth("100m"), 100_000);
-        assert_eq!(worth("1.5"), 1_500_000);
-        assert_eq!(worth("2Ki"), 2048 * 1_000_000);
-        assert_eq!(micro(&json!(3)), 3_000_000);
-        assert_eq!(worth("some"), 0);
+    fn parses_quantities_with_suffixes() {
+        let parse = |text: &str| parse_micros(&json!(text));
+        assert_eq!(parse("1"), 1_000_000);
+        assert_eq!(parse("100m"), 100_000);
+        assert_eq!(parse("1.5"), 1_500_000);
+        assert_eq!(parse("2Ki"), 2048 * 1_000_000);
+        assert_eq!(parse_micros(&json!(3)), 3_000_000);
+        assert_eq!(parse("some"), 0);
     }
 
     #[test]
-    fn a_node_is_short_of_what_its_pods_have_taken() {
+    fn reports_insufficient_resource_when_requests_exceed_allocatable() {
         let pod = |cpu: &str| json!({ "spec": { "containers": [{ "resources": { "requests": { "cpu": cpu } } }] } });
         let node = json!({ "status": { "allocatable": { "cpu": "1" } } });
-        let taken = || vec![std::sync::Arc::new(pod("600m"))];
-        assert_eq!(shortage(&pod("400m"), &node, taken), None);
-        assert_eq!(shortage(&pod("500m"), &node, taken).as_deref(), Some("Insufficient cpu"));
-        assert_eq!(shortage(&json!({ "spec": {} }), &node, taken), None);
+        let used = || vec![std::sync::Arc::new(pod("600m"))];
+        assert_eq!(insufficient_resource(&pod("400m"), &node, used), None);
+        assert_eq!(insufficient_resource(&pod("500m"), &node, used).as_deref(), Some("Insufficient cpu"));
+        assert_eq!(insufficient_resource(&json!({ "spec": {} }), &node, used), None);
     }
 }

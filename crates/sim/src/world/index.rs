@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::Value;
 
-use super::landscape::Landscape;
+use super::node_cache::NodeCache;
 use super::read::{Key, controller_uid, is_active, is_terminal, items, name, node_of, text};
 use crate::store::{Change, ChangeKind, Object, resources, resources::Resource};
 
 /// An index of the store, current as of the last change applied to it.
 #[derive(Default)]
 pub struct Index {
-    pub landscape: Landscape,
+    pub node_cache: NodeCache,
     pods: BTreeMap<Key, Object>,
     by_node: HashMap<String, BTreeSet<Key>>,
     by_owner: HashMap<String, BTreeSet<(&'static str, Key)>>,
-    loads: HashMap<String, usize>,
-    by_load: BTreeSet<(usize, String)>,
+    pod_counts: HashMap<String, usize>,
+    by_pod_count: BTreeSet<(usize, String)>,
     /// The number of active pods per node, by controller UID.
-    company: HashMap<String, HashMap<String, usize>>,
+    replicas_by_node: HashMap<String, HashMap<String, usize>>,
     /// The attached volumes of each node.
     attached: HashMap<String, BTreeSet<String>>,
     /// The last octets of the pod IPs in use on each node.
@@ -28,44 +28,44 @@ pub struct Index {
 impl Index {
     /// Applies a change from the store. A replaced or deleted pod is removed as it was indexed, so `change` may be
     /// older than the indexed state.
-    pub fn fold(&mut self, change: &Change) {
-        self.forget(change.resource, change.previous.as_ref().unwrap_or(&change.object));
+    pub fn apply(&mut self, change: &Change) {
+        self.remove(change.resource, change.previous.as_ref().unwrap_or(&change.object));
         if change.kind != ChangeKind::Deleted {
-            self.take(change.resource, &change.object);
+            self.insert(change.resource, &change.object);
         }
     }
 
     /// Adds an object to the index.
-    pub fn take(&mut self, resource: &'static Resource, object: &Object) {
-        for owner in owners(object) {
+    pub fn insert(&mut self, resource: &'static Resource, object: &Object) {
+        for owner in owner_uids(object) {
             self.by_owner.entry(owner).or_default().insert((resource.plural, Key::of(object)));
         }
         if *resource == resources::NODES {
-            self.landscape.take_node(object);
-            self.shift_load(name(object), 0);
+            self.node_cache.insert_node(object);
+            self.adjust_pod_count(name(object), 0);
         } else if *resource == resources::PODS {
             let key = Key::of(object);
             if !node_of(object).is_empty() {
                 self.by_node.entry(node_of(object).to_owned()).or_default().insert(key.clone());
-                self.shift_load(node_of(object), takes_room(object));
-                self.shift_company(object, 1);
-                self.landscape.remember(object);
-                if let Some(last) = address(object) {
-                    self.addresses.entry(node_of(object).to_owned()).or_default().insert(last);
+                self.adjust_pod_count(node_of(object), slots_used(object));
+                self.adjust_replica_count(object, 1);
+                self.node_cache.insert_pod(object);
+                if let Some(octet) = pod_ip_octet(object) {
+                    self.addresses.entry(node_of(object).to_owned()).or_default().insert(octet);
                 }
             }
             self.pods.insert(key, object.clone());
         } else if *resource == resources::VOLUME_ATTACHMENTS {
-            let (node, volume) = attachment(object);
+            let (node, volume) = parse_attachment(object);
             self.attached.entry(node).or_default().insert(volume);
         }
     }
 
-    fn forget(&mut self, resource: &'static Resource, object: &Object) {
+    fn remove(&mut self, resource: &'static Resource, object: &Object) {
         let key = Key::of(object);
-        let known = if *resource == resources::PODS { self.pods.remove(&key) } else { None };
-        let object = known.as_ref().unwrap_or(object);
-        for owner in owners(object) {
+        let indexed = if *resource == resources::PODS { self.pods.remove(&key) } else { None };
+        let object = indexed.as_ref().unwrap_or(object);
+        for owner in owner_uids(object) {
             if let Some(owned) = self.by_owner.get_mut(&owner) {
                 owned.remove(&(resource.plural, key.clone()));
                 if owned.is_empty() {
@@ -74,63 +74,63 @@ impl Index {
             }
         }
         let node = node_of(object);
-        if known.is_some() && !node.is_empty() {
+        if indexed.is_some() && !node.is_empty() {
             if let Some(pods) = self.by_node.get_mut(node) {
                 pods.remove(&key);
             }
-            self.shift_load(node, -takes_room(object));
-            self.shift_company(object, -1);
-            self.landscape.forget(object);
-            if let (Some(last), Some(used)) = (address(object), self.addresses.get_mut(node)) {
-                used.remove(&last);
+            self.adjust_pod_count(node, -slots_used(object));
+            self.adjust_replica_count(object, -1);
+            self.node_cache.remove_pod(object);
+            if let (Some(octet), Some(used)) = (pod_ip_octet(object), self.addresses.get_mut(node)) {
+                used.remove(&octet);
             }
         }
         if *resource == resources::NODES {
-            self.landscape.forget_node(name(object));
+            self.node_cache.remove_node(name(object));
         } else if *resource == resources::VOLUME_ATTACHMENTS {
-            let (node, volume) = attachment(object);
+            let (node, volume) = parse_attachment(object);
             if let Some(volumes) = self.attached.get_mut(&node) {
                 volumes.remove(&volume);
             }
         }
     }
 
-    fn shift_company(&mut self, pod: &Value, by: isize) {
+    fn adjust_replica_count(&mut self, pod: &Value, delta: isize) {
         let owner = controller_uid(pod);
         if owner.is_empty() || !is_active(pod) {
             return;
         }
-        let nodes = self.company.entry(owner.to_owned()).or_default();
+        let nodes = self.replicas_by_node.entry(owner.to_owned()).or_default();
         let count = nodes.entry(node_of(pod).to_owned()).or_default();
-        *count = count.saturating_add_signed(by);
+        *count = count.saturating_add_signed(delta);
         if *count == 0 {
             nodes.remove(node_of(pod));
         }
         if nodes.is_empty() {
-            self.company.remove(owner);
+            self.replicas_by_node.remove(owner);
         }
     }
 
-    fn shift_load(&mut self, node: &str, by: isize) {
-        let load = self.loads.entry(node.to_owned()).or_default();
-        self.by_load.remove(&(*load, node.to_owned()));
-        *load = load.saturating_add_signed(by);
-        self.by_load.insert((*load, node.to_owned()));
+    fn adjust_pod_count(&mut self, node: &str, delta: isize) {
+        let count = self.pod_counts.entry(node.to_owned()).or_default();
+        self.by_pod_count.remove(&(*count, node.to_owned()));
+        *count = count.saturating_add_signed(delta);
+        self.by_pod_count.insert((*count, node.to_owned()));
     }
 
     /// Iterates over all current and former nodes with their number of non-terminal pods, emptiest first.
-    pub fn nodes_by_load(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.by_load.iter().map(|(load, node)| (*load, node.as_str()))
+    pub fn nodes_by_pod_count(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.by_pod_count.iter().map(|(count, node)| (*count, node.as_str()))
     }
 
     /// Returns the number of non-terminal pods on `node`.
-    pub fn load(&self, node: &str) -> usize {
-        self.loads.get(node).copied().unwrap_or_default()
+    pub fn pod_count(&self, node: &str) -> usize {
+        self.pod_counts.get(node).copied().unwrap_or_default()
     }
 
     /// Returns the number of active pods per node for the controller with the given UID. Nodes with none are omitted.
-    pub fn company(&self, controller: &str) -> Option<&HashMap<String, usize>> {
-        self.company.get(controller)
+    pub fn replicas_by_node(&self, controller: &str) -> Option<&HashMap<String, usize>> {
+        self.replicas_by_node.get(controller)
     }
 
     /// Returns the names of the volumes attached to `node`.
@@ -139,9 +139,9 @@ impl Index {
     }
 
     /// Returns the lowest unused last octet in the node's pod network, or `None` if the network is full.
-    pub fn free_address(&self, node: &str) -> Option<u8> {
+    pub fn free_ip_octet(&self, node: &str) -> Option<u8> {
         let used = self.addresses.get(node);
-        (2..=254).find(|last| used.is_none_or(|used| !used.contains(last)))
+        (2..=254).find(|octet| used.is_none_or(|used| !used.contains(octet)))
     }
 
     pub fn pod(&self, key: &Key) -> Option<&Object> {
@@ -173,23 +173,23 @@ impl Index {
     }
 }
 
-fn owners(object: &Value) -> impl Iterator<Item = String> {
+fn owner_uids(object: &Value) -> impl Iterator<Item = String> {
     items(object, "/metadata/ownerReferences").iter().map(|owner| text(owner, "/uid").to_owned())
 }
 
 /// Returns the last octet of the pod's IP, or `None` if it has no IP or uses the host network.
-fn address(pod: &Value) -> Option<u8> {
-    let own = text(pod, "/status/podIP").rsplit('.').next().filter(|_| pod["spec"]["hostNetwork"] != true);
-    own?.parse().ok()
+fn pod_ip_octet(pod: &Value) -> Option<u8> {
+    let octet = text(pod, "/status/podIP").rsplit('.').next().filter(|_| pod["spec"]["hostNetwork"] != true);
+    octet?.parse().ok()
 }
 
 /// Returns the node name and volume name of a VolumeAttachment.
-fn attachment(object: &Value) -> (String, String) {
-    let part = |pointer| text(object, pointer).to_owned();
-    (part("/spec/nodeName"), part("/spec/source/persistentVolumeName"))
+fn parse_attachment(object: &Value) -> (String, String) {
+    let field = |pointer| text(object, pointer).to_owned();
+    (field("/spec/nodeName"), field("/spec/source/persistentVolumeName"))
 }
 
 /// Returns 1 if the pod counts toward its node's pod capacity, otherwise 0.
-fn takes_room(pod: &Value) -> isize {
+fn slots_used(pod: &Value) -> isize {
     isize::from(!is_terminal(pod))
 }

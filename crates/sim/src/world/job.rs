@@ -10,14 +10,14 @@ use super::read::{
     Key, controller_of, finalizers, has_condition, int, is_active, is_deleting, is_ready, is_terminal, name,
     phase, set_condition, text, uid,
 };
-use super::replicaset::mark_owner;
+use super::replicaset::enqueue_self_or_owner;
 use super::{Change, Controller, pods};
 use crate::store::resources::{JOBS, PODS};
 use crate::store::{Object, meta};
 
 const COMPONENT: &str = "job-controller";
 /// The finalizer that keeps a pod until the controller has counted it.
-const TRACKING: &str = "batch.kubernetes.io/job-tracking";
+const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 
 /// The Job controller. Its work queue keys identify Jobs.
 pub struct Jobs;
@@ -36,7 +36,7 @@ impl Controller for Jobs {
     }
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
-        mark_owner(change, context, &JOBS);
+        enqueue_self_or_owner(change, context, &JOBS);
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
@@ -47,21 +47,21 @@ impl Controller for Jobs {
             };
             let orphans: Vec<Object> =
                 context.index.pods_in(&key.namespace).filter(is_orphan).cloned().collect();
-            release(context, &orphans);
+            remove_tracking_finalizers(context, &orphans);
             return;
         };
         let pods: Vec<Object> = context.index.pods_of(uid(&job)).cloned().collect();
-        let ended: Vec<Object> = pods.iter().filter(|pod| is_to_be_counted(&job, pod)).cloned().collect();
+        let finished: Vec<Object> = pods.iter().filter(|pod| needs_counting(&job, pod)).cloned().collect();
         if !(is_deleting(&job) || has_condition(&job, "Complete") || has_condition(&job, "Failed")) {
-            advance(context, key, &job, &pods, &ended);
+            reconcile_job(context, key, &job, &pods, &finished);
         }
-        release(context, &ended);
+        remove_tracking_finalizers(context, &finished);
     }
 }
 
 /// Creates missing pods, or deletes the active ones once the backoff limit is exceeded, and updates the Job's status.
-fn advance(context: &mut Context, key: &Key, job: &Object, pods: &[Object], ended: &[Object]) {
-    let progress = progress(job, pods, ended);
+fn reconcile_job(context: &mut Context, key: &Key, job: &Object, pods: &[Object], finished: &[Object]) {
+    let progress = count_pods(job, pods, finished);
     let completions = int(job, "/spec/completions").unwrap_or(1);
     let limit = int(job, "/spec/backoffLimit").unwrap_or(6);
     let is_failed = progress.failed > limit;
@@ -71,9 +71,9 @@ fn advance(context: &mut Context, key: &Key, job: &Object, pods: &[Object], ende
         }
     } else if progress.succeeded < completions && job["spec"]["suspend"] != true {
         let parallel = int(job, "/spec/parallelism").unwrap_or(1);
-        let wanted = parallel.min(completions - progress.succeeded);
-        for _ in progress.active..wanted {
-            create(context, job);
+        let desired = parallel.min(completions - progress.succeeded);
+        for _ in progress.active..desired {
+            create_pod(context, job);
         }
     }
     write_status(context, key, job, &progress, completions, is_failed);
@@ -81,15 +81,16 @@ fn advance(context: &mut Context, key: &Key, job: &Object, pods: &[Object], ende
 
 /// Returns whether `pod` has finished or is being deleted, and has not been counted yet. If the Job replaces only
 /// failed pods, a deleted pod counts only once it has terminated.
-fn is_to_be_counted(job: &Value, pod: &Value) -> bool {
-    let waits = job["spec"]["podReplacementPolicy"] == "Failed" || !job["spec"]["podFailurePolicy"].is_null();
-    let has_ended = is_terminal(pod) || (is_deleting(pod) && !waits);
-    finalizers(pod).contains(&TRACKING) && has_ended
+fn needs_counting(job: &Value, pod: &Value) -> bool {
+    let waits_for_termination =
+        job["spec"]["podReplacementPolicy"] == "Failed" || !job["spec"]["podFailurePolicy"].is_null();
+    let has_ended = is_terminal(pod) || (is_deleting(pod) && !waits_for_termination);
+    finalizers(pod).contains(&TRACKING_FINALIZER) && has_ended
 }
 
 /// Returns whether an `Ignore` rule in the Job's `podFailurePolicy` matches a condition of the pod, such as
 /// `DisruptionTarget`.
-fn is_forgiven(job: &Value, pod: &Value) -> bool {
+fn is_failure_ignored(job: &Value, pod: &Value) -> bool {
     let rules = job["spec"]["podFailurePolicy"]["rules"].as_array().map(Vec::as_slice).unwrap_or_default();
     rules.iter().filter(|rule| rule["action"] == "Ignore").any(|rule| {
         let patterns = rule["onPodConditions"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -97,40 +98,45 @@ fn is_forgiven(job: &Value, pod: &Value) -> bool {
     })
 }
 
-fn progress(job: &Value, pods: &[Object], ended: &[Object]) -> Progress {
-    let count = |pods: &[Object], test: &dyn Fn(&Object) -> bool| {
-        i64::try_from(pods.iter().filter(|pod| test(pod)).count())
+fn count_pods(job: &Value, pods: &[Object], finished: &[Object]) -> Progress {
+    let count = |pods: &[Object], predicate: &dyn Fn(&Object) -> bool| {
+        i64::try_from(pods.iter().filter(|pod| predicate(pod)).count())
     };
     let counted = |field: &str| int(job, &format!("/status/{field}")).unwrap_or_default();
-    let has_failed = |pod: &Object| phase(pod) != "Succeeded" && !is_forgiven(job, pod);
+    let has_failed = |pod: &Object| phase(pod) != "Succeeded" && !is_failure_ignored(job, pod);
     Progress {
         active: count(pods, &|pod| is_active(pod)).unwrap_or_default(),
         ready: count(pods, &|pod| is_active(pod) && is_ready(pod)).unwrap_or_default(),
-        succeeded: counted("succeeded") + count(ended, &|pod| phase(pod) == "Succeeded").unwrap_or_default(),
-        failed: counted("failed") + count(ended, &has_failed).unwrap_or_default(),
+        succeeded: counted("succeeded")
+            + count(finished, &|pod| phase(pod) == "Succeeded").unwrap_or_default(),
+        failed: counted("failed") + count(finished, &has_failed).unwrap_or_default(),
     }
 }
 
 /// Removes the tracking finalizer from `pods`.
-fn release(context: &Context, pods: &[Object]) {
+fn remove_tracking_finalizers(context: &Context, pods: &[Object]) {
     for pod in pods {
-        let rest: Vec<String> =
-            finalizers(pod).into_iter().filter(|name| *name != TRACKING).map(str::to_owned).collect();
-        context.modify(&PODS, &Key::of(pod), |pod| meta::set_finalizers(pod, &rest));
+        let remaining: Vec<String> = finalizers(pod)
+            .into_iter()
+            .filter(|name| *name != TRACKING_FINALIZER)
+            .map(str::to_owned)
+            .collect();
+        context.modify(&PODS, &Key::of(pod), |pod| meta::set_finalizers(pod, &remaining));
     }
 }
 
-fn create(context: &mut Context, job: &Object) {
+fn create_pod(context: &mut Context, job: &Object) {
     let mut pod = pods::from_template(context, &JOBS, job, &format!("{}-", name(job)));
     let labels = &mut pod["metadata"]["labels"];
     labels["batch.kubernetes.io/job-name"] = name(job).into();
     labels["batch.kubernetes.io/controller-uid"] = uid(job).into();
     labels["job-name"] = name(job).into();
     labels["controller-uid"] = uid(job).into();
-    let held: Vec<String> = finalizers(&pod).into_iter().chain([TRACKING]).map(str::to_owned).collect();
-    meta::set_finalizers(&mut pod, &held);
+    let all_finalizers: Vec<String> =
+        finalizers(&pod).into_iter().chain([TRACKING_FINALIZER]).map(str::to_owned).collect();
+    meta::set_finalizers(&mut pod, &all_finalizers);
     if let Some(pod) = context.create_pod(pod) {
-        context.tell(job, "SuccessfulCreate", &format!("Created pod: {}", name(&pod)), COMPONENT);
+        context.record_normal(job, "SuccessfulCreate", &format!("Created pod: {}", name(&pod)), COMPONENT);
     }
 }
 
@@ -145,7 +151,7 @@ fn write_status(
     let now = context.stamp(&key.name);
     let is_complete = progress.succeeded >= completions;
     if is_complete {
-        context.tell(job, "Completed", "Job completed", COMPONENT);
+        context.record_normal(job, "Completed", "Job completed", COMPONENT);
     }
     context.modify(&JOBS, key, |job| {
         let status = &mut job["status"];

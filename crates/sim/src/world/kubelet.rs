@@ -19,7 +19,7 @@ const COMPONENT: &str = "kubelet";
 /// How long a crash-looping container runs before it exits.
 const CRASH_AFTER: Duration = Duration::from_secs(2);
 /// The maximum back-off between restarts of a crash-looping container.
-const LONGEST_BACK_OFF: Duration = Duration::from_mins(5);
+const MAX_BACK_OFF: Duration = Duration::from_mins(5);
 
 /// The kubelets of all machines. A work queue key identifies a pod if it has a namespace, and a node otherwise.
 #[derive(Default)]
@@ -27,12 +27,12 @@ pub struct Kubelets {
     /// When each starting kubelet comes up, by node name.
     starting: HashMap<String, Instant>,
     /// Runtime state by pod UID.
-    pods: HashMap<String, Local>,
+    pods: HashMap<String, PodState>,
 }
 
 /// Per-pod state that the kubelet keeps in memory and that no API object records.
 #[derive(Default)]
-struct Local {
+struct PodState {
     start_at: Option<Instant>,
     ready_at: Option<Instant>,
     end_at: Option<Instant>,
@@ -47,34 +47,34 @@ impl Controller for Kubelets {
         "kubelet"
     }
 
-    fn begin(&mut self, context: &mut Context) {
+    fn on_start(&mut self, context: &mut Context) {
         for node in context.kubelets.clone() {
-            context.mark(Key::cluster(&node));
+            context.enqueue(Key::cluster(&node));
         }
     }
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == NODES {
             if context.kubelets.contains(text(&change.object, "/metadata/name")) {
-                node_status::tell_of_cordon(context, change);
+                node_status::record_cordon_event(context, change);
             }
         } else if *change.resource == PODS {
             if change.kind == ChangeKind::Deleted {
                 self.pods.remove(uid(&change.object));
-            } else if !node_of(&change.object).is_empty() && !is_at_rest(&change.object) {
-                context.mark(Key::of(&change.object));
+            } else if !node_of(&change.object).is_empty() && !is_steady(&change.object) {
+                context.enqueue(Key::of(&change.object));
             }
         }
     }
 
-    fn power(&mut self, machine: &Machine, context: &mut Context) {
+    fn on_power_change(&mut self, machine: &Machine, context: &mut Context) {
         let name = machine.name().to_owned();
         context.kubelets.remove(&name);
         self.starting.remove(&name);
         if is_serving(machine) {
-            let at = context.moment(context.timings.kubelet_start);
-            self.starting.insert(name.clone(), at);
-            context.mark_at(Key::cluster(&name), at);
+            let due = context.deadline_after(context.timings.kubelet_start);
+            self.starting.insert(name.clone(), due);
+            context.enqueue_at(Key::cluster(&name), due);
         }
     }
 
@@ -90,75 +90,79 @@ impl Controller for Kubelets {
 }
 
 /// Returns whether the pod is Ready and expected to keep running. Most pods are, and need no sync.
-fn is_at_rest(pod: &Value) -> bool {
-    let runs_on = pods::span(pod, "runs").is_none() && !pods::crashes(pod);
-    runs_on && phase(pod) == "Running" && is_ready(pod) && !is_deleting(pod)
+fn is_steady(pod: &Value) -> bool {
+    let keeps_running = pods::annotated_duration(pod, "runs").is_none() && !pods::is_crash_looping(pod);
+    keeps_running && phase(pod) == "Running" && is_ready(pod) && !is_deleting(pod)
 }
 
 impl Kubelets {
     fn sync_node(&mut self, name: &str, context: &mut Context) {
-        if let Some(at) = self.starting.get(name).copied() {
-            if at > Instant::now() {
-                context.mark_at(Key::cluster(name), at);
+        if let Some(due) = self.starting.get(name).copied() {
+            if due > Instant::now() {
+                context.enqueue_at(Key::cluster(name), due);
                 return;
             }
             self.starting.remove(name);
             context.kubelets.insert(name.to_owned());
-            let silence = node_status::start(context, name);
-            self.find_containers_gone(name, context);
-            if let Some(silence) = silence {
-                context.mark_after(Key::cluster(name), silence);
+            let report_delay = node_status::start_kubelet(context, name);
+            self.handle_lost_containers(name, context);
+            if let Some(report_delay) = report_delay {
+                context.enqueue_after(Key::cluster(name), report_delay);
                 return;
             }
         }
         if context.kubelets.contains(name) {
-            node_status::beat(context, name);
-            context.mark_every(Key::cluster(name), context.timings.lease_renew);
+            node_status::send_heartbeat(context, name);
+            context.enqueue_periodic(Key::cluster(name), context.timings.lease_renew);
         }
     }
 
     /// Handles the loss of all containers after a boot. Running pods restart, or fail if their restart policy is
     /// `Never`, and terminating pods stop immediately.
-    fn find_containers_gone(&mut self, node: &str, context: &mut Context) {
+    fn handle_lost_containers(&mut self, node: &str, context: &mut Context) {
         let now = context.stamp("");
         let pods: Vec<Object> =
             context.index.pods_on(node).filter(|pod| !is_terminal(pod)).cloned().collect();
         for pod in pods {
-            let local = self.pods.entry(uid(&pod).to_owned()).or_default();
-            *local = Local::default();
+            let state = self.pods.entry(uid(&pod).to_owned()).or_default();
+            *state = PodState::default();
             if is_deleting(&pod) {
-                local.stop_at = Some(Instant::now());
+                state.stop_at = Some(Instant::now());
             } else if phase(&pod) == "Running" {
                 let fails = text(&pod, "/spec/restartPolicy") == "Never";
-                local.is_interrupted = !fails;
+                state.is_interrupted = !fails;
                 let key = Key::of(&pod);
                 context.modify(&PODS, &key, |pod| {
-                    if fails { pods::finish(pod, false, &now) } else { pods::interrupt(pod, &now) }
+                    if fails {
+                        pods::set_terminated(pod, false, &now)
+                    } else {
+                        pods::set_interrupted(pod, &now)
+                    }
                 });
                 if !fails {
                     let message = "Pod sandbox changed, it will be killed and re-created.";
-                    context.tell(&pod, "SandboxChanged", message, COMPONENT);
+                    context.record_normal(&pod, "SandboxChanged", message, COMPONENT);
                 }
             }
-            context.mark(Key::of(&pod));
+            context.enqueue(Key::of(&pod));
         }
     }
 
     fn sync_pod(&mut self, key: &Key, pod: &Object, context: &mut Context) {
-        let local = self.pods.entry(uid(pod).to_owned()).or_default();
+        let state = self.pods.entry(uid(pod).to_owned()).or_default();
         if is_deleting(pod) {
-            stop(context, key, pod, local);
+            stop_pod(context, key, pod, state);
         } else if is_terminal(pod) {
-        } else if phase(pod) == "Running" && !local.is_interrupted {
-            if pods::crashes(pod) {
-                crash(context, key, pod, local);
+        } else if phase(pod) == "Running" && !state.is_interrupted {
+            if pods::is_crash_looping(pod) {
+                advance_crash_loop(context, key, pod, state);
             } else if is_ready(pod) {
-                end(context, key, pod, local);
+                complete_pod(context, key, pod, state);
             } else {
-                make_ready(context, key, pod, local);
+                make_ready(context, key, pod, state);
             }
         } else {
-            start(context, key, pod, local);
+            start_pod(context, key, pod, state);
         }
     }
 }
@@ -166,9 +170,9 @@ impl Kubelets {
 /// Returns whether the timer in `slot` has expired, and clears it if so. Otherwise requeues the pod for when it
 /// expires. An unset timer starts with the duration `after`.
 fn is_due(context: &mut Context, key: &Key, slot: &mut Option<Instant>, after: Duration) -> bool {
-    let at = *slot.get_or_insert_with(|| context.moment(after));
-    if at > Instant::now() {
-        context.mark_at(key.clone(), at);
+    let due = *slot.get_or_insert_with(|| context.deadline_after(after));
+    if due > Instant::now() {
+        context.enqueue_at(key.clone(), due);
         return false;
     }
     *slot = None;
@@ -176,42 +180,42 @@ fn is_due(context: &mut Context, key: &Key, slot: &mut Option<Instant>, after: D
 }
 
 /// Returns the duration of a lifecycle stage, based on the pod's annotation or else `default`.
-fn takes(context: &Context, pod: &Value, stage: &str, usual: Duration) -> Duration {
-    context.varied(pod, stage, pods::span(pod, stage).unwrap_or(usual))
+fn stage_duration(context: &Context, pod: &Value, stage: &str, default: Duration) -> Duration {
+    context.jittered(pod, stage, pods::annotated_duration(pod, stage).unwrap_or(default))
 }
 
-fn start(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
-    let after = takes(context, pod, "start", context.timings.pod_start.0);
-    if !is_due(context, key, &mut local.start_at, after) {
+fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
+    let after = stage_duration(context, pod, "start", context.timings.pod_start.0);
+    if !is_due(context, key, &mut state.start_at, after) {
         return;
     }
-    local.is_interrupted = false;
-    context.modify(&PODS, key, |pod| run(context, pod));
+    state.is_interrupted = false;
+    context.modify(&PODS, key, |pod| run_containers(context, pod));
     for container in items(pod, "/spec/containers") {
         let (name, image) = (text(container, "/name"), text(container, "/image"));
         let pulled = format!("Container image {image:?} already present on machine");
-        context.tell(pod, "Pulled", &pulled, COMPONENT);
-        context.tell(pod, "Created", &format!("Created container: {name}"), COMPONENT);
-        context.tell(pod, "Started", &format!("Started container {name}"), COMPONENT);
+        context.record_normal(pod, "Pulled", &pulled, COMPONENT);
+        context.record_normal(pod, "Created", &format!("Created container: {name}"), COMPONENT);
+        context.record_normal(pod, "Started", &format!("Started container {name}"), COMPONENT);
     }
 }
 
 /// Marks the pod's containers as running. While the cluster is settling they also become Ready, unless the pod
 /// crash-loops.
-pub fn run(context: &Context, pod: &mut Value) {
+pub fn run_containers(context: &Context, pod: &mut Value) {
     let (host, address) = addresses(context, pod);
-    let now = stamp(context, pod);
-    pods::run(pod, &host, &address, &now);
-    if context.is_settling() && !pods::crashes(pod) {
+    let now = transition_time(context, pod);
+    pods::set_running(pod, &host, &address, &now);
+    if context.is_settling() && !pods::is_crash_looping(pod) {
         pods::set_ready(pod, true, &now);
     }
 }
 
 /// Replaces the pod's host IP and pod IP with addresses from its node.
-pub fn address(context: &Context, pod: &mut Value) {
+pub fn reassign_addresses(context: &Context, pod: &mut Value) {
     pod["status"]["podIP"] = Value::Null;
     let (host, address) = addresses(context, pod);
-    pods::address(pod, &host, &address);
+    pods::set_addresses(pod, &host, &address);
 }
 
 /// Returns the host IP and the pod IP for `pod`.
@@ -219,12 +223,12 @@ fn addresses(context: &Context, pod: &Value) -> (String, String) {
     let node = node_of(pod);
     let host = context.machines.get(node).map_or("", |machine| machine.address()).to_owned();
     let is_host_network = pod["spec"]["hostNetwork"] == true;
-    let address = if is_host_network { host.clone() } else { free_address(context, node, pod) };
+    let address = if is_host_network { host.clone() } else { allocate_pod_ip(context, node, pod) };
     (host, address)
 }
 
 /// Returns the timestamp for a status change. While the cluster is settling, this is the pod's creation time.
-fn stamp(context: &Context, pod: &Value) -> String {
+fn transition_time(context: &Context, pod: &Value) -> String {
     if context.is_settling() {
         text(pod, "/metadata/creationTimestamp").to_owned()
     } else {
@@ -233,54 +237,54 @@ fn stamp(context: &Context, pod: &Value) -> String {
 }
 
 /// Returns the pod's current IP, or else an unused one from the node's pod network.
-fn free_address(context: &Context, node: &str, pod: &Value) -> String {
-    let own = text(pod, "/status/podIP");
-    if !own.is_empty() {
-        return own.to_owned();
+fn allocate_pod_ip(context: &Context, node: &str, pod: &Value) -> String {
+    let current = text(pod, "/status/podIP");
+    if !current.is_empty() {
+        return current.to_owned();
     }
-    let prefix = nodes::pod_prefix(node_status::place(context, node));
-    context.index.free_address(node).map(|last| format!("{prefix}.{last}")).unwrap_or_default()
+    let prefix = nodes::pod_prefix(node_status::node_index(context, node));
+    context.index.free_ip_octet(node).map(|octet| format!("{prefix}.{octet}")).unwrap_or_default()
 }
 
-fn make_ready(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
-    let after = takes(context, pod, "ready", context.timings.pod_ready.0);
-    if is_due(context, key, &mut local.ready_at, after) {
-        let now = stamp(context, pod);
+fn make_ready(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
+    let after = stage_duration(context, pod, "ready", context.timings.pod_ready.0);
+    if is_due(context, key, &mut state.ready_at, after) {
+        let now = transition_time(context, pod);
         context.modify(&PODS, key, |pod| pods::set_ready(pod, true, &now));
     }
 }
 
 /// Marks the pod as Succeeded once the duration in its `runs` annotation has elapsed.
-fn end(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
-    let Some(length) = pods::span(pod, "runs") else { return };
-    if is_due(context, key, &mut local.end_at, length) {
-        let now = stamp(context, pod);
-        context.modify(&PODS, key, |pod| pods::finish(pod, true, &now));
+fn complete_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
+    let Some(duration) = pods::annotated_duration(pod, "runs") else { return };
+    if is_due(context, key, &mut state.end_at, duration) {
+        let now = transition_time(context, pod);
+        context.modify(&PODS, key, |pod| pods::set_terminated(pod, true, &now));
     }
 }
 
 /// Advances a crash loop, in which the container runs for `CRASH_AFTER` and then waits out its back-off.
-fn crash(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
-    let count = pods::restarts(pod);
+fn advance_crash_loop(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
+    let count = pods::restart_count(pod);
     let back_off = back_off(count);
-    let now = stamp(context, pod);
+    let now = transition_time(context, pod);
     let is_waiting = !pod["status"]["containerStatuses"][0]["state"]["waiting"].is_null();
     if is_waiting {
         if context.is_settling() {
             return;
         }
-        if is_due(context, key, &mut local.crash_at, back_off) {
+        if is_due(context, key, &mut state.crash_at, back_off) {
             let (host, address) =
                 (text(pod, "/status/hostIP").to_owned(), text(pod, "/status/podIP").to_owned());
             context.modify(&PODS, key, |pod| {
                 for status in pod["status"]["containerStatuses"].as_array_mut().into_iter().flatten() {
                     status["restartCount"] = (count + 1).into();
                 }
-                pods::run(pod, &host, &address, &now);
+                pods::set_running(pod, &host, &address, &now);
             });
         }
-    } else if is_due(context, key, &mut local.crash_at, CRASH_AFTER) {
-        context.modify(&PODS, key, |pod| pods::crash(pod, count, back_off, &now));
+    } else if is_due(context, key, &mut state.crash_at, CRASH_AFTER) {
+        context.modify(&PODS, key, |pod| pods::set_crashed(pod, count, back_off, &now));
         let container = text(pod, "/spec/containers/0/name");
         let message = format!(
             "Back-off restarting failed container {container} in pod {}_{}({})",
@@ -288,38 +292,38 @@ fn crash(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
             key.namespace,
             uid(pod)
         );
-        context.warn(pod, "BackOff", &message, COMPONENT);
+        context.record_warning(pod, "BackOff", &message, COMPONENT);
     }
 }
 
 /// Returns the restart back-off, which starts at 10s and doubles with each restart up to `MAX_BACK_OFF`.
 fn back_off(restarts: i64) -> Duration {
     let doublings = u32::try_from(restarts.clamp(0, 5)).unwrap_or_default();
-    (Duration::from_secs(10) * 2_u32.pow(doublings)).min(LONGEST_BACK_OFF)
+    (Duration::from_secs(10) * 2_u32.pow(doublings)).min(MAX_BACK_OFF)
 }
 
 /// Removes a terminating pod once its containers have stopped or its grace period has expired, whichever comes first.
-fn stop(context: &mut Context, key: &Key, pod: &Object, local: &mut Local) {
+fn stop_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
     let grace = int(pod, "/metadata/deletionGracePeriodSeconds").unwrap_or_default();
     let grace = Duration::from_secs(u64::try_from(grace).unwrap_or_default());
-    let usual = takes(context, pod, "stop", context.timings.pod_stop.0);
-    let runs = !is_mirror(pod) && phase(pod) == "Running";
-    let until = context.moment(if runs { usual.min(grace) } else { Duration::ZERO });
-    let at = local.stop_at.map_or(until, |at| at.min(until));
-    if local.stop_at.is_none() && runs {
+    let stop_duration = stage_duration(context, pod, "stop", context.timings.pod_stop.0);
+    let is_running = !is_mirror(pod) && phase(pod) == "Running";
+    let until = context.deadline_after(if is_running { stop_duration.min(grace) } else { Duration::ZERO });
+    let due = state.stop_at.map_or(until, |due| due.min(until));
+    if state.stop_at.is_none() && is_running {
         for container in items(pod, "/spec/containers") {
             let message = format!("Stopping container {}", text(container, "/name"));
-            context.tell(pod, "Killing", &message, COMPONENT);
+            context.record_normal(pod, "Killing", &message, COMPONENT);
         }
     }
-    local.stop_at = Some(at);
-    if at > Instant::now() {
-        context.mark_at(key.clone(), at);
+    state.stop_at = Some(due);
+    if due > Instant::now() {
+        context.enqueue_at(key.clone(), due);
         return;
     }
     if !super::read::finalizers(pod).is_empty() && !is_terminal(pod) {
         let now = context.stamp("");
-        context.modify(&PODS, key, |pod| pods::finish(pod, true, &now));
+        context.modify(&PODS, key, |pod| pods::set_terminated(pod, true, &now));
     }
     context.delete_now(key, uid(pod));
 }

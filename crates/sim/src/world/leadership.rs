@@ -14,10 +14,10 @@ use crate::machine::Machine;
 use crate::store::resources::LEASES;
 use crate::store::{Object, clock};
 
-const HOME: &str = "kube-system";
+const NAMESPACE: &str = "kube-system";
 const LEASE_NAMES: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 /// How often a leader renews its Lease (`leader-elect-retry-period`).
-const RENEW: Duration = Duration::from_secs(2);
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs leader election for both components. Its work queue keys identify Leases.
 #[derive(Default)]
@@ -30,18 +30,18 @@ impl Controller for Leadership {
         "leadership"
     }
 
-    fn begin(&mut self, context: &mut Context) {
+    fn on_start(&mut self, context: &mut Context) {
         for lease in LEASE_NAMES {
-            context.mark(Key::new(HOME, lease));
+            context.enqueue(Key::new(NAMESPACE, lease));
         }
     }
 
-    fn observe(&mut self, _change: &Change, _desk: &mut Context) {}
+    fn observe(&mut self, _change: &Change, _context: &mut Context) {}
 
     /// Gives each holder a full lease duration again, since no candidate could renew or acquire during the outage.
-    fn resume(&mut self, context: &mut Context) {
+    fn on_resume(&mut self, context: &mut Context) {
         self.renewed.clear();
-        self.begin(context);
+        self.on_start(context);
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
@@ -51,66 +51,68 @@ impl Controller for Leadership {
         let lease = context.get(&LEASES, key);
         let holder = lease.as_ref().map_or("", |lease| text(lease, "/spec/holderIdentity"));
         let node = holder.split('_').next().unwrap_or_default().to_owned();
-        let lives =
-            context.machines.get(&node).is_some_and(|m| m.is_control_plane() && is_working(context, m));
-        if lives {
+        let is_holder_alive =
+            context.machines.get(&node).is_some_and(|m| m.is_control_plane() && can_lead(context, m));
+        if is_holder_alive {
             renew(context, key);
             self.renewed.insert(key.name.clone(), Instant::now());
         } else {
             let since = *self.renewed.entry(key.name.clone()).or_insert_with(Instant::now);
-            let is_over =
+            let is_expired =
                 lease.is_none() || since + context.delay(context.timings.leader_lease) <= Instant::now();
-            if is_over && let Some(next) = successor(context, &key.name) {
-                take_over(context, key, lease.as_ref(), &next);
+            if is_expired && let Some(next) = pick_successor(context, &key.name) {
+                acquire_lease(context, key, lease.as_ref(), &next);
                 self.renewed.insert(key.name.clone(), Instant::now());
             }
         }
-        context.mark_every(key.clone(), RENEW);
+        context.enqueue_periodic(key.clone(), RENEW_INTERVAL);
     }
 }
 
 /// Returns whether the machine is up and its kubelet is running the static pods.
-fn is_working(context: &Context, machine: &Machine) -> bool {
+fn can_lead(context: &Context, machine: &Machine) -> bool {
     is_serving(machine) && context.kubelets.contains(machine.name())
 }
 
 /// Picks a running control-plane node to acquire `lease`, spreading the Leases across nodes.
-fn successor(context: &Context, lease: &str) -> Option<String> {
-    let able: Vec<&str> =
-        context.api_servers().filter(|m| is_working(context, m)).map(Machine::name).collect();
-    if able.is_empty() {
+fn pick_successor(context: &Context, lease: &str) -> Option<String> {
+    let candidates: Vec<&str> =
+        context.api_servers().filter(|m| can_lead(context, m)).map(Machine::name).collect();
+    if candidates.is_empty() {
         return None;
     }
-    let place = LEASE_NAMES.iter().position(|name| *name == lease).unwrap_or_default();
-    Some(able[place % able.len()].to_owned())
+    let index = LEASE_NAMES.iter().position(|name| *name == lease).unwrap_or_default();
+    Some(candidates[index % candidates.len()].to_owned())
 }
 
-fn identity(node: &str, lease: &str, transitions: i64) -> String {
+fn holder_identity(node: &str, lease: &str, transitions: i64) -> String {
     let part = |salt: &str| fingerprint(&format!("{node}{lease}{transitions}{salt}"));
     let (a, b, c, d) = (part("a"), part("b"), part("c"), part("d"));
     format!("{node}_{a:08x}-{:04x}-4{:03x}-a{:03x}-{d:08x}{:04x}", b >> 16, b & 0xfff, c & 0xfff, c >> 16)
 }
 
 fn renew(context: &Context, key: &Key) {
-    let now = clock::micros(context.store.clock().timestamp());
+    let now = clock::format_micros(context.store.clock().timestamp());
     context.modify(&LEASES, key, |lease| lease["spec"]["renewTime"] = now.into());
 }
 
-fn take_over(context: &mut Context, key: &Key, old: Option<&Object>, node: &str) {
-    let now = clock::micros(context.store.clock().timestamp());
+fn acquire_lease(context: &mut Context, key: &Key, old: Option<&Object>, node: &str) {
+    let now = clock::format_micros(context.store.clock().timestamp());
     let transitions = old.map_or(0, |lease| int(lease, "/spec/leaseTransitions").unwrap_or_default() + 1);
-    let holder = identity(node, &key.name, transitions);
+    let holder = holder_identity(node, &key.name, transitions);
     let spec = json!({
         "holderIdentity": holder, "leaseDurationSeconds": 15, "acquireTime": now, "renewTime": now,
         "leaseTransitions": transitions,
     });
-    let written = context.modify(&LEASES, key, |lease| lease["spec"] = spec.clone());
-    let lease = match written {
+    let updated = context.modify(&LEASES, key, |lease| lease["spec"] = spec.clone());
+    let lease = match updated {
         Some(lease) => Some(lease),
-        None => context
-            .create(&LEASES, json!({ "metadata": { "name": key.name, "namespace": HOME }, "spec": spec })),
+        None => context.create(
+            &LEASES,
+            json!({ "metadata": { "name": key.name, "namespace": NAMESPACE }, "spec": spec }),
+        ),
     };
     if let Some(lease) = lease {
-        context.tell(&lease, "LeaderElection", &format!("{holder} became leader"), &key.name);
+        context.record_normal(&lease, "LeaderElection", &format!("{holder} became leader"), &key.name);
     }
 }

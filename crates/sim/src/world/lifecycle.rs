@@ -21,13 +21,13 @@ const COMPONENT: &str = "node-controller";
 /// How long pods outlive their deleted node (the pod garbage collector's `quarantineTime`).
 const QUARANTINE: Duration = Duration::from_secs(40);
 /// The node conditions that become Unknown when the kubelet stops reporting.
-const REPORTED: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
+const KUBELET_CONDITIONS: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
 /// The node lifecycle controller. A work queue key identifies a pod if it has a namespace, and a node otherwise.
 #[derive(Default)]
 pub struct Lifecycle {
     /// When each node's Lease was last renewed.
-    heard: HashMap<String, Instant>,
+    last_heartbeat: HashMap<String, Instant>,
     /// When the toleration of each pod on a tainted node expires, by pod UID.
     evict_at: HashMap<String, Instant>,
     /// When the quarantine of each pod on a deleted node ends, by pod UID.
@@ -43,20 +43,21 @@ impl Controller for Lifecycle {
         let object = &change.object;
         if *change.resource == LEASES {
             if text(object, "/metadata/namespace") == LEASE_NAMESPACE && change.kind != ChangeKind::Deleted {
-                let is_news = self.heard.insert(name(object).to_owned(), Instant::now()).is_none();
-                let is_unknown = !is_news && context.is_settling();
+                let is_first_heartbeat =
+                    self.last_heartbeat.insert(name(object).to_owned(), Instant::now()).is_none();
+                let is_unknown = !is_first_heartbeat && context.is_settling();
                 if is_unknown {
-                    context.mark(Key::cluster(name(object)));
+                    context.enqueue(Key::cluster(name(object)));
                 }
             }
         } else if *change.resource == NODES {
-            context.mark(Key::cluster(name(object)));
+            context.enqueue(Key::cluster(name(object)));
         } else if *change.resource == PODS && !node_of(object).is_empty() {
             if change.kind == ChangeKind::Deleted {
                 self.evict_at.remove(uid(object));
                 self.orphaned.remove(uid(object));
-            } else if !self.is_at_rest(object, context) {
-                context.mark(Key::of(object));
+            } else if !self.is_steady(object, context) {
+                context.enqueue(Key::of(object));
             }
         }
     }
@@ -70,11 +71,11 @@ impl Controller for Lifecycle {
     }
 
     /// Restarts the grace period of every node after a control-plane outage.
-    fn resume(&mut self, context: &mut Context) {
+    fn on_resume(&mut self, context: &mut Context) {
         let now = Instant::now();
-        for (node, heard) in &mut self.heard {
-            *heard = now;
-            context.mark(Key::cluster(node));
+        for (node, last_heartbeat) in &mut self.last_heartbeat {
+            *last_heartbeat = now;
+            context.enqueue(Key::cluster(node));
         }
     }
 }
@@ -82,56 +83,59 @@ impl Controller for Lifecycle {
 impl Lifecycle {
     /// Returns whether the pod's node has no `NoExecute` taint and no deletion is scheduled for the pod. Most pods
     /// qualify, and need no sync.
-    fn is_at_rest(&self, pod: &Object, context: &Context) -> bool {
-        let node = context.index.landscape.nodes().get(node_of(pod));
-        let is_calm =
+    fn is_steady(&self, pod: &Object, context: &Context) -> bool {
+        let node = context.index.node_cache.nodes().get(node_of(pod));
+        let is_untainted =
             |node: &Object| items(node, "/spec/taints").iter().all(|taint| taint["effect"] != "NoExecute");
-        node.is_some_and(is_calm)
+        node.is_some_and(is_untainted)
             && !self.evict_at.contains_key(uid(pod))
             && !self.orphaned.contains_key(uid(pod))
     }
 
     fn sync_node(&mut self, key: &Key, context: &mut Context) {
         let Some(node) = context.get(&NODES, key) else {
-            self.heard.remove(&key.name);
-            mark_pods(context, &key.name);
+            self.last_heartbeat.remove(&key.name);
+            enqueue_pods(context, &key.name);
             return;
         };
         let is_known = condition(&node, "Ready").is_none_or(|ready| ready["status"] != "Unknown");
-        if self.is_silent(key, context) && is_known {
-            lose(context, key, &node);
+        if self.is_heartbeat_expired(key, context) && is_known {
+            mark_unreachable(context, key, &node);
         }
         let Some(node) = context.get(&NODES, key) else { return };
-        let wanted = taints(context, &node);
-        if wanted != items(&node, "/spec/taints") {
-            context.modify(&NODES, key, |node| set_taints(node, wanted));
-            mark_pods(context, &key.name);
+        let desired = desired_taints(context, &node);
+        if desired != items(&node, "/spec/taints") {
+            context.modify(&NODES, key, |node| set_taints(node, desired));
+            enqueue_pods(context, &key.name);
         } else if is_out_of_service(&node) {
-            mark_pods(context, &key.name);
+            enqueue_pods(context, &key.name);
         }
     }
 
     /// Returns whether the node has had no heartbeat for the grace period. If not, requeues it for when the period
     /// ends.
-    fn is_silent(&mut self, key: &Key, context: &mut Context) -> bool {
+    fn is_heartbeat_expired(&mut self, key: &Key, context: &mut Context) -> bool {
         if context.is_settling() {
             return !context.kubelets.contains(&key.name);
         }
-        let heard = *self.heard.entry(key.name.clone()).or_insert_with(Instant::now);
-        let until = heard + context.delay(context.timings.node_grace);
+        let last_heartbeat = *self.last_heartbeat.entry(key.name.clone()).or_insert_with(Instant::now);
+        let until = last_heartbeat + context.delay(context.timings.node_grace);
         if until > Instant::now() {
-            context.mark_at(key.clone(), until);
+            context.enqueue_at(key.clone(), until);
         }
         until <= Instant::now()
     }
 
     fn sync_pod(&mut self, key: &Key, pod: &Object, context: &mut Context) {
         let Some(node) = context.get(&NODES, &Key::cluster(node_of(pod))) else {
-            let at = *self.orphaned.entry(uid(pod).to_owned()).or_insert_with(|| context.moment(QUARANTINE));
-            if at <= Instant::now() {
+            let due = *self
+                .orphaned
+                .entry(uid(pod).to_owned())
+                .or_insert_with(|| context.deadline_after(QUARANTINE));
+            if due <= Instant::now() {
                 context.delete_now(key, uid(pod));
             } else {
-                context.mark_at(key.clone(), at);
+                context.enqueue_at(key.clone(), due);
             }
             return;
         };
@@ -141,34 +145,37 @@ impl Lifecycle {
             context.delete_now(key, uid(pod));
             return;
         }
-        let patience = if is_active(pod) { patience(pod, &node) } else { None };
-        let Some(patience) = patience else {
+        let tolerated_for = if is_active(pod) { toleration_time(pod, &node) } else { None };
+        let Some(tolerated_for) = tolerated_for else {
             self.evict_at.remove(uid(pod));
             return;
         };
-        let at = *self.evict_at.entry(uid(pod).to_owned()).or_insert_with(|| context.moment(patience));
-        if at > Instant::now() {
-            context.mark_at(key.clone(), at);
+        let due = *self
+            .evict_at
+            .entry(uid(pod).to_owned())
+            .or_insert_with(|| context.deadline_after(tolerated_for));
+        if due > Instant::now() {
+            context.enqueue_at(key.clone(), due);
             return;
         }
         let message = format!("Marking for deletion Pod {key}");
-        context.tell(pod, "TaintManagerEviction", &message, "taint-eviction-controller");
+        context.record_normal(pod, "TaintManagerEviction", &message, "taint-eviction-controller");
         context.delete(&PODS, key, uid(pod));
     }
 }
 
-fn mark_pods(context: &mut Context, node: &str) {
+fn enqueue_pods(context: &mut Context, node: &str) {
     let keys: Vec<Key> = context.index.pods_on(node).map(|pod| Key::of(pod)).collect();
     for key in keys {
-        context.mark(key);
+        context.enqueue(key);
     }
 }
 
 /// Sets the node's conditions to Unknown and marks its pods as not Ready.
-fn lose(context: &mut Context, key: &Key, node: &Object) {
+fn mark_unreachable(context: &mut Context, key: &Key, node: &Object) {
     let now = context.stamp(&key.name);
     context.modify(&NODES, key, |node| {
-        for kind in REPORTED {
+        for kind in KUBELET_CONDITIONS {
             let state = json!({
                 "type": kind, "status": "Unknown", "reason": "NodeStatusUnknown",
                 "message": "Kubelet stopped posting node status.",
@@ -177,47 +184,48 @@ fn lose(context: &mut Context, key: &Key, node: &Object) {
         }
     });
     if context.is_settling() {
-        let last = clock::micros(context.stamp_at(&key.name));
+        let last = clock::format_micros(context.stamp_at(&key.name));
         context.modify(&LEASES, &Key::new(LEASE_NAMESPACE, &key.name), |lease| {
             lease["spec"]["renewTime"] = last.into();
         });
     }
     let message = format!("Node {} status is now: NodeNotReady", key.name);
-    context.tell(node, "NodeNotReady", &message, COMPONENT);
+    context.record_normal(node, "NodeNotReady", &message, COMPONENT);
     let pods: Vec<Object> = context.index.pods_on(&key.name).filter(|pod| is_ready(pod)).cloned().collect();
     for pod in pods {
         context.modify(&PODS, &Key::of(&pod), |pod| {
             set_condition(pod, json!({ "type": "Ready", "status": "False" }), &now);
         });
-        context.warn(&pod, "NodeNotReady", "Node is not ready", COMPONENT);
+        context.record_warning(&pod, "NodeNotReady", "Node is not ready", COMPONENT);
     }
 }
 
 /// Returns the taints that `node` should have. Those managed by this controller follow the cordon and the Ready
 /// condition, and all others are kept.
-fn taints(context: &Context, node: &Value) -> Vec<Value> {
-    let present = items(node, "/spec/taints");
+fn desired_taints(context: &Context, node: &Value) -> Vec<Value> {
+    let current = items(node, "/spec/taints");
     let ready = condition(node, "Ready").map_or("Unknown", |ready| text(ready, "/status"));
     let (not_ready, unreachable) = (ready == "False", ready == "Unknown");
-    let own = [
+    let managed = [
         ("node.kubernetes.io/unschedulable", "NoSchedule", node["spec"]["unschedulable"] == true),
         ("node.kubernetes.io/not-ready", "NoSchedule", not_ready),
         ("node.kubernetes.io/not-ready", "NoExecute", not_ready),
         ("node.kubernetes.io/unreachable", "NoSchedule", unreachable),
         ("node.kubernetes.io/unreachable", "NoExecute", unreachable),
     ];
-    let is_own =
-        |taint: &Value| own.iter().any(|(key, effect, _)| taint["key"] == *key && taint["effect"] == *effect);
-    let mut wanted: Vec<Value> = present.iter().filter(|taint| !is_own(taint)).cloned().collect();
-    for (key, effect, applies) in own {
+    let is_managed = |taint: &Value| {
+        managed.iter().any(|(key, effect, _)| taint["key"] == *key && taint["effect"] == *effect)
+    };
+    let mut desired: Vec<Value> = current.iter().filter(|taint| !is_managed(taint)).cloned().collect();
+    for (key, effect, applies) in managed {
         if !applies {
             continue;
         }
-        let here = present.iter().find(|taint| taint["key"] == key && taint["effect"] == effect);
-        let fresh = || json!({ "key": key, "effect": effect, "timeAdded": context.stamp(name(node)) });
-        wanted.push(here.cloned().unwrap_or_else(fresh));
+        let existing = current.iter().find(|taint| taint["key"] == key && taint["effect"] == effect);
+        let new_taint = || json!({ "key": key, "effect": effect, "timeAdded": context.stamp(name(node)) });
+        desired.push(existing.cloned().unwrap_or_else(new_taint));
     }
-    wanted
+    desired
 }
 
 fn is_out_of_service(node: &Value) -> bool {
@@ -238,20 +246,20 @@ fn set_taints(node: &mut Value, taints: Vec<Value>) {
 
 /// Returns how long `pod` tolerates the `NoExecute` taints of `node`: `None` if indefinitely, and zero if any of them
 /// is not tolerated.
-fn patience(pod: &Value, node: &Value) -> Option<Duration> {
+fn toleration_time(pod: &Value, node: &Value) -> Option<Duration> {
     let tolerations = items(pod, "/spec/tolerations");
-    let mut least = None::<Duration>;
+    let mut shortest = None::<Duration>;
     for taint in items(node, "/spec/taints").iter().filter(|taint| taint["effect"] == "NoExecute") {
-        let covering: Vec<&Value> = tolerations.iter().filter(|t| toleration_covers(t, taint)).collect();
-        if covering.is_empty() {
+        let matching: Vec<&Value> = tolerations.iter().filter(|t| toleration_covers(t, taint)).collect();
+        if matching.is_empty() {
             return Some(Duration::ZERO);
         }
-        let seconds = covering.iter().filter_map(|t| int(t, "/tolerationSeconds")).min();
+        let seconds = matching.iter().filter_map(|t| int(t, "/tolerationSeconds")).min();
         let Some(seconds) = seconds else { continue };
-        let length = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
-        least = Some(least.map_or(length, |least| least.min(length)));
+        let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
+        shortest = Some(shortest.map_or(duration, |shortest| shortest.min(duration)));
     }
-    least
+    shortest
 }
 
 #[cfg(test)]
@@ -259,14 +267,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_is_the_shortest_toleration() {
+    fn toleration_time_follows_no_execute_tolerations() {
         let node = json!({ "spec": { "taints": [
             { "key": "node.kubernetes.io/unreachable", "effect": "NoExecute" },
             { "key": "other", "effect": "NoSchedule" } ] } });
         let pod = |tolerations: Value| json!({ "spec": { "tolerations": tolerations } });
-        assert_eq!(patience(&pod(json!([])), &node), Some(Duration::ZERO));
-        assert_eq!(patience(&pod(json!([{ "operator": "Exists" }])), &node), None);
+        assert_eq!(toleration_time(&pod(json!([])), &node), Some(Duration::ZERO));
+        assert_eq!(toleration_time(&pod(json!([{ "operator": "Exists" }])), &node), None);
         let own = json!([{ "key": "node.kubernetes.io/unreachable", "operator": "Exists", "tolerationSeconds": 300 }]);
-        assert_eq!(patience(&pod(own), &node), Some(Duration::from_mins(5)));
+        assert_eq!(toleration_time(&pod(own), &node), Some(Duration::from_mins(5)));
     }
 }

@@ -19,10 +19,10 @@ mod fit;
 mod index;
 mod job;
 mod kubelet;
-mod landscape;
 mod leadership;
 mod lifecycle;
 mod moves;
+mod node_cache;
 mod node_status;
 pub mod nodes;
 pub mod operated;
@@ -40,7 +40,7 @@ pub mod statefulset;
 mod static_pods;
 #[cfg(test)]
 mod tests;
-mod work;
+mod work_queue;
 
 use std::pin::Pin;
 
@@ -51,9 +51,9 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
 
 use self::context::Context;
-pub use self::read::{Key, fingerprint, letters};
+pub use self::read::{Key, fingerprint, name_hash};
 pub use self::settle::settle;
-use self::work::Item;
+use self::work_queue::Item;
 use super::api::faults::Faults;
 use super::machine::Machine;
 use super::pace::Pace;
@@ -69,15 +69,15 @@ pub trait Controller: Send {
     fn sync(&mut self, key: &Key, context: &mut Context);
     /// Returns whether syncing `key` would only aggregate the work of other controllers. While the cluster is settling,
     /// such syncs run after that work.
-    fn only_counts(&self, _key: &Key, _desk: &Context) -> bool {
+    fn only_aggregates(&self, _key: &Key, _context: &Context) -> bool {
         false
     }
     /// Enqueues initial work that no object in the store would trigger. Called once, before any other hook.
-    fn begin(&mut self, _desk: &mut Context) {}
+    fn on_start(&mut self, _context: &mut Context) {}
     /// Called when a machine powers on or off, even while the control plane is down.
-    fn power(&mut self, _machine: &Machine, _desk: &mut Context) {}
+    fn on_power_change(&mut self, _machine: &Machine, _context: &mut Context) {}
     /// Called when the control plane recovers or an injected fault ends.
-    fn resume(&mut self, _desk: &mut Context) {}
+    fn on_resume(&mut self, _context: &mut Context) {}
 }
 
 /// A handle to the running simulation. Dropping it does not stop the simulation; use the cancellation token for that.
@@ -119,12 +119,12 @@ pub fn start(
         context.machines.values().filter(|m| context::is_serving(m)).map(|m| m.name().to_owned()).collect();
     let script = script::Script::new(scenario);
     let quorum = Box::pin(WatchStream::new(quorum).chain(stream::pending()));
-    let outside =
-        Outside { power: power_changes(machines), quorum, actions: inbox, api_down: api_down_sender };
+    let channels =
+        Channels { power: power_changes(machines), quorum, actions: inbox, api_down: api_down_sender };
     tokio::spawn(async move {
         // Initialize inside the task so that a large cluster can be served while the controllers read it.
         let engine = Engine::new(context, script);
-        cancel.run_until_cancelled(engine.run(outside)).await;
+        cancel.run_until_cancelled(engine.run(channels)).await;
     });
     World { actions, api_down }
 }
@@ -132,7 +132,7 @@ pub fn start(
 type PowerChanges = Pin<Box<dyn Stream<Item = String> + Send>>;
 
 /// The channels that connect the engine to everything other than the store.
-struct Outside {
+struct Channels {
     power: PowerChanges,
     quorum: Pin<Box<dyn Stream<Item = bool> + Send>>,
     actions: mpsc::Receiver<Action>,
@@ -140,11 +140,11 @@ struct Outside {
 }
 
 fn power_changes(machines: &[Machine]) -> PowerChanges {
-    let all = machines.iter().map(|machine| {
+    let streams = machines.iter().map(|machine| {
         let name = machine.name().to_owned();
         WatchStream::from_changes(machine.power()).map(move |_| name.clone()).boxed()
     });
-    Box::pin(stream::select_all(all).chain(stream::pending()))
+    Box::pin(stream::select_all(streams).chain(stream::pending()))
 }
 
 /// The event loop that drives the controllers.
@@ -178,35 +178,35 @@ impl Engine {
             Box::new(operated::Operated::default()),
         ];
         let mut engine = Self { context, controllers, script, changes: None, was_up: true };
-        engine.begin();
+        engine.start_controllers();
         engine
     }
 
     /// Starts the controllers and replays every object to them, as after a restart.
-    fn begin(&mut self) {
-        for (place, controller) in self.controllers.iter_mut().enumerate() {
-            self.context.current = place;
-            controller.begin(&mut self.context);
+    fn start_controllers(&mut self) {
+        for (index, controller) in self.controllers.iter_mut().enumerate() {
+            self.context.current = index;
+            controller.on_start(&mut self.context);
         }
-        self.read_again();
+        self.relist();
     }
 
     /// Rebuilds the index, resubscribes to the store and replays every object as added.
-    fn read_again(&mut self) {
+    fn relist(&mut self) {
         let revision = self.context.store.revision();
-        self.context.read_all();
+        self.context.rebuild_index();
         self.changes = self.context.store.subscribe(Some(revision)).ok();
         for resource in self.context.store.kinds().all() {
             for object in self.context.store.list(resource, None) {
                 let change = Change { revision, kind: ChangeKind::Added, resource, object, previous: None };
-                self.announce(&change);
+                self.notify_controllers(&change);
             }
         }
     }
 
-    fn announce(&mut self, change: &Change) {
-        for (place, controller) in self.controllers.iter_mut().enumerate() {
-            self.context.current = place;
+    fn notify_controllers(&mut self, change: &Change) {
+        for (index, controller) in self.controllers.iter_mut().enumerate() {
+            self.context.current = index;
             controller.observe(change, &mut self.context);
         }
     }
@@ -215,90 +215,90 @@ impl Engine {
     fn catch_up(&mut self) {
         loop {
             match self.changes.as_mut().map(Subscription::try_next) {
-                Some(Ok(Some(change))) => self.take(&change),
+                Some(Ok(Some(change))) => self.apply_change(&change),
                 Some(Ok(None)) => return,
-                Some(Err(_)) | None => self.read_again(),
+                Some(Err(_)) | None => self.relist(),
             }
         }
     }
 
-    fn take(&mut self, change: &Change) {
-        self.context.fold(change);
-        self.announce(change);
+    fn apply_change(&mut self, change: &Change) {
+        self.context.index_change(change);
+        self.notify_controllers(change);
     }
 
     /// Runs one controller's sync for one object.
-    fn look(&mut self, (place, key): Item) {
-        self.context.current = place;
-        self.controllers[place].sync(&key, &mut self.context);
+    fn process_item(&mut self, (index, key): Item) {
+        self.context.current = index;
+        self.controllers[index].sync(&key, &mut self.context);
     }
 
-    async fn run(mut self, mut outside: Outside) {
+    async fn run(mut self, mut channels: Channels) {
         loop {
             self.catch_up();
             self.script.run_due(&mut self.context);
             // Check after running the script. Otherwise an outage that it just ended would go unnoticed until the next
             // external change.
-            self.look_at_control_plane();
-            self.start_kubelets_anew();
-            self.context.work.wake(Instant::now());
+            self.check_control_plane();
+            self.restart_kubelets();
+            self.context.work.promote_due(Instant::now());
             if self.was_up
                 && let Some(item) = self.context.work.pop()
             {
-                self.look(item);
+                self.process_item(item);
                 // Yield to other tasks between syncs.
                 tokio::task::consume_budget().await;
                 continue;
             }
-            outside
+            channels
                 .api_down
                 .send_if_modified(|down| std::mem::replace(down, self.context.is_api_down) != *down);
-            self.wait(&mut outside).await;
+            self.wait(&mut channels).await;
         }
     }
 
     /// Waits for a store change, an external input or the next timer.
-    async fn wait(&mut self, outside: &mut Outside) {
+    async fn wait(&mut self, channels: &mut Channels) {
         let work_due = self.context.work.next_due().filter(|_| self.was_up);
         let due = [work_due, self.script.next_due()].into_iter().flatten().min();
         let Some(changes) = self.changes.as_mut() else { return };
         tokio::select! {
             biased;
             change = changes.next() => match change {
-                Some(change) => self.take(&change),
-                None => self.read_again(),
+                Some(change) => self.apply_change(&change),
+                None => self.relist(),
             },
-            Some(node) = outside.power.next() => self.power_changed(&node),
-            Some(action) = outside.actions.recv() => self.script.act(&action, &mut self.context),
-            Some(has_quorum) = outside.quorum.next() => self.context.has_quorum = has_quorum,
+            Some(node) = channels.power.next() => self.handle_power_change(&node),
+            Some(action) = channels.actions.recv() => self.script.apply(&action, &mut self.context),
+            Some(has_quorum) = channels.quorum.next() => self.context.has_quorum = has_quorum,
             () = sleep_until(due) => {}
         }
     }
 
     /// Restarts the kubelets that are due for a restart without a reboot.
-    fn start_kubelets_anew(&mut self) {
-        for node in std::mem::take(&mut self.context.starting_anew) {
-            self.power_changed(&node);
+    fn restart_kubelets(&mut self) {
+        for node in std::mem::take(&mut self.context.restarting) {
+            self.handle_power_change(&node);
         }
     }
 
-    fn power_changed(&mut self, node: &str) {
+    fn handle_power_change(&mut self, node: &str) {
         let Some(machine) = self.context.machines.get(node).cloned() else { return };
-        for (place, controller) in self.controllers.iter_mut().enumerate() {
-            self.context.current = place;
-            controller.power(&machine, &mut self.context);
+        for (index, controller) in self.controllers.iter_mut().enumerate() {
+            self.context.current = index;
+            controller.on_power_change(&machine, &mut self.context);
         }
     }
 
     /// Updates `was_up`, and resumes the controllers if the control plane has recovered or a fault has ended.
-    fn look_at_control_plane(&mut self) {
+    fn check_control_plane(&mut self) {
         let is_up = self.context.is_control_plane_up();
-        let returned = is_up && !self.was_up;
+        let has_recovered = is_up && !self.was_up;
         self.was_up = is_up;
-        if returned || (is_up && std::mem::take(&mut self.context.wants_resume)) {
-            for (place, controller) in self.controllers.iter_mut().enumerate() {
-                self.context.current = place;
-                controller.resume(&mut self.context);
+        if has_recovered || (is_up && std::mem::take(&mut self.context.resume_requested)) {
+            for (index, controller) in self.controllers.iter_mut().enumerate() {
+                self.context.current = index;
+                controller.on_resume(&mut self.context);
             }
         }
     }
@@ -306,7 +306,7 @@ impl Engine {
 
 async fn sleep_until(due: Option<Instant>) {
     match due {
-        Some(at) => tokio::time::sleep_until(at).await,
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

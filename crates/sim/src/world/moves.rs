@@ -7,19 +7,19 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::context::Context;
-use super::pods::{self, MOVE, TAKES};
+use super::pods::{self, MOVE, MOVE_DURATION};
 use super::read::{Key, annotation, controller_uid, is_active, is_ready, name, text, uid};
 use super::{Change, Controller};
-use crate::api::webhook::Way;
+use crate::api::webhook::MoveStrategy;
 use crate::store::resources::PODS;
 use crate::store::{ChangeKind, Object};
 
 /// The annotation on a replacement pod that names the pod it replaces.
 const SUCCESSOR_OF: &str = "sim.pitstop.dev/successor-of";
 /// How long a move takes if the pod does not specify a duration.
-const USUAL: Duration = Duration::from_secs(10);
+const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 /// How often an operator checks whether it can restart a pod.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The controller for these operators. Its work queue keys identify pods to move.
 #[derive(Default)]
@@ -41,19 +41,19 @@ impl Controller for Moves {
         if change.kind == ChangeKind::Deleted {
             self.due.remove(uid(pod));
         } else if !annotation(pod, MOVE).is_empty() {
-            context.mark(Key::of(pod));
+            context.enqueue(Key::of(pod));
         }
-        let before = annotation(pod, SUCCESSOR_OF);
-        if !before.is_empty() {
-            context.mark(Key::new(text(pod, "/metadata/namespace"), before));
+        let predecessor = annotation(pod, SUCCESSOR_OF);
+        if !predecessor.is_empty() {
+            context.enqueue(Key::new(text(pod, "/metadata/namespace"), predecessor));
         }
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
         let Some(pod) = context.index.pod(key).filter(|pod| is_active(pod)).cloned() else { return };
         match annotation(&pod, MOVE) {
-            way if way == Way::Migrate.word() => self.migrate(key, &pod, context),
-            way if way == Way::Restart.word() => self.restart(key, &pod, context),
+            strategy if strategy == MoveStrategy::Migrate.as_str() => self.migrate(key, &pod, context),
+            strategy if strategy == MoveStrategy::Restart.as_str() => self.restart(key, &pod, context),
             _ => {}
         }
     }
@@ -61,11 +61,11 @@ impl Controller for Moves {
 
 impl Moves {
     /// Returns whether the move's duration has elapsed, and requeues the pod if not. The first call starts the timer.
-    fn is_over(&mut self, key: &Key, pod: &Object, context: &mut Context) -> bool {
-        let takes = pods::span(pod, "takes").unwrap_or(USUAL);
-        let due = *self.due.entry(uid(pod).to_owned()).or_insert_with(|| context.moment(takes));
+    fn has_elapsed(&mut self, key: &Key, pod: &Object, context: &mut Context) -> bool {
+        let duration = pods::annotated_duration(pod, "takes").unwrap_or(DEFAULT_DURATION);
+        let due = *self.due.entry(uid(pod).to_owned()).or_insert_with(|| context.deadline_after(duration));
         if due > Instant::now() {
-            context.mark_at(key.clone(), due);
+            context.enqueue_at(key.clone(), due);
         }
         due <= Instant::now()
     }
@@ -79,16 +79,16 @@ impl Moves {
             .cloned();
         match successor {
             None => {
-                context.create_pod(successor_of(pod));
+                context.create_pod(build_successor(pod));
             }
-            Some(successor) if is_ready(&successor) && self.is_over(key, pod, context) => {
+            Some(successor) if is_ready(&successor) && self.has_elapsed(key, pod, context) => {
                 let now = context.stamp(&key.name);
                 context.modify(&PODS, &Key::of(&successor), |pod| {
                     if let Some(annotations) = pod["metadata"]["annotations"].as_object_mut() {
                         annotations.remove(SUCCESSOR_OF);
                     }
                 });
-                context.modify(&PODS, key, |pod| pods::finish(pod, true, &now));
+                context.modify(&PODS, key, |pod| pods::set_terminated(pod, true, &now));
                 context.delete(&PODS, key, uid(pod));
             }
             Some(_) => {}
@@ -97,21 +97,21 @@ impl Moves {
 
     /// Deletes `pod` once all other pods of its owner are Ready.
     fn restart(&mut self, key: &Key, pod: &Object, context: &mut Context) {
-        if !self.is_over(key, pod, context) {
+        if !self.has_elapsed(key, pod, context) {
             return;
         }
         let others = context.index.pods_of(controller_uid(pod)).filter(|other| uid(other) != uid(pod));
         if others.into_iter().all(|other| is_ready(other) && is_active(other)) {
             context.delete(&PODS, key, uid(pod));
         } else {
-            context.mark_after(key.clone(), LOOK);
+            context.enqueue_after(key.clone(), POLL_INTERVAL);
         }
     }
 }
 
 /// Builds a replacement for `pod`. Like KubeVirt, it uses anti-affinity to the old pod's labels to avoid that pod's
 /// node.
-fn successor_of(pod: &Value) -> Value {
+fn build_successor(pod: &Value) -> Value {
     let base = name(pod).rsplit_once('-').map_or(name(pod), |(base, _)| base);
     let mut metadata = json!({
         "generateName": format!("{base}-"), "namespace": pod["metadata"]["namespace"],
@@ -122,7 +122,7 @@ fn successor_of(pod: &Value) -> Value {
     }
     if let Some(annotations) = metadata["annotations"].as_object_mut() {
         annotations.remove(MOVE);
-        annotations.remove(TAKES);
+        annotations.remove(MOVE_DURATION);
         annotations.insert(SUCCESSOR_OF.to_owned(), name(pod).into());
     }
     let mut spec = pod["spec"].clone();

@@ -14,32 +14,33 @@ use crate::store::{ChangeKind, Object, clock};
 
 const COMPONENT: &str = "kubelet";
 /// How often a kubelet reports an unchanged status (`nodeStatusReportFrequency`).
-const REPORT: Duration = Duration::from_mins(5);
+const REPORT_INTERVAL: Duration = Duration::from_mins(5);
 /// The time from a joining kubelet's first start until its node's network is ready.
-const JOINS: Duration = Duration::from_secs(8);
+const NETWORK_SETUP_TIME: Duration = Duration::from_secs(8);
 
 /// Renews the node's Lease and reports its status if that is due. Does nothing if the Node was deleted, because a
 /// kubelet registers only at startup.
-pub fn beat(context: &mut Context, name: &str) {
+pub fn send_heartbeat(context: &mut Context, name: &str) {
     let Some(node) = context.get(&NODES, &Key::cluster(name)) else { return };
-    let ahead =
-        context.specs.get(name).and_then(|spec| spec.clock_ahead).map_or(Duration::ZERO, |ahead| ahead.0);
-    let renewed = clock::micros(context.store.clock().timestamp() + ahead);
+    let skew =
+        context.specs.get(name).and_then(|spec| spec.clock_ahead).map_or(Duration::ZERO, |skew| skew.0);
+    let renewed = clock::format_micros(context.store.clock().timestamp() + skew);
     let lease = Key::new(LEASE_NAMESPACE, name);
-    let written =
+    let updated =
         context.modify(&LEASES, &lease, |lease| lease["spec"]["renewTime"] = renewed.clone().into());
-    if written.is_none() {
+    if updated.is_none() {
         let lease = nodes::lease(&node, &renewed);
         context.create(&LEASES, lease);
     }
     let reported = condition(&node, "Ready").map_or("", |ready| text(ready, "/lastHeartbeatTime"));
-    if !is_ready(&node) || (!context.is_settling() && context.age(reported) >= context.delay(REPORT)) {
-        report(context, &node);
+    if !is_ready(&node) || (!context.is_settling() && context.age(reported) >= context.delay(REPORT_INTERVAL))
+    {
+        report_healthy(context, &node);
     }
 }
 
 /// Posts healthy conditions for `node`.
-fn report(context: &mut Context, node: &Object) {
+fn report_healthy(context: &mut Context, node: &Object) {
     let now = context.stamp("");
     let was_ready = is_ready(node);
     context.modify(&NODES, &Key::of(node), |node| {
@@ -49,12 +50,12 @@ fn report(context: &mut Context, node: &Object) {
     });
     if !was_ready {
         let name = text(node, "/metadata/name");
-        context.tell(node, "NodeReady", &format!("Node {name} status is now: NodeReady"), COMPONENT);
+        context.record_normal(node, "NodeReady", &format!("Node {name} status is now: NodeReady"), COMPONENT);
     }
 }
 
 /// Simulates a kubelet that cannot reach its container runtime. The node and its pods become not Ready.
-pub fn falter(context: &mut Context, name: &str) {
+pub fn report_runtime_down(context: &mut Context, name: &str) {
     let Some(node) = context.get(&NODES, &Key::cluster(name)) else { return };
     context.kubelets.remove(name);
     let now = context.stamp("");
@@ -63,7 +64,12 @@ pub fn falter(context: &mut Context, name: &str) {
         "message": "[container runtime is down, PLEG is not healthy: pleg was last seen active 3m2s ago; threshold is 3m0s]",
     });
     context.modify(&NODES, &Key::cluster(name), |node| set_condition(node, state, &now));
-    context.tell(&node, "NodeNotReady", &format!("Node {name} status is now: NodeNotReady"), COMPONENT);
+    context.record_normal(
+        &node,
+        "NodeNotReady",
+        &format!("Node {name} status is now: NodeNotReady"),
+        COMPONENT,
+    );
     let pods: Vec<Key> =
         context.index.pods_on(name).filter(|pod| is_ready(pod)).map(|pod| Key::of(pod)).collect();
     for pod in pods {
@@ -77,17 +83,17 @@ pub fn falter(context: &mut Context, name: &str) {
 /// startup Events.
 ///
 /// For a node that has just joined, returns how long it takes until its network is up and it can report Ready.
-pub fn start(context: &mut Context, name: &str) -> Option<Duration> {
+pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
     let machine = context.machines.get(name).cloned()?;
     let boot_id = machine.boot_id();
-    let known = context.get(&NODES, &Key::cluster(name));
-    let joins = known.is_none() && is_fresh(context, name);
-    let node = match known {
+    let existing = context.get(&NODES, &Key::cluster(name));
+    let is_joining = existing.is_none() && is_new_machine(context, name);
+    let node = match existing {
         Some(node) => node,
         None => register(context, name)?,
     };
-    context.tell(&node, "Starting", "Starting kubelet.", COMPONENT);
-    let has_booted = joins || text(&node, "/status/nodeInfo/bootID") != boot_id;
+    context.record_normal(&node, "Starting", "Starting kubelet.", COMPONENT);
+    let has_booted = is_joining || text(&node, "/status/nodeInfo/bootID") != boot_id;
     if has_booted && let Some(unsteady) = context.specs.get_mut(name).and_then(|spec| spec.unsteady.take()) {
         context.unsteady.push((name.to_owned(), unsteady));
     }
@@ -95,7 +101,7 @@ pub fn start(context: &mut Context, name: &str) -> Option<Duration> {
         context.modify(&NODES, &Key::cluster(name), |node| {
             node["status"]["nodeInfo"]["bootID"] = boot_id.clone().into();
         });
-        context.warn(
+        context.record_warning(
             &node,
             "Rebooted",
             &format!("Node {name} has been rebooted, boot id: {boot_id}"),
@@ -103,28 +109,29 @@ pub fn start(context: &mut Context, name: &str) -> Option<Duration> {
         );
     }
     report_software(context, &node);
-    for (reason, what) in [
+    for (reason, status) in [
         ("NodeHasSufficientMemory", "NodeHasSufficientMemory"),
         ("NodeHasNoDiskPressure", "NodeHasNoDiskPressure"),
         ("NodeHasSufficientPID", "NodeHasSufficientPID"),
     ] {
-        context.tell(&node, reason, &format!("Node {name} status is now: {what}"), COMPONENT);
+        context.record_normal(&node, reason, &format!("Node {name} status is now: {status}"), COMPONENT);
     }
-    if joins {
-        return Some(JOINS);
+    if is_joining {
+        return Some(NETWORK_SETUP_TIME);
     }
-    report(context, &node);
+    report_healthy(context, &node);
     None
 }
 
 /// Returns whether the machine is a spare or a replacement, and so has nothing set up on its disk when it registers.
-fn is_fresh(context: &Context, name: &str) -> bool {
-    let is_another = context.machines.get(name).is_some_and(|machine| machine.power().borrow().computer > 1);
-    is_another || context.specs.get(name).is_some_and(NodeSpec::is_spare)
+fn is_new_machine(context: &Context, name: &str) -> bool {
+    let is_replacement =
+        context.machines.get(name).is_some_and(|machine| machine.power().borrow().generation > 1);
+    is_replacement || context.specs.get(name).is_some_and(NodeSpec::is_spare)
 }
 
 /// Builds the Ready condition of a newly joined node whose network is not ready.
-fn no_network(now: &str) -> Value {
+fn network_not_ready_condition(now: &str) -> Value {
     json!({
         "type": "Ready", "status": "False", "reason": "KubeletNotReady", "lastHeartbeatTime": now,
         "message": "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady \
@@ -136,24 +143,24 @@ fn no_network(now: &str) -> Value {
 fn report_software(context: &mut Context, node: &Object) {
     let name = text(node, "/metadata/name");
     let Some(spec) = context.specs.get(name) else { return };
-    let facts = [
+    let versions = [
         ("kubeletVersion", spec.version.clone().unwrap_or_else(|| context.cluster.version.clone())),
         ("kernelVersion", spec.kernel.clone().unwrap_or_else(|| context.cluster.kernel.clone())),
         ("osImage", spec.os.clone().unwrap_or_else(|| context.cluster.os.clone())),
     ];
-    let is_known = |(field, value): &(&str, String)| node["status"]["nodeInfo"][*field] == value.as_str();
-    if facts.iter().all(is_known) {
+    let is_reported = |(field, value): &(&str, String)| node["status"]["nodeInfo"][*field] == value.as_str();
+    if versions.iter().all(is_reported) {
         return;
     }
     // If kubeadm sets the control-plane version, a kubelet upgrade leaves the manifests unchanged.
-    let is_upgraded = !is_known(&facts[0]) && spec.control_plane_version.is_none();
+    let is_upgraded = !is_reported(&versions[0]) && spec.control_plane_version.is_none();
     context.modify(&NODES, &Key::of(node), |node| {
-        for (field, value) in facts {
+        for (field, value) in versions {
             node["status"]["nodeInfo"][field] = value.into();
         }
     });
     if is_upgraded {
-        static_pods::renew(context, name);
+        static_pods::recreate_mirror_pods(context, name);
     }
 }
 
@@ -161,9 +168,9 @@ fn register(context: &mut Context, name: &str) -> Option<Object> {
     let (spec, machine) = (context.specs.get(name)?, context.machines.get(name)?);
     let now = context.stamp("");
     let fresh = NodeSpec { cordoned: false, ..spec.clone() };
-    let mut object = nodes::object(&fresh, machine, &context.cluster, place(context, name), &now);
-    if is_fresh(context, name) {
-        set_condition(&mut object, no_network(&now), &now);
+    let mut object = nodes::build_node(&fresh, machine, &context.cluster, node_index(context, name), &now);
+    if is_new_machine(context, name) {
+        set_condition(&mut object, network_not_ready_condition(&now), &now);
     }
     let volumes = spec.volumes;
     let node = context.create(&NODES, object)?;
@@ -172,12 +179,12 @@ fn register(context: &mut Context, name: &str) -> Option<Object> {
 }
 
 /// Returns the node's index in the cluster, which determines its pod network.
-pub fn place(context: &Context, name: &str) -> usize {
-    context.places.get(name).copied().unwrap_or_default()
+pub fn node_index(context: &Context, name: &str) -> usize {
+    context.node_indexes.get(name).copied().unwrap_or_default()
 }
 
 /// Records an Event if `change` cordoned or uncordoned a node.
-pub fn tell_of_cordon(context: &mut Context, change: &super::Change) {
+pub fn record_cordon_event(context: &mut Context, change: &super::Change) {
     let cordoned = |node: &Value| node["spec"]["unschedulable"] == true;
     let Some(previous) = &change.previous else { return };
     let (before, after) = (cordoned(previous), cordoned(&change.object));
@@ -186,11 +193,11 @@ pub fn tell_of_cordon(context: &mut Context, change: &super::Change) {
     }
     let reason = if after { "NodeNotSchedulable" } else { "NodeSchedulable" };
     let message = format!("Node {} status is now: {reason}", text(&change.object, "/metadata/name"));
-    context.tell(&change.object, reason, &message, COMPONENT);
+    context.record_normal(&change.object, reason, &message, COMPONENT);
 }
 
 /// Returns the node's allocatable pod count, or 110 if it reports none.
-pub fn capacity(node: &Value) -> usize {
+pub fn pod_capacity(node: &Value) -> usize {
     let pods = &node["status"]["allocatable"]["pods"];
     let count = pods.as_str().and_then(|text| text.parse().ok()).or_else(|| int(pods, ""));
     count.and_then(|count| usize::try_from(count).ok()).unwrap_or(110)

@@ -13,7 +13,13 @@ pub const LEASE_NAMESPACE: &str = "kube-node-lease";
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// Builds the Ready Node that the kubelet of `machine` registers. `index` determines its pod network.
-pub fn object(spec: &NodeSpec, machine: &Machine, cluster: &ClusterSpec, place: usize, now: &str) -> Value {
+pub fn build_node(
+    spec: &NodeSpec,
+    machine: &Machine,
+    cluster: &ClusterSpec,
+    index: usize,
+    now: &str,
+) -> Value {
     let mut labels = json!({
         "beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
         "kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": spec.name,
@@ -35,7 +41,7 @@ pub fn object(spec: &NodeSpec, machine: &Machine, cluster: &ClusterSpec, place: 
     let mut node = json!({
         "apiVersion": "v1", "kind": "Node",
         "metadata": { "name": spec.name, "labels": labels, "annotations": annotations },
-        "spec": { "podCIDR": pod_network(place), "podCIDRs": [pod_network(place)] },
+        "spec": { "podCIDR": pod_cidr(index), "podCIDRs": [pod_cidr(index)] },
         "status": status(spec, machine, cluster, now),
     });
     let taints = taints(spec);
@@ -49,15 +55,15 @@ pub fn object(spec: &NodeSpec, machine: &Machine, cluster: &ClusterSpec, place: 
 }
 
 fn taints(spec: &NodeSpec) -> Vec<Value> {
-    let own = spec.control_plane.then(|| json!({ "key": CONTROL_PLANE, "effect": "NoSchedule" }));
-    let further = spec.taints.iter().map(|taint| {
-        let (what, effect) = taint.rsplit_once(':').unwrap_or((taint, "NoSchedule"));
-        match what.split_once('=') {
+    let control_plane = spec.control_plane.then(|| json!({ "key": CONTROL_PLANE, "effect": "NoSchedule" }));
+    let configured = spec.taints.iter().map(|taint| {
+        let (key_value, effect) = taint.rsplit_once(':').unwrap_or((taint, "NoSchedule"));
+        match key_value.split_once('=') {
             Some((key, value)) => json!({ "key": key, "value": value, "effect": effect }),
-            None => json!({ "key": what, "effect": effect }),
+            None => json!({ "key": key_value, "effect": effect }),
         }
     });
-    own.into_iter().chain(further).collect()
+    control_plane.into_iter().chain(configured).collect()
 }
 
 fn status(spec: &NodeSpec, machine: &Machine, cluster: &ClusterSpec, now: &str) -> Value {
@@ -126,48 +132,51 @@ pub fn csi_node(node: &Value, volumes: Option<u32>) -> Value {
 }
 
 /// Returns whether a change to a node can affect which pods may run on it.
-pub fn is_news_for_pods(change: &Change) -> bool {
-    fn fate(node: &Value) -> (&Value, &Value) {
+pub fn affects_scheduling(change: &Change) -> bool {
+    fn scheduling_fields(node: &Value) -> (&Value, &Value) {
         (&node["spec"], &node["metadata"]["labels"])
     }
     change.kind != ChangeKind::Modified
-        || change.previous.as_ref().is_none_or(|previous| fate(previous) != fate(&change.object))
+        || change
+            .previous
+            .as_ref()
+            .is_none_or(|previous| scheduling_fields(previous) != scheduling_fields(&change.object))
 }
 
 /// Returns the /24 pod CIDR of the node at `index`.
-pub fn pod_network(place: usize) -> String {
-    format!("{}.0/24", pod_prefix(place))
+pub fn pod_cidr(index: usize) -> String {
+    format!("{}.0/24", pod_prefix(index))
 }
 
 /// Returns the first three octets of the pod IPs of the node at `index`.
-pub fn pod_prefix(place: usize) -> String {
-    format!("127.{}.{}", 244 + place / 256 % 8, place % 256)
+pub fn pod_prefix(index: usize) -> String {
+    format!("127.{}.{}", 244 + index / 256 % 8, index % 256)
 }
 
 /// Returns the conditions that a healthy kubelet reports.
 pub fn healthy_conditions(now: &str) -> Value {
-    let one = |kind: &str, status: &str, reason: &str, message: &str| {
+    let condition = |kind: &str, status: &str, reason: &str, message: &str| {
         json!({
             "type": kind, "status": status, "reason": reason, "message": message,
             "lastHeartbeatTime": now, "lastTransitionTime": now,
         })
     };
     json!([
-        one("NetworkUnavailable", "False", "FlannelIsUp", "Flannel is running on this node"),
-        one(
+        condition("NetworkUnavailable", "False", "FlannelIsUp", "Flannel is running on this node"),
+        condition(
             "MemoryPressure",
             "False",
             "KubeletHasSufficientMemory",
             "kubelet has sufficient memory available"
         ),
-        one("DiskPressure", "False", "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
-        one("PIDPressure", "False", "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
-        one("Ready", "True", "KubeletReady", "kubelet is posting ready status"),
+        condition("DiskPressure", "False", "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
+        condition("PIDPressure", "False", "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
+        condition("Ready", "True", "KubeletReady", "kubelet is posting ready status"),
     ])
 }
 
 /// Builds the heartbeat Lease for `node`.
-pub fn lease(node: &Value, renewed: &str) -> Value {
+pub fn lease(node: &Value, renew_time: &str) -> Value {
     let name = &node["metadata"]["name"];
     json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
@@ -175,6 +184,6 @@ pub fn lease(node: &Value, renewed: &str) -> Value {
             "name": name, "namespace": LEASE_NAMESPACE,
             "ownerReferences": [{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": node["metadata"]["uid"] }],
         },
-        "spec": { "holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": renewed },
+        "spec": { "holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": renew_time },
     })
 }

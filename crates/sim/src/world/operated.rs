@@ -15,7 +15,7 @@ pub const OPERATED: &str = "sim.pitstop.dev/operated";
 #[derive(Default)]
 pub struct Operated {
     /// The replacements for deleted pods that have yet to be created.
-    gone: std::collections::HashMap<Key, Value>,
+    replacements: std::collections::HashMap<Key, Value>,
 }
 
 impl Controller for Operated {
@@ -31,21 +31,21 @@ impl Controller for Operated {
             && !node_of(pod).is_empty()
             && !is_terminal(pod)
         {
-            self.gone.insert(Key::of(pod), anew(pod));
-            context.mark(Key::of(pod));
+            self.replacements.insert(Key::of(pod), build_replacement(pod));
+            context.enqueue(Key::of(pod));
         }
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
-        let Some(mut pod) = self.gone.remove(key) else { return };
+        let Some(mut pod) = self.replacements.remove(key) else { return };
         if context.get(&PODS, key).is_none() {
-            pods::complete_spec(context, &mut pod["spec"]);
+            pods::apply_defaults(context, &mut pod["spec"]);
             context.create_pod(pod);
         }
     }
 }
 
-fn anew(pod: &Value) -> Value {
+fn build_replacement(pod: &Value) -> Value {
     let metadata = &pod["metadata"];
     let mut spec = pod["spec"].clone();
     if let Some(fields) = spec.as_object_mut() {

@@ -16,18 +16,18 @@ pub const BEHAVIOUR: &str = "sim.pitstop.dev/";
 /// The annotation that requests a move by the pod's operator. Its value is one of the strategies in `api::webhook`.
 pub const MOVE: &str = "sim.pitstop.dev/move";
 /// The annotation that sets how long the move takes.
-pub const TAKES: &str = "sim.pitstop.dev/takes";
+pub const MOVE_DURATION: &str = "sim.pitstop.dev/takes";
 
 /// The annotation with the log lines that the pod's containers cycle through.
 pub const LOG: &str = "sim.pitstop.dev/log";
 
 /// Returns the duration that the pod's annotations set for `stage`, if any.
-pub fn span(pod: &Value, stage: &str) -> Option<Duration> {
+pub fn annotated_duration(pod: &Value, stage: &str) -> Option<Duration> {
     Span::parse(annotation(pod, &format!("{BEHAVIOUR}{stage}"))).map(Duration::from)
 }
 
 /// Returns whether the pod is annotated to crash-loop.
-pub fn crashes(pod: &Value) -> bool {
+pub fn is_crash_looping(pod: &Value) -> bool {
     annotation(pod, &format!("{BEHAVIOUR}crash")) == "true"
 }
 
@@ -51,12 +51,12 @@ pub fn from_template(context: &Context, resource: &Resource, owner: &Value, name
         "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"],
         "status": { "phase": "Pending", "qosClass": "BestEffort" },
     });
-    complete_spec(context, &mut pod["spec"]);
+    apply_defaults(context, &mut pod["spec"]);
     pod
 }
 
 /// Applies the defaults that the API server and its admission plugins would set.
-pub fn complete_spec(context: &Context, spec: &mut Value) {
+pub fn apply_defaults(context: &Context, spec: &mut Value) {
     for (field, value) in [
         ("restartPolicy", json!("Always")),
         ("terminationGracePeriodSeconds", json!(30)),
@@ -81,19 +81,19 @@ pub fn complete_spec(context: &Context, spec: &mut Value) {
         let key = format!("node.kubernetes.io/{condition}");
         let taint = json!({ "key": key, "effect": "NoExecute" });
         if !super::select::tolerates(items(spec, "/tolerations"), &taint) {
-            let own =
+            let toleration =
                 json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300 });
             match spec["tolerations"].as_array_mut() {
-                Some(all) => all.push(own),
-                None => spec["tolerations"] = json!([own]),
+                Some(tolerations) => tolerations.push(toleration),
+                None => spec["tolerations"] = json!([toleration]),
             }
         }
     }
 }
 
 /// Sets the pod's phase to Running, with its containers started but not yet Ready.
-pub fn run(pod: &mut Value, host: &str, address: &str, now: &str) {
-    let restarts = restarts(pod);
+pub fn set_running(pod: &mut Value, host: &str, address: &str, now: &str) {
+    let restarts = restart_count(pod);
     let statuses: Vec<Value> = items(pod, "/spec/containers")
         .iter()
         .map(|container| {
@@ -103,8 +103,8 @@ pub fn run(pod: &mut Value, host: &str, address: &str, now: &str) {
             status
         })
         .collect();
-    carry_last_state(pod, statuses);
-    self::address(pod, host, address);
+    replace_container_statuses(pod, statuses);
+    self::set_addresses(pod, host, address);
     let status = &mut pod["status"];
     status["phase"] = "Running".into();
     if status["startTime"].is_null() {
@@ -117,7 +117,7 @@ pub fn run(pod: &mut Value, host: &str, address: &str, now: &str) {
 }
 
 /// Sets the host IP and the pod IP in the pod's status.
-pub fn address(pod: &mut Value, host: &str, address: &str) {
+pub fn set_addresses(pod: &mut Value, host: &str, address: &str) {
     let status = &mut pod["status"];
     status["hostIP"] = host.into();
     status["hostIPs"] = json!([{ "ip": host }]);
@@ -155,37 +155,37 @@ fn drop_nulls(pod: &mut Value) {
 }
 
 /// Marks the containers as killed by a reboot and waiting to be recreated, and increments their restart count.
-pub fn interrupt(pod: &mut Value, now: &str) {
-    let count = restarts(pod) + 1;
-    let ended = json!({ "terminated": {
+pub fn set_interrupted(pod: &mut Value, now: &str) {
+    let count = restart_count(pod) + 1;
+    let terminated = json!({ "terminated": {
         "exitCode": 255, "reason": "Unknown", "startedAt": text(pod, "/status/startTime"), "finishedAt": now } });
-    wait_as(pod, count, &ended, &json!({ "reason": "ContainerCreating" }));
+    set_waiting(pod, count, &terminated, &json!({ "reason": "ContainerCreating" }));
     set_ready(pod, false, now);
 }
 
 /// Puts the containers in `CrashLoopBackOff` with a restart count of `count`.
-pub fn crash(pod: &mut Value, count: i64, back_off: Duration, now: &str) {
+pub fn set_crashed(pod: &mut Value, count: i64, back_off: Duration, now: &str) {
     let (minutes, seconds) = (back_off.as_secs() / 60, back_off.as_secs() % 60);
-    let length = if minutes > 0 { format!("{minutes}m{seconds}s") } else { format!("{seconds}s") };
+    let duration = if minutes > 0 { format!("{minutes}m{seconds}s") } else { format!("{seconds}s") };
     let container = text(pod, "/spec/containers/0/name").to_owned();
     let message = format!(
-        "back-off {length} restarting failed container={container} pod={}_{}({})",
+        "back-off {duration} restarting failed container={container} pod={}_{}({})",
         text(pod, "/metadata/name"),
         text(pod, "/metadata/namespace"),
         text(pod, "/metadata/uid")
     );
-    let ended =
+    let terminated =
         json!({ "terminated": { "exitCode": 1, "reason": "Error", "startedAt": now, "finishedAt": now } });
-    wait_as(pod, count, &ended, &json!({ "reason": "CrashLoopBackOff", "message": message }));
+    set_waiting(pod, count, &terminated, &json!({ "reason": "CrashLoopBackOff", "message": message }));
     set_ready(pod, false, now);
 }
 
-fn wait_as(pod: &mut Value, count: i64, ended: &Value, waiting: &Value) {
+fn set_waiting(pod: &mut Value, count: i64, terminated: &Value, waiting: &Value) {
     let statuses: Vec<Value> = items(pod, "/spec/containers")
         .iter()
         .map(|container| {
             let mut status = container_status(container, count, &json!({ "waiting": waiting }));
-            status["lastState"] = ended.clone();
+            status["lastState"] = terminated.clone();
             status
         })
         .collect();
@@ -193,15 +193,15 @@ fn wait_as(pod: &mut Value, count: i64, ended: &Value, waiting: &Value) {
 }
 
 /// Marks the containers as terminated and sets the pod's phase to Succeeded or Failed.
-pub fn finish(pod: &mut Value, succeeded: bool, now: &str) {
-    let count = restarts(pod);
+pub fn set_terminated(pod: &mut Value, succeeded: bool, now: &str) {
+    let count = restart_count(pod);
     let started = text(pod, "/status/startTime").to_owned();
     let (code, reason) = if succeeded { (0, "Completed") } else { (255, "Unknown") };
-    let ended = json!({ "terminated": {
+    let terminated = json!({ "terminated": {
         "exitCode": code, "reason": reason, "startedAt": started, "finishedAt": now } });
     let statuses: Vec<Value> = items(pod, "/spec/containers")
         .iter()
-        .map(|container| container_status(container, count, &ended))
+        .map(|container| container_status(container, count, &terminated))
         .collect();
     pod["status"]["containerStatuses"] = statuses.into();
     set_ready(pod, false, now);
@@ -214,7 +214,7 @@ pub fn finish(pod: &mut Value, succeeded: bool, now: &str) {
 }
 
 /// Returns the highest restart count among the containers, or the `restarts` annotation if they have no status yet.
-pub fn restarts(pod: &Value) -> i64 {
+pub fn restart_count(pod: &Value) -> i64 {
     items(pod, "/status/containerStatuses")
         .iter()
         .filter_map(|status| status["restartCount"].as_i64())
@@ -233,9 +233,9 @@ fn container_status(container: &Value, restarts: i64, state: &Value) -> Value {
 }
 
 /// Replaces the container statuses, preserving each container's `lastState`.
-fn carry_last_state(pod: &mut Value, mut statuses: Vec<Value>) {
-    for (next, before) in statuses.iter_mut().zip(items(pod, "/status/containerStatuses")) {
-        next["lastState"] = before["lastState"].clone();
+fn replace_container_statuses(pod: &mut Value, mut statuses: Vec<Value>) {
+    for (next, previous) in statuses.iter_mut().zip(items(pod, "/status/containerStatuses")) {
+        next["lastState"] = previous["lastState"].clone();
     }
     pod["status"]["containerStatuses"] = statuses.into();
 }

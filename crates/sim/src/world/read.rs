@@ -41,7 +41,7 @@ impl fmt::Display for Key {
 
 /// Looks up a JSON pointer. Avoids `Value::pointer` when possible, because its allocation per segment is costly on
 /// large clusters.
-fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
+fn lookup<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     if pointer.contains('~') {
         return object.pointer(pointer);
     }
@@ -54,17 +54,17 @@ fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
 
 /// Returns the string at a JSON pointer, or an empty string if there is none.
 pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    at(object, pointer).and_then(Value::as_str).unwrap_or_default()
+    lookup(object, pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Returns the integer at a JSON pointer.
 pub fn int(object: &Value, pointer: &str) -> Option<i64> {
-    at(object, pointer).and_then(Value::as_i64)
+    lookup(object, pointer).and_then(Value::as_i64)
 }
 
 /// Returns the array at a JSON pointer, or an empty slice if there is none.
 pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
-    at(object, pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    lookup(object, pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
 /// Returns the value of an annotation, or an empty string if it is not set.
@@ -143,13 +143,13 @@ pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
         *conditions = serde_json::json!([]);
     }
     let Some(conditions) = conditions.as_array_mut() else { return };
-    if let Some(present) = conditions.iter_mut().find(|present| present["type"] == kind) {
-        let moved = present["status"] != condition["status"];
-        let since = if moved { Value::from(now) } else { present["lastTransitionTime"].clone() };
+    if let Some(existing) = conditions.iter_mut().find(|existing| existing["type"] == kind) {
+        let has_changed = existing["status"] != condition["status"];
+        let since = if has_changed { Value::from(now) } else { existing["lastTransitionTime"].clone() };
         condition["lastTransitionTime"] = since;
         let Some(fields) = condition.as_object() else { return };
         for (field, value) in fields {
-            present[field] = value.clone();
+            existing[field] = value.clone();
         }
     } else {
         condition["lastTransitionTime"] = now.into();
@@ -159,7 +159,7 @@ pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
 
 /// Resolves an integer or a percentage of `total`, like `intstr.GetScaledValueFromIntOrPercent`. Fails if `amount` is
 /// neither.
-pub fn scaled(amount: &Value, total: i64, up: bool) -> Result<i64, String> {
+pub fn resolve_int_or_percent(amount: &Value, total: i64, round_up: bool) -> Result<i64, String> {
     if let Some(count) = amount.as_i64() {
         return Ok(count);
     }
@@ -167,7 +167,7 @@ pub fn scaled(amount: &Value, total: i64, up: bool) -> Result<i64, String> {
     let percent: i64 =
         amount.as_str().and_then(|t| t.strip_suffix('%')).and_then(|t| t.parse().ok()).ok_or_else(invalid)?;
     let product = percent * total;
-    Ok(if up { (product + 99).div_euclid(100) } else { product.div_euclid(100) })
+    Ok(if round_up { (product + 99).div_euclid(100) } else { product.div_euclid(100) })
 }
 
 /// Returns the 32-bit FNV-1a hash of `text`, for choices that should appear random but be reproducible.
@@ -176,12 +176,12 @@ pub fn fingerprint(text: &str) -> u32 {
 }
 
 /// Returns a hash of `text` with `count` characters, in the style of the suffixes that controllers add to names.
-pub fn letters(text: &str, count: usize) -> String {
-    const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+pub fn name_hash(text: &str, count: usize) -> String {
+    const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut number = (u64::from(fingerprint(text)) << 32) | u64::from(fingerprint(&format!("{text}.")));
     (0..count)
         .map(|_| {
-            let letter = LETTERS[usize::try_from(number % 27).unwrap_or_default()];
+            let letter = ALPHABET[usize::try_from(number % 27).unwrap_or_default()];
             number /= 27;
             char::from(letter)
         })
@@ -194,15 +194,15 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn scales_percentages_both_ways() {
-        assert_eq!(scaled(&json!("30%"), 7, true), Ok(3));
-        assert_eq!(scaled(&json!("30%"), 7, false), Ok(2));
-        assert_eq!(scaled(&json!(4), 7, true), Ok(4));
-        assert!(scaled(&json!("x"), 7, true).is_err());
+    fn rounds_percentages_up_or_down() {
+        assert_eq!(resolve_int_or_percent(&json!("30%"), 7, true), Ok(3));
+        assert_eq!(resolve_int_or_percent(&json!("30%"), 7, false), Ok(2));
+        assert_eq!(resolve_int_or_percent(&json!(4), 7, true), Ok(4));
+        assert!(resolve_int_or_percent(&json!("x"), 7, true).is_err());
     }
 
     #[test]
-    fn a_transition_moves_the_time_and_nothing_else_does() {
+    fn updates_transition_time_only_when_status_changes() {
         let mut pod = json!({});
         set_condition(&mut pod, json!({"type": "Ready", "status": "False"}), "t1");
         set_condition(&mut pod, json!({"type": "Ready", "status": "False", "reason": "x"}), "t2");

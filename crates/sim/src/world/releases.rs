@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::context::Context;
-use super::nodes::is_news_for_pods;
+use super::nodes::affects_scheduling;
 use super::read::{Key, annotation, is_active, node_of};
 use super::select::{labels, matches};
 use super::{Change, Controller};
@@ -34,19 +34,19 @@ impl Controller for Releases {
             let key = Key::of(&change.object);
             if change.kind != ChangeKind::Deleted {
                 let metadata = &change.object["metadata"];
-                let anew = json!({
+                let manifest = json!({
                     "metadata": { "name": key.name, "namespace": key.namespace, "annotations": metadata["annotations"] },
                     "spec": change.object["spec"],
                 });
-                self.budgets.insert(key.clone(), anew);
+                self.budgets.insert(key.clone(), manifest);
             }
-            context.mark(key);
+            context.enqueue(key);
         }
-        let is_news = [&PODS, &VOLUME_ATTACHMENTS].contains(&change.resource)
-            || (*change.resource == NODES && is_news_for_pods(change));
-        if is_news {
+        let is_relevant = [&PODS, &VOLUME_ATTACHMENTS].contains(&change.resource)
+            || (*change.resource == NODES && affects_scheduling(change));
+        if is_relevant {
             for key in self.budgets.keys() {
-                context.mark(key.clone());
+                context.enqueue(key.clone());
             }
         }
     }
@@ -57,18 +57,18 @@ impl Controller for Releases {
         let pods = context.index.pods_in(&key.namespace).filter(|pod| is_active(pod));
         let nodes: Vec<String> =
             pods.filter(|pod| matches(selector, labels(pod))).map(|pod| node_of(pod).to_owned()).collect();
-        let waits_for_volumes = annotation(budget, RELEASE) == Release::Detached.word();
-        let may_go = |node: &String| {
-            let found = context.index.landscape.nodes().get(node);
-            let is_cordoned = found.is_none_or(|node| node["spec"]["unschedulable"] == true);
+        let waits_for_volumes = annotation(budget, RELEASE) == Release::Detached.as_str();
+        let is_releasable = |node: &String| {
+            let cached = context.index.node_cache.nodes().get(node);
+            let is_cordoned = cached.is_none_or(|node| node["spec"]["unschedulable"] == true);
             let has_volumes = context.index.attached_to(node).is_some_and(|volumes| !volumes.is_empty());
             is_cordoned && !(waits_for_volumes && has_volumes)
         };
-        let is_released = nodes.iter().all(may_go);
-        let present = context.get(&POD_DISRUPTION_BUDGETS, key);
-        if is_released && present.is_some() {
+        let is_released = nodes.iter().all(is_releasable);
+        let existing = context.get(&POD_DISRUPTION_BUDGETS, key);
+        if is_released && existing.is_some() {
             context.store.remove(&POD_DISRUPTION_BUDGETS, &key.namespace, &key.name);
-        } else if !is_released && present.is_none() {
+        } else if !is_released && existing.is_none() {
             context.create(&POD_DISRUPTION_BUDGETS, budget.clone());
         }
     }

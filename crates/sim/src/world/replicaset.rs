@@ -26,7 +26,7 @@ impl Controller for ReplicaSets {
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource != REPLICA_SETS || !is_status_only(change) {
-            mark_owner(change, context, &REPLICA_SETS);
+            enqueue_self_or_owner(change, context, &REPLICA_SETS);
         }
     }
 
@@ -35,8 +35,8 @@ impl Controller for ReplicaSets {
         let pods: Vec<Object> =
             context.index.pods_of(uid(&set)).filter(|pod| is_active(pod)).cloned().collect();
         if !is_deleting(&set) {
-            adjust(context, &set, &pods);
-            if !context.newborn.is_empty() {
+            manage_replicas(context, &set, &pods);
+            if !context.pending_pods.is_empty() {
                 return; // the next look when they are there
             }
         }
@@ -47,73 +47,78 @@ impl Controller for ReplicaSets {
 /// Returns whether `change` left the generation and deletion state untouched. A controller need not sync again after
 /// its own status update.
 pub fn is_status_only(change: &Change) -> bool {
-    let told = |object: &Object| (generation(object), is_deleting(object));
-    change.previous.as_ref().is_some_and(|previous| told(previous) == told(&change.object))
+    let spec_state = |object: &Object| (generation(object), is_deleting(object));
+    change.previous.as_ref().is_some_and(|previous| spec_state(previous) == spec_state(&change.object))
 }
 
 /// Enqueues the changed object if it is a `resource`, or its controller if it is a pod controlled by a `resource`.
-pub fn mark_owner(
+pub fn enqueue_self_or_owner(
     change: &Change,
     context: &mut Context,
     resource: &'static crate::store::resources::Resource,
 ) {
     if *change.resource == *resource {
-        context.mark(Key::of(&change.object));
+        context.enqueue(Key::of(&change.object));
     } else if *change.resource == PODS {
-        mark_owner_of(&change.object, context, resource.kind);
+        enqueue_owner(&change.object, context, resource.kind);
     }
 }
 
 /// Enqueues the controller of `object` if it is of the given `kind`.
-pub fn mark_owner_of(object: &Value, context: &mut Context, kind: &str) {
+pub fn enqueue_owner(object: &Value, context: &mut Context, kind: &str) {
     if let Some(owner) = controller_of(object).filter(|owner| text(owner, "/kind") == kind) {
-        context.mark(Key::new(text(object, "/metadata/namespace"), text(owner, "/name")));
+        context.enqueue(Key::new(text(object, "/metadata/namespace"), text(owner, "/name")));
     }
 }
 
 /// Creates or deletes pods to match `spec.replicas`.
-fn adjust(context: &mut Context, set: &Object, pods: &[Object]) {
-    let wanted = usize::try_from(replicas(set)).unwrap_or_default();
-    if pods.len() < wanted {
+fn manage_replicas(context: &mut Context, set: &Object, pods: &[Object]) {
+    let desired = usize::try_from(replicas(set)).unwrap_or_default();
+    if pods.len() < desired {
         let pod = pods::from_template(context, &REPLICA_SETS, set, &format!("{}-", name(set)));
-        for pod in context.create_pods(pod, wanted - pods.len()) {
-            context.tell(set, "SuccessfulCreate", &format!("Created pod: {}", name(&pod)), COMPONENT);
+        for pod in context.create_pods(pod, desired - pods.len()) {
+            context.record_normal(
+                set,
+                "SuccessfulCreate",
+                &format!("Created pod: {}", name(&pod)),
+                COMPONENT,
+            );
         }
-    } else if pods.len() > wanted {
+    } else if pods.len() > desired {
         let mut ranked = pods.to_vec();
-        sort_victims(&mut ranked);
-        for pod in &ranked[..pods.len() - wanted] {
+        sort_for_deletion(&mut ranked);
+        for pod in &ranked[..pods.len() - desired] {
             context.delete(&PODS, &Key::of(pod), uid(pod));
-            context.tell(set, "SuccessfulDelete", &format!("Deleted pod: {}", name(pod)), COMPONENT);
+            context.record_normal(set, "SuccessfulDelete", &format!("Deleted pod: {}", name(pod)), COMPONENT);
         }
     }
 }
 
 /// Sorts pods into the order in which a scale-down deletes them.
-pub fn sort_victims(pods: &mut [Object]) {
-    let mut together: HashMap<String, usize> = HashMap::new();
+pub fn sort_for_deletion(pods: &mut [Object]) {
+    let mut pods_per_node: HashMap<String, usize> = HashMap::new();
     for pod in pods.iter() {
-        *together.entry(node_of(pod).to_owned()).or_default() += 1;
+        *pods_per_node.entry(node_of(pod).to_owned()).or_default() += 1;
     }
     pods.sort_by_cached_key(|pod| {
-        let stage = match phase(pod) {
+        let phase_rank = match phase(pod) {
             "Pending" | "" => 0,
             "Unknown" => 1,
             _ => 2,
         };
         let cost: i64 =
             annotation(pod, "controller.kubernetes.io/pod-deletion-cost").parse().unwrap_or_default();
-        let doubled = together.get(node_of(pod)).copied().unwrap_or_default();
+        let colocated = pods_per_node.get(node_of(pod)).copied().unwrap_or_default();
         let ready_since =
             condition(pod, "Ready").map_or("", |ready| text(ready, "/lastTransitionTime")).to_owned();
         (
             !node_of(pod).is_empty(),
-            stage,
+            phase_rank,
             is_ready(pod),
             cost,
-            std::cmp::Reverse(doubled),
+            std::cmp::Reverse(colocated),
             std::cmp::Reverse(ready_since),
-            std::cmp::Reverse(pods::restarts(pod)),
+            std::cmp::Reverse(pods::restart_count(pod)),
             std::cmp::Reverse(text(pod, "/metadata/creationTimestamp").to_owned()),
         )
     });
@@ -122,7 +127,7 @@ pub fn sort_victims(pods: &mut [Object]) {
 fn write_status(context: &mut Context, key: &Key, set: &Object) {
     let pods: Vec<Object> = context.index.pods_of(uid(set)).filter(|pod| is_active(pod)).cloned().collect();
     let ready = pods.iter().filter(|pod| is_ready(pod)).count();
-    let available = available(context, key, set, &pods);
+    let available = count_available(context, key, set, &pods);
     context.modify(&REPLICA_SETS, key, |set| {
         let observed = generation(set);
         let mut status = json!({
@@ -138,20 +143,20 @@ fn write_status(context: &mut Context, key: &Key, set: &Object) {
 }
 
 /// Counts the pods that have been Ready for `minReadySeconds`, and requeues the owner for when the next one qualifies.
-pub fn available(context: &mut Context, key: &Key, owner: &Value, pods: &[Object]) -> usize {
-    let least = owner["spec"]["minReadySeconds"].as_u64().unwrap_or_default();
+pub fn count_available(context: &mut Context, key: &Key, owner: &Value, pods: &[Object]) -> usize {
+    let min_ready = owner["spec"]["minReadySeconds"].as_u64().unwrap_or_default();
     let ready = pods.iter().filter(|pod| is_ready(pod));
-    if least == 0 || context.is_settling() {
+    if min_ready == 0 || context.is_settling() {
         return ready.count();
     }
-    let least = context.delay(std::time::Duration::from_secs(least));
+    let min_ready = context.delay(std::time::Duration::from_secs(min_ready));
     let since =
         |pod: &Object| condition(pod, "Ready").map_or("", |c| text(c, "/lastTransitionTime")).to_owned();
     let ages: Vec<std::time::Duration> = ready.map(|pod| context.age(&since(pod))).collect();
-    if let Some(age) = ages.iter().filter(|age| **age < least).max() {
-        context.mark_at(key.clone(), tokio::time::Instant::now() + least.saturating_sub(*age));
+    if let Some(age) = ages.iter().filter(|age| **age < min_ready).max() {
+        context.enqueue_at(key.clone(), tokio::time::Instant::now() + min_ready.saturating_sub(*age));
     }
-    ages.iter().filter(|age| **age >= least).count()
+    ages.iter().filter(|age| **age >= min_ready).count()
 }
 
 /// Returns whether `owner` is the controller of `object`.
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn victims_are_unready_cheap_crowded_and_young() {
+    fn deletes_unready_low_cost_colocated_and_newer_pods_first() {
         let old = "2026-01-01T00:00:00Z";
         let mut pods = vec![
             pod("old", "a", true, old, "0"),
@@ -185,7 +190,7 @@ mod tests {
             pod("unready", "e", false, old, "0"),
             pod("unbound", "", false, old, "0"),
         ];
-        sort_victims(&mut pods);
+        sort_for_deletion(&mut pods);
         let names: Vec<&str> = pods.iter().map(|pod| name(pod)).collect();
         assert_eq!(names, ["unbound", "unready", "cheap", "crowded", "crowded-too", "young", "old"]);
     }

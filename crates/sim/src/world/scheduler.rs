@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::attachments;
 use super::context::Context;
-use super::landscape::Reasons;
-use super::nodes::is_news_for_pods;
+use super::node_cache::Reasons;
+use super::nodes::affects_scheduling;
 use super::read::{Key, is_deleting, is_terminal, node_of, set_condition};
 use super::{Change, Controller};
 use crate::store::resources::{CSI_NODES, NODES, PODS, VOLUME_ATTACHMENTS};
@@ -19,7 +19,7 @@ const COMPONENT: &str = "default-scheduler";
 #[derive(Default)]
 pub struct Scheduler {
     /// Pods to retry when a node, pod or volume change may have made them schedulable.
-    waiting: BTreeSet<Key>,
+    unschedulable: BTreeSet<Key>,
 }
 
 impl Controller for Scheduler {
@@ -29,30 +29,35 @@ impl Controller for Scheduler {
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == NODES {
-            if is_news_for_pods(change) {
-                self.retry(context);
+            if affects_scheduling(change) {
+                self.requeue_unschedulable(context);
             }
         } else if *change.resource == PODS {
             self.observe_pod(change, context);
         } else if [&VOLUME_ATTACHMENTS, &CSI_NODES].contains(&change.resource) {
-            self.retry(context);
+            self.requeue_unschedulable(context);
         }
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
         let Some(pod) = context.index.pod(key).filter(|pod| is_unbound(pod)).cloned() else {
-            self.waiting.remove(key);
+            self.unschedulable.remove(key);
             return;
         };
-        match context.index.landscape.choose(&pod, context) {
+        match context.index.node_cache.select_node(&pod, context) {
             Ok(node) => {
-                self.waiting.remove(key);
+                self.unschedulable.remove(key);
                 bind(context, key, &pod, &node);
-                attachments::provision(context, &pod, &node);
+                attachments::provision_local_volumes(context, &pod, &node);
             }
-            Err(why) => {
-                self.waiting.insert(key.clone());
-                refuse(context, key, &pod, &explain(context.index.landscape.nodes().len(), &why));
+            Err(reasons) => {
+                self.unschedulable.insert(key.clone());
+                mark_unschedulable(
+                    context,
+                    key,
+                    &pod,
+                    &unschedulable_message(context.index.node_cache.nodes().len(), &reasons),
+                );
             }
         }
     }
@@ -62,18 +67,18 @@ impl Scheduler {
     fn observe_pod(&mut self, change: &Change, context: &mut Context) {
         let pod = &change.object;
         if change.kind == ChangeKind::Deleted || is_terminal(pod) {
-            self.waiting.remove(&Key::of(pod));
+            self.unschedulable.remove(&Key::of(pod));
             if !node_of(pod).is_empty() {
-                self.retry(context); // there is room now
+                self.requeue_unschedulable(context); // there is room now
             }
         } else if is_unbound(pod) && change.kind == ChangeKind::Added {
-            context.mark(Key::of(pod));
+            context.enqueue(Key::of(pod));
         }
     }
 
-    fn retry(&self, context: &mut Context) {
-        for key in &self.waiting {
-            context.mark(key.clone());
+    fn requeue_unschedulable(&self, context: &mut Context) {
+        for key in &self.unschedulable {
+            context.enqueue(key.clone());
         }
     }
 }
@@ -83,12 +88,12 @@ fn is_unbound(pod: &Value) -> bool {
 }
 
 /// Formats a scheduling failure, such as `0/6 nodes are available: 3 node(s) were unschedulable, ...`.
-fn explain(total: usize, reasons: &Reasons) -> String {
+fn unschedulable_message(total: usize, reasons: &Reasons) -> String {
     if total == 0 {
         return "no nodes available to schedule pods".to_owned();
     }
-    let mut all: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-    all.sort();
+    let mut parts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+    parts.sort();
     // Count the nodes where preemption could help but finds no victims. On all others it cannot help.
     let full: usize = [
         "Too many pods",
@@ -109,7 +114,7 @@ fn explain(total: usize, reasons: &Reasons) -> String {
     }
     format!(
         "0/{total} nodes are available: {}. preemption: 0/{total} nodes are available: {}.",
-        all.join(", "),
+        parts.join(", "),
         preemption.join(", ")
     )
 }
@@ -118,14 +123,14 @@ fn bind(context: &mut Context, key: &Key, pod: &Object, node: &str) {
     let now = context.stamp(&key.name);
     context.modify(&PODS, key, |pod| {
         if node_of(pod).is_empty() {
-            assign(pod, node, &now);
+            apply_binding(pod, node, &now);
         }
     });
-    context.tell(pod, "Scheduled", &format!("Successfully assigned {key} to {node}"), COMPONENT);
+    context.record_normal(pod, "Scheduled", &format!("Successfully assigned {key} to {node}"), COMPONENT);
 }
 
 /// Applies a binding to `pod` by setting its node name and its `PodScheduled` condition.
-pub fn assign(pod: &mut Value, node: &str, now: &str) {
+pub fn apply_binding(pod: &mut Value, node: &str, now: &str) {
     pod["spec"]["nodeName"] = node.into();
     set_condition(pod, json!({ "type": "PodScheduled", "status": "True" }), now);
     for state in pod["status"]["conditions"].as_array_mut().into_iter().flatten() {
@@ -136,15 +141,15 @@ pub fn assign(pod: &mut Value, node: &str, now: &str) {
     }
 }
 
-fn refuse(context: &mut Context, key: &Key, pod: &Object, why: &str) {
+fn mark_unschedulable(context: &mut Context, key: &Key, pod: &Object, message: &str) {
     let now = context.stamp(&key.name);
     let state =
-        json!({ "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": why });
-    let written = context.modify(&PODS, key, |pod| set_condition(pod, state, &now));
-    if written
-        .is_some_and(|written| written["metadata"]["resourceVersion"] != pod["metadata"]["resourceVersion"])
+        json!({ "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message });
+    let updated = context.modify(&PODS, key, |pod| set_condition(pod, state, &now));
+    if updated
+        .is_some_and(|updated| updated["metadata"]["resourceVersion"] != pod["metadata"]["resourceVersion"])
     {
-        context.warn(pod, "FailedScheduling", why, COMPONENT);
+        context.record_warning(pod, "FailedScheduling", message, COMPONENT);
     }
 }
 
@@ -153,13 +158,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_the_refusal_as_kube_scheduler_does() {
+    fn unschedulable_message_matches_kube_scheduler() {
         let reasons = Reasons::from([
             ("node(s) were unschedulable".to_owned(), 3),
             ("node(s) had untolerated taint {node-role.kubernetes.io/control-plane: }".to_owned(), 3),
         ]);
         assert_eq!(
-            explain(6, &reasons),
+            unschedulable_message(6, &reasons),
             "0/6 nodes are available: 3 node(s) had untolerated taint {node-role.kubernetes.io/control-plane: }, \
              3 node(s) were unschedulable. preemption: 0/6 nodes are available: 6 Preemption is not helpful for \
              scheduling."

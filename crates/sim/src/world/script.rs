@@ -9,7 +9,7 @@ use super::context::{Context, is_serving};
 use super::pods::BEHAVIOUR;
 use super::read::{Key, name, uid};
 use super::{node_status, static_pods};
-use crate::api::faults::{Ailment, Rule};
+use crate::api::faults::{Rule, ServiceFault};
 use crate::scenario::event::is_match;
 use crate::scenario::{Action, Event, NodeSpec, Scenario, Span};
 use crate::store::clock;
@@ -17,61 +17,63 @@ use crate::store::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, PODS, STATEFUL_SE
 
 /// An entry in the script's schedule.
 #[derive(Clone, Debug)]
-enum Deed {
-    Act(Action),
+enum Task {
+    Action(Action),
     ApiUp,
     /// Ends a stall of the disruption controller.
-    Unstall,
+    ResumeDisruptionController,
     /// Makes a node's kubelet report NotReady.
-    Falter {
+    FailKubelet {
         node: String,
         every: Span,
-        left: Option<u32>,
+        remaining: Option<u32>,
     },
     /// Restarts a node's kubelet and its containers.
-    Recover(String),
+    RestartKubelet(String),
 }
 
 /// The pending tasks of a scenario, ordered by due time.
 pub struct Script {
     events: Vec<Event>,
-    deeds: BTreeMap<(Instant, usize), Deed>,
+    tasks: BTreeMap<(Instant, usize), Task>,
     /// Orders the tasks that are due at the same instant.
-    count: usize,
+    sequence: usize,
 }
 
 impl Script {
     /// Creates a script from the scenario's events. Their times are relative to the first call of `run_due`.
     pub fn new(scenario: &Scenario) -> Self {
-        Self { events: scenario.events.clone(), deeds: BTreeMap::new(), count: 0 }
+        Self { events: scenario.events.clone(), tasks: BTreeMap::new(), sequence: 0 }
     }
 
     /// Returns when the next task is due.
     pub fn next_due(&self) -> Option<Instant> {
-        self.deeds.first_key_value().map(|((at, _), _)| *at)
+        self.tasks.first_key_value().map(|((due, _), _)| *due)
     }
 
     /// Schedules any new events, then runs every task that is due.
     pub fn run_due(&mut self, context: &mut Context) {
         for event in std::mem::take(&mut self.events) {
-            self.later(context, event.at.0, Deed::Act(event.action));
+            self.schedule(context, event.at.0, Task::Action(event.action));
         }
         for (node, unsteady) in std::mem::take(&mut context.unsteady) {
-            let deed = Deed::Falter { node, every: unsteady.every, left: unsteady.times };
-            self.later(context, unsteady.every.0 / 2, deed);
+            let task = Task::FailKubelet { node, every: unsteady.every, remaining: unsteady.times };
+            self.schedule(context, unsteady.every.0 / 2, task);
         }
-        while let Some(entry) = self.deeds.first_entry() {
+        while let Some(entry) = self.tasks.first_entry() {
             if entry.key().0 > Instant::now() {
                 return;
             }
             match entry.remove() {
-                Deed::Act(action) => self.act(&action, context),
-                Deed::ApiUp => context.is_api_down = false,
-                Deed::Falter { node, every, left } => self.falter(node, every, left, context),
-                Deed::Recover(node) => {
-                    context.starting_anew.insert(node);
+                Task::Action(action) => self.apply(&action, context),
+                Task::ApiUp => context.is_api_down = false,
+                Task::FailKubelet { node, every, remaining } => {
+                    self.fail_kubelet(node, every, remaining, context)
                 }
-                Deed::Unstall => {
+                Task::RestartKubelet(node) => {
+                    context.restarting.insert(node);
+                }
+                Task::ResumeDisruptionController => {
                     context.is_disruption_stalled = false;
                     context.resume();
                 }
@@ -79,35 +81,35 @@ impl Script {
         }
     }
 
-    fn later(&mut self, context: &Context, after: Duration, deed: Deed) {
-        self.count += 1;
-        self.deeds.insert((context.moment(after), self.count), deed);
+    fn schedule(&mut self, context: &Context, after: Duration, task: Task) {
+        self.sequence += 1;
+        self.tasks.insert((context.deadline_after(after), self.sequence), task);
     }
 
     /// Makes a node NotReady, then schedules its recovery and its next failure.
-    fn falter(&mut self, node: String, every: Span, left: Option<u32>, context: &mut Context) {
-        if left == Some(0) || !context.machines.get(&node).is_some_and(is_serving) {
+    fn fail_kubelet(&mut self, node: String, every: Span, remaining: Option<u32>, context: &mut Context) {
+        if remaining == Some(0) || !context.machines.get(&node).is_some_and(is_serving) {
             return;
         }
-        node_status::falter(context, &node);
-        self.later(context, every.0 / 2, Deed::Recover(node.clone()));
-        let left = left.map(|left| left - 1);
-        self.later(context, every.0, Deed::Falter { node, every, left });
+        node_status::report_runtime_down(context, &node);
+        self.schedule(context, every.0 / 2, Task::RestartKubelet(node.clone()));
+        let remaining = remaining.map(|remaining| remaining - 1);
+        self.schedule(context, every.0, Task::FailKubelet { node, every, remaining });
     }
 
     /// Applies `action` now, and schedules its end if it has a duration.
-    pub fn act(&mut self, action: &Action, context: &mut Context) {
+    pub fn apply(&mut self, action: &Action, context: &mut Context) {
         match action {
             Action::ApiDown { length } => {
                 context.is_api_down = true;
                 if let Some(length) = length {
-                    self.later(context, length.0, Deed::ApiUp);
+                    self.schedule(context, length.0, Task::ApiUp);
                 }
             }
             Action::StallDisruptionController { length } => {
                 context.is_disruption_stalled = true;
                 if let Some(length) = length {
-                    self.later(context, length.0, Deed::Unstall);
+                    self.schedule(context, length.0, Task::ResumeDisruptionController);
                 }
             }
             Action::StallLeader { component } => {
@@ -115,13 +117,13 @@ impl Script {
             }
             Action::DisruptionLag { lag } => context.timings.disruption_lag = *lag,
             Action::Flap { node, times, every } => {
-                for turn in 0..*times {
-                    let start = every.0 * turn;
-                    self.later(context, start, Deed::Act(Action::MachineOff { node: node.clone() }));
-                    self.later(
+                for cycle in 0..*times {
+                    let start = every.0 * cycle;
+                    self.schedule(context, start, Task::Action(Action::MachineOff { node: node.clone() }));
+                    self.schedule(
                         context,
                         start + every.0 / 2,
-                        Deed::Act(Action::MachineOn { node: node.clone() }),
+                        Task::Action(Action::MachineOn { node: node.clone() }),
                     );
                 }
             }
@@ -138,27 +140,29 @@ impl Script {
                 matching: matching.clone(),
                 effect: effect.clone(),
                 times: *times,
-                lasts: length.map(|length| context.delay(length)),
+                duration: length.map(|length| context.delay(length)),
             }),
-            Action::Webhook(webhook) => context.faults.deny(webhook.clone()),
+            Action::Webhook(webhook) => context.faults.add_webhook(webhook.clone()),
             Action::ClearFaults => context.faults.clear(),
-            Action::Unsteady { node, every, times } => self.falter(node.clone(), *every, *times, context),
+            Action::Unsteady { node, every, times } => {
+                self.fail_kubelet(node.clone(), *every, *times, context)
+            }
             Action::Service { namespace, name, latency, failing, code, length } => {
-                let lasts = length.map(|length| context.delay(length));
-                let ailment = Ailment {
+                let duration = length.map(|length| context.delay(length));
+                let fault = ServiceFault {
                     latency: latency.map(|latency| context.delay(latency)).unwrap_or_default(),
-                    failing: *failing,
+                    failure_percent: *failing,
                     code: code.unwrap_or(500),
                 };
-                context.faults.ail(namespace, name, ailment, lasts);
+                context.faults.set_service_fault(namespace, name, fault, duration);
             }
-            other => change_objects(other, context),
+            other => apply_to_objects(other, context),
         }
     }
 }
 
 /// Applies an action that modifies API objects or a node's software.
-fn change_objects(action: &Action, context: &mut Context) {
+fn apply_to_objects(action: &Action, context: &mut Context) {
     match action {
         Action::Cordon { node } => {
             context.modify(&NODES, &Key::cluster(node), |node| node["spec"]["unschedulable"] = true.into());
@@ -194,7 +198,7 @@ fn change_objects(action: &Action, context: &mut Context) {
             }
         }
         Action::Restart { namespace, name } => {
-            let now = clock::seconds(context.store.clock().timestamp());
+            let now = clock::format_seconds(context.store.clock().timestamp());
             for resource in [&DEPLOYMENTS, &STATEFUL_SETS] {
                 context.modify(resource, &Key::new(namespace, name), |owner| {
                     owner["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"] =
@@ -213,9 +217,9 @@ fn upgrade_control_plane(node: &str, version: &str, context: &mut Context) {
     if let Some(spec) = context.specs.get_mut(node) {
         spec.control_plane_version = Some(version.to_owned());
     }
-    static_pods::renew(context, node);
-    let is_new = |spec: &NodeSpec| spec.control_plane_version.as_deref() == Some(version);
-    if context.specs.values().filter(|spec| spec.control_plane && !spec.is_spare()).all(is_new) {
+    static_pods::recreate_mirror_pods(context, node);
+    let is_upgraded = |spec: &NodeSpec| spec.control_plane_version.as_deref() == Some(version);
+    if context.specs.values().filter(|spec| spec.control_plane && !spec.is_spare()).all(is_upgraded) {
         let image = format!("registry.k8s.io/kube-proxy:{version}");
         context.modify(&DAEMON_SETS, &Key::new("kube-system", "kube-proxy"), |set| {
             set["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
@@ -235,7 +239,7 @@ fn change_software(action: &Action, context: &mut Context) {
         }
     }
     if *restart && context.kubelets.contains(node) {
-        node_status::start(context, node);
+        node_status::start_kubelet(context, node);
     }
 }
 

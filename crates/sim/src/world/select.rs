@@ -15,12 +15,11 @@ pub fn matches(selector: &Value, labels: &Value) -> bool {
     let by_label = selector
         .get("matchLabels")
         .and_then(Value::as_object)
-        .is_none_or(|wanted| wanted.iter().all(|(key, value)| labels.get(key) == Some(value)));
+        .is_none_or(|required| required.iter().all(|(key, value)| labels.get(key) == Some(value)));
     by_label
-        && selector
-            .get("matchExpressions")
-            .and_then(Value::as_array)
-            .is_none_or(|all| all.iter().all(|expression| expression_holds(expression, labels)))
+        && selector.get("matchExpressions").and_then(Value::as_array).is_none_or(|expressions| {
+            expressions.iter().all(|expression| matches_expression(expression, labels))
+        })
 }
 
 /// Returns the object's labels, or null if it has none.
@@ -30,11 +29,13 @@ pub fn labels(object: &Value) -> &Value {
 
 /// Returns whether `labels` contains every pair in an equality selector, such as a `nodeSelector` or a Service's
 /// selector.
-pub fn contains(labels: &Value, wanted: &Value) -> bool {
-    wanted.as_object().is_none_or(|wanted| wanted.iter().all(|(key, value)| labels.get(key) == Some(value)))
+pub fn contains(labels: &Value, required: &Value) -> bool {
+    required
+        .as_object()
+        .is_none_or(|required| required.iter().all(|(key, value)| labels.get(key) == Some(value)))
 }
 
-fn expression_holds(expression: &Value, labels: &Value) -> bool {
+fn matches_expression(expression: &Value, labels: &Value) -> bool {
     let value = labels.get(text(expression, "/key"));
     let listed = || value.is_some_and(|value| items(expression, "/values").contains(value));
     match text(expression, "/operator") {
@@ -42,36 +43,36 @@ fn expression_holds(expression: &Value, labels: &Value) -> bool {
         "NotIn" => !listed(),
         "Exists" => value.is_some(),
         "DoesNotExist" => value.is_none(),
-        "Gt" => compare(value, expression).is_some_and(|(have, limit)| have > limit),
-        "Lt" => compare(value, expression).is_some_and(|(have, limit)| have < limit),
+        "Gt" => parse_operands(value, expression).is_some_and(|(actual, limit)| actual > limit),
+        "Lt" => parse_operands(value, expression).is_some_and(|(actual, limit)| actual < limit),
         _ => false,
     }
 }
 
-fn compare(value: Option<&Value>, expression: &Value) -> Option<(i64, i64)> {
-    let have = value?.as_str()?.parse().ok()?;
+fn parse_operands(value: Option<&Value>, expression: &Value) -> Option<(i64, i64)> {
+    let actual = value?.as_str()?.parse().ok()?;
     let limit = items(expression, "/values").first()?.as_str()?.parse().ok()?;
-    Some((have, limit))
+    Some((actual, limit))
 }
 
 /// Returns whether `node` satisfies the pod's `nodeSelector` and required node affinity.
-pub fn accepts_node(pod_spec: &Value, node: &Value) -> bool {
+pub fn matches_node(pod_spec: &Value, node: &Value) -> bool {
     if !contains(labels(node), &pod_spec["nodeSelector"]) {
         return false;
     }
     let required = pod_spec.pointer(NODE_TERMS).and_then(Value::as_array);
-    required.is_none_or(|terms| terms.iter().any(|term| term_accepts(term, node)))
+    required.is_none_or(|terms| terms.iter().any(|term| matches_term(term, node)))
 }
 
-fn term_accepts(term: &Value, node: &Value) -> bool {
+fn matches_term(term: &Value, node: &Value) -> bool {
     let (expressions, fields) = (items(term, "/matchExpressions"), items(term, "/matchFields"));
     !(expressions.is_empty() && fields.is_empty())
-        && expressions.iter().all(|expression| expression_holds(expression, labels(node)))
-        && fields.iter().all(|field| field_holds(field, node))
+        && expressions.iter().all(|expression| matches_expression(expression, labels(node)))
+        && fields.iter().all(|field| matches_field(field, node))
 }
 
 /// Evaluates a `matchFields` requirement. Nodes can be selected only by `metadata.name`.
-fn field_holds(field: &Value, node: &Value) -> bool {
+fn matches_field(field: &Value, node: &Value) -> bool {
     let is_listed = items(field, "/values").contains(&node["metadata"]["name"]);
     text(field, "/key") == "metadata.name"
         && match text(field, "/operator") {
@@ -100,8 +101,8 @@ pub fn tolerates(tolerations: &[Value], taint: &Value) -> bool {
 /// Returns whether `toleration` tolerates `taint`. An empty effect or key matches any.
 pub fn toleration_covers(toleration: &Value, taint: &Value) -> bool {
     let covers = |field: &str| {
-        let wanted = toleration[field].as_str().unwrap_or_default();
-        wanted.is_empty() || wanted == taint[field].as_str().unwrap_or_default()
+        let required = toleration[field].as_str().unwrap_or_default();
+        required.is_empty() || required == taint[field].as_str().unwrap_or_default()
     };
     let exists = text(toleration, "/operator") == "Exists";
     let value =
@@ -110,7 +111,7 @@ pub fn toleration_covers(toleration: &Value, taint: &Value) -> bool {
 }
 
 /// Returns the node's first `NoSchedule` or `NoExecute` taint that the pod does not tolerate.
-pub fn repelling_taint<'a>(pod_spec: &Value, node: &'a Value) -> Option<&'a Value> {
+pub fn find_untolerated_taint<'a>(pod_spec: &Value, node: &'a Value) -> Option<&'a Value> {
     items(node, "/spec/taints")
         .iter()
         .filter(|taint| matches!(text(taint, "/effect"), "NoSchedule" | "NoExecute"))
@@ -118,7 +119,7 @@ pub fn repelling_taint<'a>(pod_spec: &Value, node: &'a Value) -> Option<&'a Valu
 }
 
 /// Counts the node's `PreferNoSchedule` taints that the pod does not tolerate.
-pub fn soft_taints(pod_spec: &Value, node: &Value) -> usize {
+pub fn count_soft_taints(pod_spec: &Value, node: &Value) -> usize {
     items(node, "/spec/taints")
         .iter()
         .filter(|taint| text(taint, "/effect") == "PreferNoSchedule")
@@ -132,7 +133,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn selectors_match_labels() {
+    fn label_selectors_match_labels() {
         let labels = json!({ "app": "web", "tier": "front" });
         for (selector, expected) in [
             (json!({}), true),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn node_affinity_by_field_and_label() {
+    fn node_affinity_matches_by_field_and_label() {
         let node = json!({ "metadata": { "name": "w1", "labels": { "disk": "ssd" } } });
         let affinity = |terms: Value| {
             json!({ "affinity": { "nodeAffinity": {
@@ -168,16 +169,16 @@ mod tests {
         };
         let field =
             json!([{ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": ["w1"] }] }]);
-        assert!(accepts_node(&affinity(field.clone()), &node));
+        assert!(matches_node(&affinity(field.clone()), &node));
         assert_eq!(named_nodes(&affinity(field)), Some(vec!["w1"]));
         assert_eq!(named_nodes(&json!({})), None);
         let label = json!([{ "matchExpressions": [{ "key": "disk", "operator": "In", "values": ["hdd"] }] }]);
-        assert!(!accepts_node(&affinity(label), &node));
-        assert!(!accepts_node(&json!({ "nodeSelector": { "disk": "hdd" } }), &node));
+        assert!(!matches_node(&affinity(label), &node));
+        assert!(!matches_node(&json!({ "nodeSelector": { "disk": "hdd" } }), &node));
     }
 
     #[test]
-    fn tolerations_cover_taints() {
+    fn tolerations_match_taints() {
         let taint = json!({ "key": "k", "value": "v", "effect": "NoSchedule" });
         for (toleration, expected) in [
             (json!({ "operator": "Exists" }), true),

@@ -18,58 +18,59 @@ use crate::store::Store;
 use crate::store::resources::PODS;
 
 /// The number of pods created between progress reports.
-const TOLD_EVERY: usize = 500;
+const PROGRESS_INTERVAL: usize = 500;
 
 /// Runs the controllers until no work remains. Periodically calls `on_progress` with the number of pods created.
-pub fn settle(store: &Store, machines: &[Machine], scenario: &Scenario, tell: &dyn Fn(usize)) {
-    let is_off: BTreeSet<&str> =
+pub fn settle(store: &Store, machines: &[Machine], scenario: &Scenario, on_progress: &dyn Fn(usize)) {
+    let powered_off: BTreeSet<&str> =
         machines.iter().filter(|machine| !machine.is_on()).map(Machine::name).collect();
-    let lasting = scenario.node_specs().into_iter().filter(|spec| !spec.is_spare());
-    let all: BTreeSet<String> = lasting.map(|spec| spec.name).collect();
-    let on: BTreeSet<String> = all.iter().filter(|name| !is_off.contains(name.as_str())).cloned().collect();
+    let initial = scenario.node_specs().into_iter().filter(|spec| !spec.is_spare());
+    let all_nodes: BTreeSet<String> = initial.map(|spec| spec.name).collect();
+    let powered_on: BTreeSet<String> =
+        all_nodes.iter().filter(|name| !powered_off.contains(name.as_str())).cloned().collect();
     // A captured cluster already contains the pods left on its lost machines.
-    let mut stages = if scenario.captured.is_some() { vec![on.clone()] } else { vec![all] };
-    if on != stages[0] {
-        stages.push(on);
+    let mut stages = if scenario.captured.is_some() { vec![powered_on.clone()] } else { vec![all_nodes] };
+    if powered_on != stages[0] {
+        stages.push(powered_on);
     }
     for kubelets in stages {
         let mut context = Context::new(store.clone(), machines, scenario, Pace::default()).settling();
         context.kubelets = kubelets;
-        Engine::new(context, Script::new(scenario)).settle(tell);
+        Engine::new(context, Script::new(scenario)).settle(on_progress);
     }
 }
 
 /// A batch of identical pods for one owner, created one at a time.
-pub struct Newborn {
+pub struct PodBatch {
     pod: Value,
     count: usize,
     /// The status of a running pod from this batch. The others reuse it with their own addresses.
     status: Option<Value>,
 }
 
-impl Newborn {
+impl PodBatch {
     pub fn new(pod: Value, count: usize) -> Self {
         Self { pod, count, status: None }
     }
 
     /// Returns the next pod, already bound and running. Pods that are unschedulable or crash-loop are left for the
     /// controllers to handle.
-    fn next(&mut self, context: &mut Context) -> Value {
+    fn next_pod(&mut self, context: &mut Context) -> Value {
         self.count -= 1;
         let mut pod = if self.count == 0 { self.pod.take() } else { self.pod.clone() };
-        context.date(&PODS, &mut pod);
+        context.backdate(&PODS, &mut pod);
         if node_of(&pod).is_empty() {
-            let Ok(node) = context.index.landscape.choose(&pod, context) else { return pod };
+            let Ok(node) = context.index.node_cache.select_node(&pod, context) else { return pod };
             let since = pod["metadata"]["creationTimestamp"].as_str().unwrap_or_default().to_owned();
-            scheduler::assign(&mut pod, &node, &since);
-            attachments::provision(context, &pod, &node);
+            scheduler::apply_binding(&mut pod, &node, &since);
+            attachments::provision_local_volumes(context, &pod, &node);
         }
-        if context.kubelets.contains(node_of(&pod)) && !pods::crashes(&pod) {
+        if context.kubelets.contains(node_of(&pod)) && !pods::is_crash_looping(&pod) {
             if let Some(status) = &self.status {
                 pod["status"] = status.clone();
-                kubelet::address(context, &mut pod);
+                kubelet::reassign_addresses(context, &mut pod);
             } else {
-                kubelet::run(context, &mut pod);
+                kubelet::run_containers(context, &mut pod);
                 if self.count > 0 {
                     self.status = Some(pod["status"].clone());
                 }
@@ -80,29 +81,29 @@ impl Newborn {
 }
 
 impl Engine {
-    fn settle(mut self, tell: &dyn Fn(usize)) {
-        let mut made = 0;
-        let mut put_off = BTreeSet::new();
+    fn settle(mut self, on_progress: &dyn Fn(usize)) {
+        let mut created = 0;
+        let mut deferred = BTreeSet::new();
         loop {
             self.catch_up();
-            if let Some(mut newborn) = self.context.newborn.pop_front() {
-                let pod = newborn.next(&mut self.context);
-                if newborn.count > 0 {
-                    self.context.newborn.push_front(newborn);
+            if let Some(mut batch) = self.context.pending_pods.pop_front() {
+                let pod = batch.next_pod(&mut self.context);
+                if batch.count > 0 {
+                    self.context.pending_pods.push_front(batch);
                 }
                 self.context.create(&PODS, pod);
-                made += 1;
-                if made % TOLD_EVERY == 0 {
-                    tell(made);
+                created += 1;
+                if created % PROGRESS_INTERVAL == 0 {
+                    on_progress(created);
                 }
             } else if let Some(item) = self.context.work.pop() {
-                if self.controllers[item.0].only_counts(&item.1, &self.context) {
-                    put_off.insert(item);
+                if self.controllers[item.0].only_aggregates(&item.1, &self.context) {
+                    deferred.insert(item);
                 } else {
-                    self.look(item);
+                    self.process_item(item);
                 }
-            } else if let Some(item) = put_off.pop_first() {
-                self.look(item);
+            } else if let Some(item) = deferred.pop_first() {
+                self.process_item(item);
             } else {
                 return;
             }

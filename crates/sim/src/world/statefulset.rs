@@ -5,15 +5,15 @@ use serde_json::{Value, json};
 
 use super::context::Context;
 use super::read::{
-    Key, generation, int, is_deleting, is_ready, is_terminal, items, letters, name, replicas, text, uid,
+    Key, generation, int, is_deleting, is_ready, is_terminal, items, name, name_hash, replicas, text, uid,
 };
-use super::replicaset::{available, mark_owner};
+use super::replicaset::{count_available, enqueue_self_or_owner};
 use super::{Change, Controller, pods};
 use crate::store::Object;
 use crate::store::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
 
 const COMPONENT: &str = "statefulset-controller";
-const REVISION: &str = "controller-revision-hash";
+const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// The StatefulSet controller. Its work queue keys identify StatefulSets.
 pub struct StatefulSets;
@@ -24,22 +24,22 @@ impl Controller for StatefulSets {
     }
 
     fn observe(&mut self, change: &Change, context: &mut Context) {
-        mark_owner(change, context, &STATEFUL_SETS);
+        enqueue_self_or_owner(change, context, &STATEFUL_SETS);
     }
 
     fn sync(&mut self, key: &Key, context: &mut Context) {
         let Some(set) = context.get(&STATEFUL_SETS, key) else { return };
         let pods: Vec<Object> = context.index.pods_of(uid(&set)).cloned().collect();
         if !is_deleting(&set) {
-            step(context, &set, &pods);
+            reconcile_pods(context, &set, &pods);
         }
         write_status(context, key, &set);
     }
 }
 
 /// Returns the revision name of the current pod template.
-pub fn revision(set: &Value) -> String {
-    format!("{}-{}", name(set), letters(&set["spec"]["template"].to_string(), 10))
+pub fn revision_name(set: &Value) -> String {
+    format!("{}-{}", name(set), name_hash(&set["spec"]["template"].to_string(), 10))
 }
 
 fn ordinal(set: &Value, pod: &Value) -> Option<i64> {
@@ -48,21 +48,21 @@ fn ordinal(set: &Value, pod: &Value) -> Option<i64> {
 
 /// Takes the next step toward the desired pods. Acts on one pod at a time, in order, unless the pod management policy
 /// is `Parallel`.
-fn step(context: &mut Context, set: &Object, pods: &[Object]) {
-    let first = int(set, "/spec/ordinals/start").unwrap_or_default();
-    let last = first + replicas(set);
+fn reconcile_pods(context: &mut Context, set: &Object, pods: &[Object]) {
+    let start = int(set, "/spec/ordinals/start").unwrap_or_default();
+    let end = start + replicas(set);
     let is_parallel = text(set, "/spec/podManagementPolicy") == "Parallel";
     let mut is_settled = true;
-    for number in first..last {
-        let present = pods.iter().find(|pod| ordinal(set, pod) == Some(number));
-        match present {
+    for index in start..end {
+        let existing = pods.iter().find(|pod| ordinal(set, pod) == Some(index));
+        match existing {
             None => {
-                create(context, set, number);
+                create_pod(context, set, index);
                 is_settled = false;
             }
             Some(pod) if is_terminal(pod) && !is_deleting(pod) => {
                 let message = format!("StatefulSet {} is recreating failed Pod {}", Key::of(set), name(pod));
-                context.warn(set, "RecreatingFailedPod", &message, COMPONENT);
+                context.record_warning(set, "RecreatingFailedPod", &message, COMPONENT);
                 context.delete(&PODS, &Key::of(pod), uid(pod));
                 is_settled = false;
             }
@@ -74,33 +74,33 @@ fn step(context: &mut Context, set: &Object, pods: &[Object]) {
         }
     }
     let mut condemned: Vec<&Object> =
-        pods.iter().filter(|pod| ordinal(set, pod).is_none_or(|n| n < first || n >= last)).collect();
+        pods.iter().filter(|pod| ordinal(set, pod).is_none_or(|n| n < start || n >= end)).collect();
     condemned.sort_by_key(|pod| std::cmp::Reverse(ordinal(set, pod)));
     for pod in condemned {
         if !is_deleting(pod) {
-            delete(context, set, pod);
+            delete_pod(context, set, pod);
         }
         if !is_parallel {
             return;
         }
     }
     if is_settled || is_parallel {
-        update(context, set, pods, first, last);
+        roll_out(context, set, pods, start, end);
     }
 }
 
 /// Deletes the next outdated pod, working from the highest ordinal down to the partition.
-fn update(context: &mut Context, set: &Object, pods: &[Object], first: i64, last: i64) {
+fn roll_out(context: &mut Context, set: &Object, pods: &[Object], start: i64, end: i64) {
     if text(set, "/spec/updateStrategy/type") == "OnDelete" {
         return;
     }
-    let partition = int(set, "/spec/updateStrategy/rollingUpdate/partition").unwrap_or_default().max(first);
-    let revision = revision(set);
-    for number in (partition..last).rev() {
-        let Some(pod) = pods.iter().find(|pod| ordinal(set, pod) == Some(number)) else { return };
-        if pod["metadata"]["labels"][REVISION] != revision.as_str() {
+    let partition = int(set, "/spec/updateStrategy/rollingUpdate/partition").unwrap_or_default().max(start);
+    let revision = revision_name(set);
+    for index in (partition..end).rev() {
+        let Some(pod) = pods.iter().find(|pod| ordinal(set, pod) == Some(index)) else { return };
+        if pod["metadata"]["labels"][REVISION_LABEL] != revision.as_str() {
             if !is_deleting(pod) {
-                delete(context, set, pod);
+                delete_pod(context, set, pod);
             }
             return;
         }
@@ -110,26 +110,26 @@ fn update(context: &mut Context, set: &Object, pods: &[Object], first: i64, last
     }
 }
 
-fn create(context: &mut Context, set: &Object, number: i64) {
-    let pod_name = format!("{}-{number}", name(set));
+fn create_pod(context: &mut Context, set: &Object, index: i64) {
+    let pod_name = format!("{}-{index}", name(set));
     let mut pod = pods::from_template(context, &STATEFUL_SETS, set, &pod_name);
     let labels = &mut pod["metadata"]["labels"];
-    labels[REVISION] = revision(set).into();
+    labels[REVISION_LABEL] = revision_name(set).into();
     labels["statefulset.kubernetes.io/pod-name"] = pod_name.clone().into();
-    labels["apps.kubernetes.io/pod-index"] = number.to_string().into();
+    labels["apps.kubernetes.io/pod-index"] = index.to_string().into();
     pod["spec"]["hostname"] = pod_name.clone().into();
     pod["spec"]["subdomain"] = set["spec"]["serviceName"].clone();
     for template in items(set, "/spec/volumeClaimTemplates") {
-        claim(context, set, &mut pod, template, &pod_name);
+        add_claim(context, set, &mut pod, template, &pod_name);
     }
     if context.create_pod(pod).is_some() {
         let message = format!("create Pod {pod_name} in StatefulSet {} successful", name(set));
-        context.tell(set, "SuccessfulCreate", &message, COMPONENT);
+        context.record_normal(set, "SuccessfulCreate", &message, COMPONENT);
     }
 }
 
 /// Adds the volume for a claim template to `pod`. The claim is created once and reused by later pods of the same name.
-fn claim(context: &Context, set: &Object, pod: &mut Value, template: &Value, pod_name: &str) {
+fn add_claim(context: &Context, set: &Object, pod: &mut Value, template: &Value, pod_name: &str) {
     let volume = name(template);
     let claim_name = format!("{volume}-{pod_name}");
     let claim =
@@ -142,26 +142,26 @@ fn claim(context: &Context, set: &Object, pod: &mut Value, template: &Value, pod
     }
 }
 
-fn delete(context: &mut Context, set: &Object, pod: &Object) {
+fn delete_pod(context: &mut Context, set: &Object, pod: &Object) {
     context.delete(&PODS, &Key::of(pod), uid(pod));
     let message = format!("delete Pod {} in StatefulSet {} successful", name(pod), name(set));
-    context.tell(set, "SuccessfulDelete", &message, COMPONENT);
+    context.record_normal(set, "SuccessfulDelete", &message, COMPONENT);
 }
 
 fn write_status(context: &mut Context, key: &Key, set: &Object) {
     let pods: Vec<Object> =
         context.index.pods_of(uid(set)).filter(|pod| !is_terminal(pod)).cloned().collect();
-    let living: Vec<Object> = pods.iter().filter(|pod| !is_deleting(pod)).cloned().collect();
-    let ready = living.iter().filter(|pod| is_ready(pod)).count();
-    let available = available(context, key, set, &living);
-    let revision = revision(set);
-    let is_new = |pod: &&Object| pod["metadata"]["labels"][REVISION] == revision.as_str();
-    let updated = living.iter().filter(is_new).count();
+    let active: Vec<Object> = pods.iter().filter(|pod| !is_deleting(pod)).cloned().collect();
+    let ready = active.iter().filter(|pod| is_ready(pod)).count();
+    let available = count_available(context, key, set, &active);
+    let revision = revision_name(set);
+    let is_updated = |pod: &&Object| pod["metadata"]["labels"][REVISION_LABEL] == revision.as_str();
+    let updated = active.iter().filter(is_updated).count();
     let observed = generation(set);
     let is_complete = updated == usize::try_from(replicas(set)).unwrap_or_default() && ready == updated;
     context.modify(&STATEFUL_SETS, key, |set| {
-        let before = text(set, "/status/currentRevision").to_owned();
-        let current = if is_complete || before.is_empty() { revision.clone() } else { before };
+        let previous = text(set, "/status/currentRevision").to_owned();
+        let current = if is_complete || previous.is_empty() { revision.clone() } else { previous };
         let on_current = if current == revision { updated } else { pods.len() - updated };
         set["status"] = json!({
             "observedGeneration": observed, "replicas": pods.len(), "readyReplicas": ready,

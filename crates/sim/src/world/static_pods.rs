@@ -12,18 +12,18 @@ use super::{Change, Controller, node_status, pods};
 use crate::store::resources::{NODES, PODS};
 use crate::store::{ChangeKind, Object};
 
-const HOME: &str = "kube-system";
+const NAMESPACE: &str = "kube-system";
 /// The static pods on a control-plane node.
 const COMPONENTS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
 /// The longest time an upgraded kubelet takes to replace its mirror pods. Two out of three nodes are faster.
-const RENEWAL: Duration = Duration::from_secs(90);
+const MAX_REPLACEMENT_DELAY: Duration = Duration::from_secs(90);
 
 /// The part of the kubelets that maintains mirror pods. Its work queue keys identify nodes.
 #[derive(Default)]
 pub struct StaticPods {
     /// When to replace the mirror pods created by each node's previous kubelet version.
-    renewals: HashMap<String, Instant>,
+    replace_at: HashMap<String, Instant>,
 }
 
 impl Controller for StaticPods {
@@ -38,17 +38,19 @@ impl Controller for StaticPods {
                 .previous
                 .as_ref()
                 .is_some_and(|previous| previous["status"] != change.object["status"]);
-            if change.previous.as_ref().is_some_and(|previous| minor(previous) != minor(&change.object)) {
-                self.begin_anew(&change.object, context);
+            if change.previous.as_ref().is_some_and(|previous| {
+                kubelet_minor_version(previous) != kubelet_minor_version(&change.object)
+            }) {
+                self.restart_static_pods(&change.object, context);
             }
             if is_new || has_restarted {
-                context.mark(Key::of(&change.object));
+                context.enqueue(Key::of(&change.object));
             }
         } else if *change.resource == PODS
             && change.kind == ChangeKind::Deleted
             && super::read::is_mirror(&change.object)
         {
-            context.mark(Key::cluster(text(&change.object, "/spec/nodeName")));
+            context.enqueue(Key::cluster(text(&change.object, "/spec/nodeName")));
         }
     }
 
@@ -58,15 +60,15 @@ impl Controller for StaticPods {
         if !is_control_plane || !context.kubelets.contains(&key.name) {
             return;
         }
-        let without = context.specs.get(&key.name).map(|spec| spec.without.clone()).unwrap_or_default();
-        for component in COMPONENTS.into_iter().filter(|name| !without.iter().any(|other| other == name)) {
-            let place = Key::new(HOME, &format!("{component}-{}", key.name));
-            if context.get(&PODS, &place).is_none() {
-                let pod = mirror(context, &node, component);
+        let excluded = context.specs.get(&key.name).map(|spec| spec.without.clone()).unwrap_or_default();
+        for component in COMPONENTS.into_iter().filter(|name| !excluded.iter().any(|other| other == name)) {
+            let pod_key = Key::new(NAMESPACE, &format!("{component}-{}", key.name));
+            if context.get(&PODS, &pod_key).is_none() {
+                let pod = build_mirror_pod(context, &node, component);
                 context.create_pod(pod);
             }
         }
-        self.renew_late(&node, context);
+        self.replace_due_mirror_pods(&node, context);
     }
 }
 
@@ -76,51 +78,52 @@ impl StaticPods {
     ///
     /// Does nothing if the control-plane version follows the kubelet's, because the manifests themselves change in that
     /// case.
-    fn begin_anew(&mut self, node: &Object, context: &mut Context) {
+    fn restart_static_pods(&mut self, node: &Object, context: &mut Context) {
         let key = Key::of(node);
         if context.specs.get(&key.name).is_none_or(|spec| spec.control_plane_version.is_none()) {
             return;
         }
-        let share = u32::try_from(node_status::place(context, &key.name) % 3).unwrap_or_default() + 1;
-        let at = context.moment(RENEWAL * share / 3);
-        self.renewals.insert(key.name.clone(), at);
-        context.mark_at(key, at);
+        let share = u32::try_from(node_status::node_index(context, &key.name) % 3).unwrap_or_default() + 1;
+        let due = context.deadline_after(MAX_REPLACEMENT_DELAY * share / 3);
+        self.replace_at.insert(key.name.clone(), due);
+        context.enqueue_at(key, due);
         let now = context.stamp("");
-        for pod in mirrors(context, node) {
+        for pod in mirror_pods(context, node) {
             let (host, address) = (text(&pod, "/status/hostIP"), text(&pod, "/status/podIP"));
-            context.modify(&PODS, &Key::of(&pod), |pod| pods::run(pod, host, address, &now));
+            context.modify(&PODS, &Key::of(&pod), |pod| pods::set_running(pod, host, address, &now));
         }
     }
 
     /// Replaces the node's outdated mirror pods once they are due.
-    fn renew_late(&mut self, node: &Object, context: &mut Context) {
+    fn replace_due_mirror_pods(&mut self, node: &Object, context: &mut Context) {
         let node_name = name(node);
-        if self.renewals.get(node_name).is_none_or(|at| *at > Instant::now()) {
+        if self.replace_at.get(node_name).is_none_or(|due| *due > Instant::now()) {
             return;
         }
-        self.renewals.remove(node_name);
-        for pod in mirrors(context, node) {
-            let mut anew = mirror(context, node, text(&pod, "/metadata/labels/component"));
-            anew["status"] = pod["status"].clone();
+        self.replace_at.remove(node_name);
+        for pod in mirror_pods(context, node) {
+            let mut replacement = build_mirror_pod(context, node, text(&pod, "/metadata/labels/component"));
+            replacement["status"] = pod["status"].clone();
             context.delete_now(&Key::of(&pod), uid(&pod));
-            context.create_pod(anew);
+            context.create_pod(replacement);
         }
     }
 }
 
-fn minor(node: &Value) -> &str {
+fn kubelet_minor_version(node: &Value) -> &str {
     text(node, "/status/nodeInfo/kubeletVersion").rsplit_once('.').map_or("", |(minor, _)| minor)
 }
 
-fn mirrors(context: &Context, node: &Object) -> Vec<Object> {
-    let of = |component| context.get(&PODS, &Key::new(HOME, &format!("{component}-{}", name(node))));
-    COMPONENTS.into_iter().filter_map(of).collect()
+fn mirror_pods(context: &Context, node: &Object) -> Vec<Object> {
+    let get_pod =
+        |component| context.get(&PODS, &Key::new(NAMESPACE, &format!("{component}-{}", name(node))));
+    COMPONENTS.into_iter().filter_map(get_pod).collect()
 }
 
 /// Deletes a node's mirror pods, except etcd's, after its manifests have changed. The kubelet then recreates them.
-pub fn renew(context: &mut Context, node: &str) {
+pub fn recreate_mirror_pods(context: &mut Context, node: &str) {
     for component in COMPONENTS {
-        let key = Key::new(HOME, &format!("{component}-{node}"));
+        let key = Key::new(NAMESPACE, &format!("{component}-{node}"));
         if let Some(pod) = context.get(&PODS, &key).filter(|_| component != "etcd") {
             context.delete_now(&key, super::read::uid(&pod));
         }
@@ -128,15 +131,15 @@ pub fn renew(context: &mut Context, node: &str) {
 }
 
 /// Builds the mirror pod for `component`, already bound to `node` but not yet running.
-fn mirror(context: &Context, node: &Object, component: &str) -> Value {
-    let (node_name, address) = (name(node), address(node));
-    let own = context.specs.get(node_name).and_then(|spec| spec.control_plane_version.as_deref());
-    let version = own.unwrap_or_else(|| text(node, "/status/nodeInfo/kubeletVersion"));
-    let is_first = component == "etcd" || version == context.cluster.version;
-    let manifest = if is_first { String::new() } else { version.to_owned() };
+fn build_mirror_pod(context: &Context, node: &Object, component: &str) -> Value {
+    let (node_name, address) = (name(node), node_address(node));
+    let configured = context.specs.get(node_name).and_then(|spec| spec.control_plane_version.as_deref());
+    let version = configured.unwrap_or_else(|| text(node, "/status/nodeInfo/kubeletVersion"));
+    let is_initial_version = component == "etcd" || version == context.cluster.version;
+    let manifest = if is_initial_version { String::new() } else { version.to_owned() };
     // A member that joins an existing cluster starts with different flags than the initial members.
     let joined = if component == "etcd" { text(node, "/metadata/uid") } else { "" };
-    let kubelet = minor(node);
+    let kubelet = kubelet_minor_version(node);
     let kubelet = if context.cluster.version.starts_with(&format!("{kubelet}.")) { "" } else { kubelet };
     let hash = fingerprint(&format!("{component}{node_name}{manifest}{joined}{kubelet}"));
     let hash = format!("{hash:08x}").repeat(4);
@@ -162,7 +165,7 @@ fn mirror(context: &Context, node: &Object, component: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {
-            "name": format!("{component}-{node_name}"), "namespace": HOME,
+            "name": format!("{component}-{node_name}"), "namespace": NAMESPACE,
             "labels": { "component": component, "tier": "control-plane" }, "annotations": annotations,
             "ownerReferences": [{ "apiVersion": "v1", "kind": "Node", "name": node_name, "controller": true,
                                   "uid": node["metadata"]["uid"] }],
@@ -183,7 +186,7 @@ fn mirror(context: &Context, node: &Object, component: &str) -> Value {
     })
 }
 
-fn address(node: &Value) -> &str {
+fn node_address(node: &Value) -> &str {
     text(node, "/status/addresses/0/address")
 }
 

@@ -3,17 +3,17 @@
 use super::{OP, document};
 use crate::backend::error::Error;
 use crate::backend::kube::KubeOptions;
-use crate::domain::report::FailureKind;
-use crate::domain::typo::question;
+use crate::domain::failure::FailureKind;
+use crate::domain::typo::did_you_mean;
 use ::kube::config::{AuthInfo, Cluster, Kubeconfig};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// The maximum number of names listed in a hint.
-const FEW: usize = 8;
+const MAX_LISTED_NAMES: usize = 8;
 
 /// The source of the client configuration.
-pub(super) enum KubeconfigFound {
+pub(super) enum KubeconfigSource {
     Files {
         /// The merged content. The first file to set a value wins.
         config: Box<Kubeconfig>,
@@ -26,9 +26,9 @@ pub(super) enum KubeconfigFound {
 
 /// Loads the configuration from `--kubeconfig`, `$KUBECONFIG`, `~/.kube/config` or the pod's service account, in that
 /// order.
-pub(super) fn find(options: &KubeOptions) -> Result<KubeconfigFound, Error> {
+pub(super) fn find(options: &KubeOptions) -> Result<KubeconfigSource, Error> {
     let home = std::env::home_dir().map(|home| home.join(".kube").join("config"));
-    find_in(options, std::env::var_os("KUBECONFIG"), home, is_pod())
+    find_in(options, std::env::var_os("KUBECONFIG"), home, is_running_in_pod())
 }
 
 /// Like `find`, but takes the environment as arguments. `list` is the value of `$KUBECONFIG`.
@@ -37,22 +37,22 @@ pub(super) fn find_in(
     list: Option<OsString>,
     default: Option<PathBuf>,
     is_pod: bool,
-) -> Result<KubeconfigFound, Error> {
+) -> Result<KubeconfigSource, Error> {
     if let Some(file) = &options.kubeconfig {
-        return read(std::slice::from_ref(file), true);
+        return load_merged(std::slice::from_ref(file), true);
     }
     if let Some(list) = list {
         let files: Vec<PathBuf> =
             std::env::split_paths(&list).filter(|file| !file.as_os_str().is_empty()).collect();
         if !files.is_empty() {
-            return read(&files, false);
+            return load_merged(&files, false);
         }
     }
     if let Some(file) = default.filter(|file| file.exists()) {
-        return read(&[file], true);
+        return load_merged(&[file], true);
     }
     if is_pod {
-        return Ok(KubeconfigFound::InCluster);
+        return Ok(KubeconfigSource::InCluster);
     }
     Err(Error::new(
         FailureKind::Local,
@@ -63,20 +63,20 @@ pub(super) fn find_in(
     .hint("give --kubeconfig FILE, or try `pitstop demo`"))
 }
 
-fn is_pod() -> bool {
+fn is_running_in_pod() -> bool {
     std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
         && Path::new("/var/run/secrets/kubernetes.io/serviceaccount/token").exists()
 }
 
 /// Reads and merges kubeconfig files. As in kubectl, missing files are skipped unless `must_exist` is set, but at least
 /// one must exist.
-fn read(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigFound, Error> {
+fn load_merged(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigSource, Error> {
     let mut merged: Option<Kubeconfig> = None;
     let mut names = Vec::new();
     for file in files {
         let name = file.display().to_string();
-        let unreadable = |why: String| Error::new(FailureKind::Local, OP, &name, why);
-        let Some(config) = document::read(file).map_err(unreadable)? else {
+        let unreadable = |reason: String| Error::new(FailureKind::Local, OP, &name, reason);
+        let Some(config) = document::load(file).map_err(unreadable)? else {
             if must_exist {
                 return Err(unreadable("no such file".to_owned()).hint("correct --kubeconfig or $KUBECONFIG"));
             }
@@ -96,7 +96,7 @@ fn read(files: &[PathBuf], must_exist: bool) -> Result<KubeconfigFound, Error> {
         return Err(Error::new(FailureKind::Local, OP, list.join(", "), "no such file")
             .hint("correct $KUBECONFIG, or give --kubeconfig FILE"));
     };
-    Ok(KubeconfigFound::Files { config: Box::new(config), source: names.join(", ") })
+    Ok(KubeconfigSource::Files { config: Box::new(config), source: names.join(", ") })
 }
 
 /// The names of the entries in a kubeconfig.
@@ -108,8 +108,10 @@ pub struct KubeconfigNames {
 }
 
 /// Lists the contexts, clusters and users in the kubeconfig. All lists are empty for an in-cluster configuration.
-pub fn names(options: &KubeOptions) -> Result<KubeconfigNames, Error> {
-    let KubeconfigFound::Files { config, .. } = find(options)? else { return Ok(KubeconfigNames::default()) };
+pub fn kubeconfig_names(options: &KubeOptions) -> Result<KubeconfigNames, Error> {
+    let KubeconfigSource::Files { config, .. } = find(options)? else {
+        return Ok(KubeconfigNames::default());
+    };
     Ok(KubeconfigNames {
         contexts: config.contexts.into_iter().map(|context| context.name).collect(),
         clusters: config.clusters.into_iter().map(|cluster| cluster.name).collect(),
@@ -118,7 +120,7 @@ pub fn names(options: &KubeOptions) -> Result<KubeconfigNames, Error> {
 }
 
 /// The context, cluster and user selected from a kubeconfig.
-pub(super) struct Picked {
+pub(super) struct SelectedContext {
     pub context_name: String,
     pub cluster_name: String,
     pub user_name: String,
@@ -128,19 +130,22 @@ pub(super) struct Picked {
 }
 
 /// Selects the context, cluster and user. If one is missing, returns an error message and a hint.
-pub(super) fn pick(all: &Kubeconfig, options: &KubeOptions) -> Result<Picked, (String, String)> {
-    let contexts: Vec<&str> = all.contexts.iter().map(|context| context.name.as_str()).collect();
-    let clusters: Vec<&str> = all.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
-    let users: Vec<&str> = all.auth_infos.iter().map(|user| user.name.as_str()).collect();
-    let wanted =
-        options.context.clone().or_else(|| all.current_context.clone()).filter(|name| !name.is_empty());
-    let context = match &wanted {
+pub(super) fn select_context(
+    config: &Kubeconfig,
+    options: &KubeOptions,
+) -> Result<SelectedContext, (String, String)> {
+    let contexts: Vec<&str> = config.contexts.iter().map(|context| context.name.as_str()).collect();
+    let clusters: Vec<&str> = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
+    let users: Vec<&str> = config.auth_infos.iter().map(|user| user.name.as_str()).collect();
+    let requested =
+        options.context.clone().or_else(|| config.current_context.clone()).filter(|name| !name.is_empty());
+    let context = match &requested {
         Some(name) => {
-            let found = all.contexts.iter().find(|context| context.name == *name);
+            let found = config.contexts.iter().find(|context| context.name == *name);
             Some(
                 found
                     .and_then(|context| context.context.as_ref())
-                    .ok_or_else(|| missing("context", name, &contexts))?,
+                    .ok_or_else(|| not_found("context", name, &contexts))?,
             )
         }
         None if options.cluster.is_some() => None,
@@ -151,7 +156,7 @@ pub(super) fn pick(all: &Kubeconfig, options: &KubeOptions) -> Result<Picked, (S
         None => {
             return Err((
                 "no current context is set".to_owned(),
-                format!("give --context: {}", list("", &contexts)),
+                format!("give --context: {}", describe_choices("", &contexts)),
             ));
         }
     };
@@ -161,38 +166,40 @@ pub(super) fn pick(all: &Kubeconfig, options: &KubeOptions) -> Result<Picked, (S
         .or_else(|| context.map(|context| context.cluster.clone()))
         .unwrap_or_default();
     if cluster_name.is_empty() {
-        let name = wanted.unwrap_or_default();
-        let hint = format!("give --cluster: {}", list("", &clusters));
+        let name = requested.unwrap_or_default();
+        let hint = format!("give --cluster: {}", describe_choices("", &clusters));
         return Err((format!("context \"{name}\" names no cluster"), hint));
     }
-    let cluster = all
+    let cluster = config
         .clusters
         .iter()
         .find(|cluster| cluster.name == cluster_name)
         .and_then(|cluster| cluster.cluster.clone())
-        .ok_or_else(|| missing("cluster", &cluster_name, &clusters))?;
+        .ok_or_else(|| not_found("cluster", &cluster_name, &clusters))?;
     let user_name =
         options.user.clone().or_else(|| context.and_then(|context| context.user.clone())).unwrap_or_default();
-    let user = match all.auth_infos.iter().find(|user| user.name == user_name) {
+    let user = match config.auth_infos.iter().find(|user| user.name == user_name) {
         Some(user) => user.auth_info.clone().unwrap_or_default(),
         None if user_name.is_empty() => AuthInfo::default(),
-        None => return Err(missing("user", &user_name, &users)),
+        None => return Err(not_found("user", &user_name, &users)),
     };
     let namespace = context.and_then(|context| context.namespace.clone()).filter(|name| !name.is_empty());
-    let context_name = wanted.unwrap_or_else(|| cluster_name.clone());
-    Ok(Picked { context_name, cluster_name, user_name, namespace, cluster, user })
+    let context_name = requested.unwrap_or_else(|| cluster_name.clone());
+    Ok(SelectedContext { context_name, cluster_name, user_name, namespace, cluster, user })
 }
 
-fn missing(what: &str, name: &str, known: &[&str]) -> (String, String) {
-    (format!("{what} \"{name}\" does not exist"), list(name, known))
+fn not_found(kind: &str, name: &str, available: &[&str]) -> (String, String) {
+    (format!("{kind} \"{name}\" does not exist"), describe_choices(name, available))
 }
 
 /// Lists the available names. A long list is reduced to its length plus a suggestion or a sample.
-fn list(typed: &str, known: &[&str]) -> String {
-    match question(typed, known.iter().copied()) {
-        _ if known.is_empty() => "there are none".to_owned(),
-        _ if known.len() <= FEW => format!("there are: {}", known.join(", ")),
-        Some(question) => format!("{question} There are {}", known.len()),
-        None => format!("there are {}, among them {}", known.len(), known[..FEW].join(", ")),
+fn describe_choices(typed: &str, available: &[&str]) -> String {
+    match did_you_mean(typed, available.iter().copied()) {
+        _ if available.is_empty() => "there are none".to_owned(),
+        _ if available.len() <= MAX_LISTED_NAMES => format!("there are: {}", available.join(", ")),
+        Some(suggestion) => format!("{suggestion} There are {}", available.len()),
+        None => {
+            format!("there are {}, among them {}", available.len(), available[..MAX_LISTED_NAMES].join(", "))
+        }
     }
 }

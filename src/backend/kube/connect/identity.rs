@@ -9,7 +9,7 @@ use secrecy::ExposeSecret;
 
 /// Reads a field from its inline base64 data, which may span lines, or else from its file. Returns `None` if neither is
 /// set.
-fn content(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
+fn read_field(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
     match (data.filter(|data| !data.trim().is_empty()), file.filter(|file| !file.is_empty())) {
         (Some(data), _) => {
             let data: String = data.split_whitespace().collect();
@@ -26,11 +26,11 @@ fn content(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Option
 }
 
 /// Loads the cluster's CA certificates as DER, or `None` if none are configured.
-pub(super) fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
+pub(super) fn load_ca_certificates(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
     let field = "certificate-authority";
     let (data, file) =
         (cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
-    let Some(pem) = content(field, data, file)? else { return Ok(None) };
+    let Some(pem) = read_field(field, data, file)? else { return Ok(None) };
     if cluster.insecure_skip_tls_verify == Some(true) {
         return Err(format!("{field} and insecure-skip-tls-verify exclude each other: remove one of them"));
     }
@@ -45,14 +45,14 @@ pub(super) fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, Strin
 }
 
 /// Validates the user's client certificate and key, and replaces file references with inline data.
-pub(super) fn load(user: &mut AuthInfo) -> Result<(), String> {
-    let certificate = content(
+pub(super) fn inline_client_certificate(user: &mut AuthInfo) -> Result<(), String> {
+    let certificate = read_field(
         "client-certificate",
         user.client_certificate_data.as_deref(),
         user.client_certificate.as_deref(),
     )?;
     let secret = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
-    let key = content("client-key", secret, user.client_key.as_deref())?;
+    let key = read_field("client-key", secret, user.client_key.as_deref())?;
     if let (Some(_), None) = (&certificate, &key) {
         return Err("client-certificate has no client-key beside it".to_owned());
     }
@@ -68,13 +68,13 @@ pub(super) fn load(user: &mut AuthInfo) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn user(text: serde_json::Value) -> AuthInfo {
-        serde_json::from_value(text).expect("a user")
+    fn parse_user(json: serde_json::Value) -> AuthInfo {
+        serde_json::from_value(json).expect("a user")
     }
 
     #[test]
-    fn a_certificate_that_cannot_be_read_is_named_with_field_and_file() {
-        for (text, words) in [
+    fn errors_name_field_and_file() {
+        for (json, expected) in [
             (
                 serde_json::json!({ "client-certificate": "/nowhere/client.crt", "client-key": "/nowhere/client.key" }),
                 "client-certificate /nowhere/client.crt cannot be read: No such file",
@@ -85,17 +85,17 @@ mod tests {
                 "client-key-data is not base64",
             ),
         ] {
-            let why = load(&mut user(text)).expect_err(words);
-            assert!(why.contains(words) && !why.contains("s3cret"), "{why}");
+            let error = inline_client_certificate(&mut parse_user(json)).expect_err(expected);
+            assert!(error.contains(expected) && !error.contains("s3cret"), "{error}");
         }
     }
 
     #[test]
-    fn data_may_be_broken_into_lines() {
-        let text =
+    fn accepts_multiline_base64() {
+        let json =
             serde_json::json!({ "client-certificate-data": "aG\nk=\n", "client-key-data": " aG\r\nk= " });
-        let mut user = user(text);
-        load(&mut user).expect("an identity");
+        let mut user = parse_user(json);
+        inline_client_certificate(&mut user).expect("an identity");
         assert_eq!(user.client_certificate_data.as_deref(), Some("aGk="));
         assert_eq!(user.client_key_data.as_ref().map(ExposeSecret::expose_secret), Some("aGk="));
     }

@@ -1,6 +1,6 @@
 //! Derives the target of printed commands from the kubeconfig and the flags.
 
-use super::files::{self, KubeconfigFound};
+use super::files::{self, KubeconfigSource};
 use crate::backend::kube::KubeOptions;
 use crate::domain::command::CommandTarget;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use std::sync::Arc;
 /// Returns what a pasted command needs in order to reach the cluster that `options` select. Reads the kubeconfig.
 pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
     let current_context = match files::find(options) {
-        Ok(KubeconfigFound::Files { config, .. }) => Some(config.current_context.unwrap_or_default()),
-        Ok(KubeconfigFound::InCluster) => None,
+        Ok(KubeconfigSource::Files { config, .. }) => Some(config.current_context.unwrap_or_default()),
+        Ok(KubeconfigSource::InCluster) => None,
         Err(_) => Some(String::new()),
     };
-    let server = options.entries.server.as_deref().map(without_credentials);
+    let server = options.overrides.server.as_deref().map(without_credentials);
     let overrides =
         [("--cluster", options.cluster.clone()), ("--user", options.user.clone()), ("--server", server)];
     let kubeconfig = options
@@ -66,8 +66,8 @@ mod tests {
         let file = format!("--kubeconfig {}", path.display());
         assert_eq!(command_target(&options).flags(), file);
         options.context = Some("green".into());
-        options.entries.server = Some("https://ann:secret@lab.test:6443".into());
-        options.entries.token = Some("secret".into());
+        options.overrides.server = Some("https://ann:secret@lab.test:6443".into());
+        options.overrides.token = Some("secret".into());
         assert_eq!(
             command_target(&options).flags(),
             format!("--context green --server https://lab.test:6443 {file}")

@@ -4,18 +4,18 @@
 //! An export cannot contain secrets, environment variables or command lines, because no field mask includes them.
 //! Secrets and ConfigMaps are never read. To add a kind, add an entry to `SOURCES`.
 
-mod shape;
+mod field_mask;
 
-pub use shape::KeptShape;
+pub use field_mask::FieldMask;
 
 use super::Cluster;
 use super::request::ApiRequest;
 use crate::backend::error::Error;
-use crate::domain::report::FailureKind;
+use crate::domain::failure::FailureKind;
 use serde::de::DeserializeSeed;
 use serde_json::Value;
 
-const PAGE: &str = "500";
+const PAGE_SIZE: &str = "500";
 
 /// A resource kind to export.
 #[derive(Debug, Clone, Copy)]
@@ -23,33 +23,33 @@ pub struct ListSource {
     /// The operation name for errors, such as `list nodes`.
     op: &'static str,
     /// The `apiVersion` of the objects.
-    pub version: &'static str,
+    pub api_version: &'static str,
     pub kind: &'static str,
     pub plural: &'static str,
     /// The fields to keep in addition to `metadata`, in `FieldMask` syntax. `PODS` is a placeholder for the pod spec.
-    keep: &'static str,
+    fields: &'static str,
 }
 
-const fn source(
+const fn list_source(
     op: &'static str,
-    version: &'static str,
+    api_version: &'static str,
     kind: &'static str,
     plural: &'static str,
-    keep: &'static str,
+    fields: &'static str,
 ) -> ListSource {
-    ListSource { op, version, kind, plural, keep }
+    ListSource { op, api_version, kind, plural, fields }
 }
 
-const METADATA: &str = "metadata(name namespace labels annotations creationTimestamp deletionTimestamp \
+const METADATA_FIELDS: &str = "metadata(name namespace labels annotations creationTimestamp deletionTimestamp \
                         deletionGracePeriodSeconds finalizers ownerReferences(apiVersion kind name controller))";
-const PODS: &str = "spec(containers(name image ports(containerPort hostPort protocol) resources(requests)) \
+const POD_SPEC_FIELDS: &str = "spec(containers(name image ports(containerPort hostPort protocol) resources(requests)) \
                     initContainers(name image restartPolicy resources(requests)) overhead nodeName nodeSelector affinity \
                     tolerations topologySpreadConstraints priorityClassName hostNetwork restartPolicy schedulerName \
                     terminationGracePeriodSeconds resourceClaims(name) \
                     volumes(name emptyDir(medium) persistentVolumeClaim(claimName) ephemeral(none)))";
 
 /// The source for pods.
-pub const OF_PODS: ListSource = source(
+pub const POD_SOURCE: ListSource = list_source(
     "list pods",
     "v1",
     "Pod",
@@ -60,7 +60,7 @@ pub const OF_PODS: ListSource = source(
 );
 
 /// The source for the `Killing` Events of pods.
-pub const OF_EVENTS: ListSource = source(
+pub const EVENT_SOURCE: ListSource = list_source(
     "list events of pods",
     "v1",
     "Event",
@@ -70,7 +70,7 @@ pub const OF_EVENTS: ListSource = source(
 
 /// The sources for all other kinds, in the order they are written.
 pub const SOURCES: &[ListSource] = &[
-    source(
+    list_source(
         "list custom resource definitions",
         "apiextensions.k8s.io/v1",
         "CustomResourceDefinition",
@@ -78,7 +78,7 @@ pub const SOURCES: &[ListSource] = &[
         "spec(group scope names(plural singular kind listKind shortNames categories) \
          versions(name served storage subresources(status scale(specReplicasPath statusReplicasPath))))",
     ),
-    source(
+    list_source(
         "list nodes",
         "v1",
         "Node",
@@ -87,29 +87,29 @@ pub const SOURCES: &[ListSource] = &[
          conditions(type status reason lastHeartbeatTime lastTransitionTime) \
          nodeInfo(architecture operatingSystem kernelVersion osImage containerRuntimeVersion kubeletVersion))",
     ),
-    source(
+    list_source(
         "list CSI nodes",
         "storage.k8s.io/v1",
         "CSINode",
         "csinodes",
         "spec(drivers(name allocatable topologyKeys))",
     ),
-    source("list namespaces", "v1", "Namespace", "namespaces", "status(phase)"),
-    source(
+    list_source("list namespaces", "v1", "Namespace", "namespaces", "status(phase)"),
+    list_source(
         "list priority classes",
         "scheduling.k8s.io/v1",
         "PriorityClass",
         "priorityclasses",
         "value globalDefault preemptionPolicy",
     ),
-    source(
+    list_source(
         "list storage classes",
         "storage.k8s.io/v1",
         "StorageClass",
         "storageclasses",
         "provisioner reclaimPolicy volumeBindingMode allowVolumeExpansion allowedTopologies",
     ),
-    source(
+    list_source(
         "list volumes",
         "v1",
         "PersistentVolume",
@@ -118,35 +118,35 @@ pub const SOURCES: &[ListSource] = &[
          csi(driver) local(none) awsElasticBlockStore(none) azureDisk(none) cinder(none) gcePersistentDisk(none) \
          vsphereVolume(none)) status(phase)",
     ),
-    source(
+    list_source(
         "list volume claims",
         "v1",
         "PersistentVolumeClaim",
         "persistentvolumeclaims",
         "spec(accessModes storageClassName volumeName resources(requests)) status(phase capacity accessModes)",
     ),
-    source(
+    list_source(
         "list services",
         "v1",
         "Service",
         "services",
         "spec(type selector ports(name port protocol targetPort))",
     ),
-    source(
+    list_source(
         "list deployments",
         "apps/v1",
         "Deployment",
         "deployments",
         "spec(replicas selector strategy minReadySeconds paused revisionHistoryLimit template(metadata(labels annotations) PODS))",
     ),
-    source(
+    list_source(
         "list replica sets",
         "apps/v1",
         "ReplicaSet",
         "replicasets",
         "spec(replicas selector minReadySeconds template(metadata(labels annotations) PODS)) status(replicas)",
     ),
-    source(
+    list_source(
         "list stateful sets",
         "apps/v1",
         "StatefulSet",
@@ -155,14 +155,14 @@ pub const SOURCES: &[ListSource] = &[
          volumeClaimTemplates(metadata(name) spec(accessModes storageClassName resources(requests))) \
          template(metadata(labels annotations) PODS)) status(updateRevision)",
     ),
-    source(
+    list_source(
         "list daemon sets",
         "apps/v1",
         "DaemonSet",
         "daemonsets",
         "spec(selector updateStrategy minReadySeconds template(metadata(labels annotations) PODS))",
     ),
-    source(
+    list_source(
         "list jobs",
         "batch/v1",
         "Job",
@@ -171,7 +171,7 @@ pub const SOURCES: &[ListSource] = &[
          template(metadata(labels annotations) PODS)) status(active ready succeeded failed startTime completionTime \
          conditions(type status reason lastTransitionTime))",
     ),
-    source(
+    list_source(
         "list cron jobs",
         "batch/v1",
         "CronJob",
@@ -179,48 +179,48 @@ pub const SOURCES: &[ListSource] = &[
         "spec(schedule timeZone suspend concurrencyPolicy jobTemplate(spec(template(metadata(labels) PODS)))) \
          status(lastScheduleTime lastSuccessfulTime)",
     ),
-    source(
+    list_source(
         "list budgets",
         "policy/v1",
         "PodDisruptionBudget",
         "poddisruptionbudgets",
         "spec(minAvailable maxUnavailable selector unhealthyPodEvictionPolicy)",
     ),
-    source(
+    list_source(
         "list autoscalers",
         "autoscaling/v2",
         "HorizontalPodAutoscaler",
         "horizontalpodautoscalers",
         "spec(minReplicas maxReplicas scaleTargetRef)",
     ),
-    source(
+    list_source(
         "list leases",
         "coordination.k8s.io/v1",
         "Lease",
         "namespaces/kube-system/leases",
         "spec(holderIdentity leaseDurationSeconds acquireTime renewTime leaseTransitions)",
     ),
-    source(
+    list_source(
         "list validating webhooks",
         "admissionregistration.k8s.io/v1",
         "ValidatingWebhookConfiguration",
         "validatingwebhookconfigurations",
-        WEBHOOKS,
+        WEBHOOK_FIELDS,
     ),
-    source(
+    list_source(
         "list mutating webhooks",
         "admissionregistration.k8s.io/v1",
         "MutatingWebhookConfiguration",
         "mutatingwebhookconfigurations",
-        WEBHOOKS,
+        WEBHOOK_FIELDS,
     ),
 ];
 
-const WEBHOOKS: &str = "webhooks(name rules failurePolicy namespaceSelector objectSelector timeoutSeconds sideEffects \
+const WEBHOOK_FIELDS: &str = "webhooks(name rules failurePolicy namespaceSelector objectSelector timeoutSeconds sideEffects \
                         admissionReviewVersions clientConfig(service(namespace name port)))";
 
 /// The annotations that scheduling and maintenance use. An entry that ends in `/` is a prefix.
-const ANNOTATIONS: [&str; 28] = [
+const ALLOWED_ANNOTATIONS: [&str; 28] = [
     "pitstop.dev/",
     "sim.pitstop.dev/start",
     "sim.pitstop.dev/ready",
@@ -251,22 +251,24 @@ const ANNOTATIONS: [&str; 28] = [
     "talos.dev/cordoned",
 ];
 
-fn is_kept(key: &str) -> bool {
-    ANNOTATIONS.iter().any(|known| *known == key || known.ends_with('/') && key.starts_with(known))
+fn is_allowed_annotation(key: &str) -> bool {
+    ALLOWED_ANNOTATIONS
+        .iter()
+        .any(|allowed| *allowed == key || allowed.ends_with('/') && key.starts_with(allowed))
 }
 
 impl ListSource {
-    fn shape(&self) -> KeptShape {
-        KeptShape::of(&format!("{METADATA} {}", self.keep.replace("PODS", PODS)))
+    fn field_mask(&self) -> FieldMask {
+        FieldMask::parse(&format!("{METADATA_FIELDS} {}", self.fields.replace("PODS", POD_SPEC_FIELDS)))
     }
 
     fn path(&self) -> String {
-        let root = if self.version.contains('/') { "apis" } else { "api" };
-        format!("/{root}/{}/{}", self.version, self.plural)
+        let root = if self.api_version.contains('/') { "apis" } else { "api" };
+        format!("/{root}/{}/{}", self.api_version, self.plural)
     }
 
     /// Returns the display name of the kind, such as `volume claims`.
-    pub fn words(&self) -> &'static str {
+    pub fn label(&self) -> &'static str {
         self.op.strip_prefix("list ").unwrap_or(self.op)
     }
 }
@@ -275,7 +277,7 @@ impl ListSource {
 pub enum Extracted {
     Object(Value),
     /// The continue token expired and the list restarts. Discard the objects received so far.
-    Anew,
+    Restart,
 }
 
 impl Cluster {
@@ -284,38 +286,38 @@ impl Cluster {
     pub async fn extract(
         &self,
         source: &ListSource,
-        take: &mut (dyn FnMut(Extracted) + Send),
+        sink: &mut (dyn FnMut(Extracted) + Send),
     ) -> Result<(), Error> {
-        let shape = source.shape().page();
+        let mask = source.field_mask().into_list_mask();
         let (mut token, mut is_paged) = (String::new(), true);
         loop {
-            let mut ask = ApiRequest::list(source.op, source.path());
+            let mut request = ApiRequest::list(source.op, source.path());
             if is_paged {
-                ask = ask.query("limit", PAGE);
+                request = request.query("limit", PAGE_SIZE);
             }
             if !token.is_empty() {
-                ask = ask.query("continue", &token);
+                request = request.query("continue", &token);
             }
-            let answer = match self.inner.ask(&ask).await {
-                Ok(answer) => answer,
+            let response = match self.inner.execute(&request).await {
+                Ok(response) => response,
                 Err(error) if error.kind == FailureKind::NotFound => return Ok(()),
                 Err(error) if error.kind == FailureKind::Gone && !token.is_empty() => {
-                    take(Extracted::Anew);
+                    sink(Extracted::Restart);
                     (token, is_paged) = (String::new(), false);
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            let page = shape.deserialize(&mut serde_json::Deserializer::from_slice(&answer.body));
+            let page = mask.deserialize(&mut serde_json::Deserializer::from_slice(&response.body));
             let mut page = page.map_err(|error| {
                 Error::new(FailureKind::Unexpected, source.op, "", "the answer cannot be read")
                     .because(error.to_string())
             })?;
             if let Value::Array(items) = page["items"].take() {
                 for mut item in items {
-                    item["apiVersion"] = source.version.into();
+                    item["apiVersion"] = source.api_version.into();
                     item["kind"] = source.kind.into();
-                    take(Extracted::Object(item));
+                    sink(Extracted::Object(item));
                 }
             }
             token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
@@ -331,9 +333,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_may_hold_a_secret_is_ever_named() {
-        for source in SOURCES.iter().chain([&OF_PODS]) {
-            let shape = format!("{:?}", source.shape());
+    fn masks_exclude_sensitive_fields() {
+        for source in SOURCES.iter().chain([&POD_SOURCE]) {
+            let mask = format!("{:?}", source.field_mask());
             for field in [
                 "env",
                 "args",
@@ -345,7 +347,7 @@ mod tests {
                 "url",
                 "caBundle",
             ] {
-                assert!(!shape.contains(&format!("\"{field}\"")), "{} keeps {field}", source.kind);
+                assert!(!mask.contains(&format!("\"{field}\"")), "{} keeps {field}", source.kind);
             }
             assert!(!["Secret", "ConfigMap"].contains(&source.kind));
         }

@@ -3,8 +3,8 @@
 //! Profiles that use SSO or assume a role are delegated to the AWS CLI. Web identities, task roles and instance roles
 //! are handled by the S3 client.
 
+use super::command::CommandProvider;
 use super::location::Scheme;
-use super::program::ByProgram;
 use super::{S3Options, machine};
 use object_store::aws::{AmazonS3Builder, AwsCredential, Checksum};
 use serde::Deserialize;
@@ -27,23 +27,23 @@ struct Profile {
     has_login: bool,
 }
 
-fn set(name: &str) -> Option<String> {
+fn non_empty_env(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns an S3 client builder for `bucket` with everything configured except the HTTP client.
 pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Builder, &'static str> {
-    let named = options.profile.clone().or_else(|| set("AWS_PROFILE"));
-    let named = named.as_deref().unwrap_or("default");
-    let profile = read(named, options.credentials.as_deref());
+    let profile_name = options.profile.clone().or_else(|| non_empty_env("AWS_PROFILE"));
+    let profile_name = profile_name.as_deref().unwrap_or("default");
+    let profile = load_profile(profile_name, options.credentials.as_deref());
     let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
     // Buckets with Object Lock reject uploads without a checksum.
     builder = builder.with_checksum_algorithm(Checksum::SHA256);
     let region = options
         .region
         .clone()
-        .or_else(|| set("AWS_REGION"))
-        .or_else(|| set("AWS_DEFAULT_REGION"))
+        .or_else(|| non_empty_env("AWS_REGION"))
+        .or_else(|| non_empty_env("AWS_DEFAULT_REGION"))
         .or_else(|| profile.region.clone());
     if let Some(region) = region {
         builder = builder.with_region(region);
@@ -51,34 +51,39 @@ pub(super) fn builder(bucket: &str, options: &S3Options) -> Result<AmazonS3Build
     let endpoint = options
         .endpoint
         .clone()
-        .or_else(|| set("AWS_ENDPOINT_URL_S3"))
-        .or_else(|| set("AWS_ENDPOINT_URL"))
+        .or_else(|| non_empty_env("AWS_ENDPOINT_URL_S3"))
+        .or_else(|| non_empty_env("AWS_ENDPOINT_URL"))
         .or_else(|| profile.endpoint.clone());
     if let Some(endpoint) = endpoint {
         let is_plain = endpoint.starts_with("http://");
         builder = builder.with_endpoint(endpoint).with_allow_http(is_plain);
     }
     // A profile or credentials file in the configuration takes precedence over keys in the environment.
-    let has_keys = set("AWS_ACCESS_KEY_ID").is_some() && set("AWS_SECRET_ACCESS_KEY").is_some();
+    let has_keys =
+        non_empty_env("AWS_ACCESS_KEY_ID").is_some() && non_empty_env("AWS_SECRET_ACCESS_KEY").is_some();
     if has_keys && options.profile.is_none() && options.credentials.is_none() {
         return Ok(builder);
     }
-    with_profile(builder, named, profile, options)
+    with_profile(builder, profile_name, profile, options)
 }
 
 fn with_profile(
     builder: AmazonS3Builder,
-    named: &str,
+    profile_name: &str,
     profile: Profile,
     options: &S3Options,
 ) -> Result<AmazonS3Builder, &'static str> {
-    let by = |argv: &[&str]| {
+    let provider = |argv: &[&str]| {
         let file = options.credentials.as_ref().map(|path| path.display().to_string());
-        Arc::new(ByProgram::new(argv, printed).with("AWS_SHARED_CREDENTIALS_FILE", file))
+        Arc::new(
+            CommandProvider::new(argv, parse_process_credentials)
+                .with_env("AWS_SHARED_CREDENTIALS_FILE", file),
+        )
     };
-    let tool = ["aws", "configure", "export-credentials", "--format", "process", "--profile", named];
+    let aws_cli =
+        ["aws", "configure", "export-credentials", "--format", "process", "--profile", profile_name];
     match profile {
-        Profile { has_role: true, .. } => Ok(builder.with_credentials(by(&tool))),
+        Profile { has_role: true, .. } => Ok(builder.with_credentials(provider(&aws_cli))),
         Profile { key_id: Some(key_id), secret: Some(secret), token, .. } => {
             let builder = builder.with_access_key_id(key_id).with_secret_access_key(secret);
             Ok(match token {
@@ -86,25 +91,30 @@ fn with_profile(
                 None => builder,
             })
         }
-        Profile { has_login: true, .. } => Ok(builder.with_credentials(by(&tool))),
-        Profile { process: Some(process), .. } => Ok(builder.with_credentials(by(&["sh", "-c", &process]))),
+        Profile { has_login: true, .. } => Ok(builder.with_credentials(provider(&aws_cli))),
+        Profile { process: Some(process), .. } => {
+            Ok(builder.with_credentials(provider(&["sh", "-c", &process])))
+        }
         _ => with_role(builder),
     }
 }
 
 fn with_role(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> {
-    let has_web_identity = set("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() && set("AWS_ROLE_ARN").is_some();
-    let has_task = set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some()
-        || set("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some();
-    let is_anonymous = set("AWS_SKIP_SIGNATURE").is_some();
-    let metadata = set("AWS_EC2_METADATA_SERVICE_ENDPOINT").or_else(|| set("AWS_METADATA_ENDPOINT"));
-    let may_ask = !set("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let has_web_identity =
+        non_empty_env("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() && non_empty_env("AWS_ROLE_ARN").is_some();
+    let has_task = non_empty_env("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some()
+        || non_empty_env("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some();
+    let is_anonymous = non_empty_env("AWS_SKIP_SIGNATURE").is_some();
+    let metadata =
+        non_empty_env("AWS_EC2_METADATA_SERVICE_ENDPOINT").or_else(|| non_empty_env("AWS_METADATA_ENDPOINT"));
+    let is_metadata_enabled =
+        !non_empty_env("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if has_web_identity || has_task || is_anonymous {
         return Ok(builder);
     }
     match metadata {
-        Some(endpoint) if may_ask => Ok(builder.with_metadata_endpoint(endpoint)),
-        None if may_ask && machine::is_at(Scheme::S3) => Ok(builder),
+        Some(endpoint) if is_metadata_enabled => Ok(builder.with_metadata_endpoint(endpoint)),
+        None if is_metadata_enabled && machine::runs_in_cloud(Scheme::S3) => Ok(builder),
         _ => Err("there are none, and this machine has no role at Amazon"),
     }
 }
@@ -112,7 +122,7 @@ fn with_role(builder: AmazonS3Builder) -> Result<AmazonS3Builder, &'static str> 
 /// The JSON output of `credential_process` and `export-credentials`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Printed {
+struct ProcessCredentials {
     access_key_id: String,
     secret_access_key: String,
     session_token: Option<String>,
@@ -120,38 +130,46 @@ struct Printed {
 }
 
 /// Parses credentials and their remaining lifetime, which defaults to one hour.
-fn printed(text: &str) -> Option<(AwsCredential, Duration)> {
-    let printed: Printed = serde_json::from_str(text).ok()?;
-    let holds = match printed.expiration {
-        Some(end) => Duration::try_from(end.duration_since(jiff::Timestamp::now())).unwrap_or_default(),
+fn parse_process_credentials(text: &str) -> Option<(AwsCredential, Duration)> {
+    let output: ProcessCredentials = serde_json::from_str(text).ok()?;
+    let lifetime = match output.expiration {
+        Some(expiration) => {
+            Duration::try_from(expiration.duration_since(jiff::Timestamp::now())).unwrap_or_default()
+        }
         None => Duration::from_hours(1),
     };
     let credential = AwsCredential {
-        key_id: printed.access_key_id,
-        secret_key: printed.secret_access_key,
-        token: printed.session_token.filter(|token| !token.is_empty()),
+        key_id: output.access_key_id,
+        secret_key: output.secret_access_key,
+        token: output.session_token.filter(|token| !token.is_empty()),
     };
-    Some((credential, holds))
+    Some((credential, lifetime))
 }
 
 /// Returns the CA bundle to trust instead of the system roots, if one is configured.
-pub(super) fn ca(options: &S3Options) -> Option<PathBuf> {
-    options.ca.clone().or_else(|| set("AWS_CA_BUNDLE").map(PathBuf::from))
+pub(super) fn ca_bundle(options: &S3Options) -> Option<PathBuf> {
+    options.ca.clone().or_else(|| non_empty_env("AWS_CA_BUNDLE").map(PathBuf::from))
 }
 
-fn read(profile: &str, named: Option<&Path>) -> Profile {
-    let usual = |variable: &str, usual: &str| {
-        set(variable).map(PathBuf::from).or_else(|| Some(PathBuf::from(set("HOME")?).join(usual)))
+fn load_profile(profile: &str, credentials_path: Option<&Path>) -> Profile {
+    let default_path = |variable: &str, default_path: &str| {
+        non_empty_env(variable)
+            .map(PathBuf::from)
+            .or_else(|| Some(PathBuf::from(non_empty_env("HOME")?).join(default_path)))
     };
     let text =
         |path: Option<PathBuf>| path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-    let named = named.map(Path::to_owned);
-    let credentials = text(named.or_else(|| usual("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")));
-    let config = text(usual("AWS_CONFIG_FILE", ".aws/config"));
-    merge(&section(&credentials, &[profile]), &section(&config, &[&format!("profile {profile}"), profile]))
+    let credentials_path = credentials_path.map(Path::to_owned);
+    let credentials =
+        text(credentials_path.or_else(|| default_path("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")));
+    let config = text(default_path("AWS_CONFIG_FILE", ".aws/config"));
+    merge_profile(
+        &parse_section(&credentials, &[profile]),
+        &parse_section(&config, &[&format!("profile {profile}"), profile]),
+    )
 }
 
-fn merge(credentials: &BTreeMap<String, String>, config: &BTreeMap<String, String>) -> Profile {
+fn merge_profile(credentials: &BTreeMap<String, String>, config: &BTreeMap<String, String>) -> Profile {
     let get = |key: &str| credentials.get(key).or_else(|| config.get(key)).cloned();
     let has = |keys: &[&str]| keys.iter().any(|key| get(key).is_some());
     Profile {
@@ -168,20 +186,20 @@ fn merge(credentials: &BTreeMap<String, String>, config: &BTreeMap<String, Strin
 
 /// Parses the settings of the INI sections in `names`; the first value of a key wins. Indented lines belong to nested
 /// settings and are skipped.
-fn section(text: &str, names: &[&str]) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
-    let mut is_in = false;
+fn parse_section(text: &str, names: &[&str]) -> BTreeMap<String, String> {
+    let mut settings = BTreeMap::new();
+    let mut in_section = false;
     for line in text.lines() {
         if let Some(name) = line.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-            is_in = names.contains(&name.trim());
-        } else if is_in
+            in_section = names.contains(&name.trim());
+        } else if in_section
             && !line.starts_with([' ', '\t', '#', ';'])
             && let Some((key, value)) = line.split_once('=')
         {
-            found.entry(key.trim().to_ascii_lowercase()).or_insert_with(|| value.trim().to_owned());
+            settings.entry(key.trim().to_ascii_lowercase()).or_insert_with(|| value.trim().to_owned());
         }
     }
-    found
+    settings
 }
 
 #[cfg(test)]
@@ -189,34 +207,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn profiles_are_read_as_the_tools_write_them() {
+    fn parses_shared_profile_files() {
         let credentials = "[default]\naws_access_key_id = A\n# x\naws_secret_access_key=B\n[ops]\naws_access_key_id=C\naws_secret_access_key=D=E\naws_session_token = T\n";
         let config = "[default]\nregion = eu-west-1\n[profile ops]\nregion=eu-north-1\ns3 =\n  endpoint_url = nested\nendpoint_url = https://store\n\
                       [profile sso]\nsso_session = work\nsso_account_id = 1\n[profile role]\nrole_arn = arn:aws:iam::1:role/x\nsource_profile = ops\n\
                       [profile vault]\ncredential_process = /opt/vault --id 7\n[sso-session work]\nsso_region = eu-west-1\n";
-        let of = |name: &str| {
-            merge(&section(credentials, &[name]), &section(config, &[&format!("profile {name}"), name]))
+        let profile = |name: &str| {
+            merge_profile(
+                &parse_section(credentials, &[name]),
+                &parse_section(config, &[&format!("profile {name}"), name]),
+            )
         };
-        let ops = of("ops");
+        let ops = profile("ops");
         assert_eq!((ops.key_id.as_deref(), ops.secret.as_deref()), (Some("C"), Some("D=E")));
         assert_eq!((ops.token.as_deref(), ops.region.as_deref()), (Some("T"), Some("eu-north-1")));
         assert_eq!(ops.endpoint.as_deref(), Some("https://store"));
-        assert_eq!(of("default").region.as_deref(), Some("eu-west-1"));
+        assert_eq!(profile("default").region.as_deref(), Some("eu-west-1"));
         assert_eq!(
-            ["sso", "role", "ops"].map(|name| (of(name).has_login, of(name).has_role)),
+            ["sso", "role", "ops"].map(|name| (profile(name).has_login, profile(name).has_role)),
             [(true, false), (false, true), (false, false)]
         );
-        assert_eq!(of("vault").process.as_deref(), Some("/opt/vault --id 7"));
-        assert!(of("none") == Profile::default());
+        assert_eq!(profile("vault").process.as_deref(), Some("/opt/vault --id 7"));
+        assert!(profile("none") == Profile::default());
     }
 
     #[test]
-    fn what_a_program_prints_holds_until_its_end() {
+    fn process_credentials_honor_expiration() {
         let text = r#"{"Version": 1, "AccessKeyId": "A", "SecretAccessKey": "B", "SessionToken": "", "Expiration": "2020-01-01T00:00:00+00:00"}"#;
-        let (credential, holds) = printed(text).expect("credentials");
-        assert_eq!((credential.key_id.as_str(), credential.token, holds), ("A", None, Duration::ZERO));
-        let (_, holds) = printed(r#"{"AccessKeyId": "A", "SecretAccessKey": "B"}"#).expect("without an end");
-        assert!(holds > Duration::from_mins(30));
-        assert!(printed("{}").is_none());
+        let (credential, lifetime) = parse_process_credentials(text).expect("credentials");
+        assert_eq!((credential.key_id.as_str(), credential.token, lifetime), ("A", None, Duration::ZERO));
+        let (_, lifetime) = parse_process_credentials(r#"{"AccessKeyId": "A", "SecretAccessKey": "B"}"#)
+            .expect("without an end");
+        assert!(lifetime > Duration::from_mins(30));
+        assert!(parse_process_credentials("{}").is_none());
     }
 }

@@ -1,9 +1,9 @@
 //! Resolves Azure Blob Storage credentials from the environment variables of the client and the Azure tools, falling
 //! back to a managed identity or the `az` login.
 
+use super::command::CommandProvider;
 use super::location::Scheme;
 use super::machine;
-use super::program::ByProgram;
 use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 use std::env::var;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// The assumed lifetime of a token. The command does not print the expiry, but never returns a token that expires
 /// sooner.
-const HOLDS: Duration = Duration::from_mins(5);
-const CREDENTIALS: [AzureConfigKey; 5] = [
+const TOKEN_LIFETIME: Duration = Duration::from_mins(5);
+const CREDENTIAL_KEYS: [AzureConfigKey; 5] = [
     AzureConfigKey::AccessKey,
     AzureConfigKey::SasKey,
     AzureConfigKey::Token,
@@ -24,29 +24,29 @@ const CREDENTIALS: [AzureConfigKey; 5] = [
 pub(super) fn builder(container: &str) -> MicrosoftAzureBuilder {
     let mut builder = MicrosoftAzureBuilder::from_env().with_container_name(container);
     let connection = var("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
-    let named = [
+    let variables = [
         (AzureConfigKey::AccountName, "AZURE_STORAGE_ACCOUNT"),
         (AzureConfigKey::AccessKey, "AZURE_STORAGE_KEY"),
         (AzureConfigKey::Endpoint, "AZURE_STORAGE_SERVICE_ENDPOINT"),
     ];
-    let named = named.into_iter().filter_map(|(key, name)| Some((key, var(name).ok()?)));
-    for (key, value) in named.chain(connected(&connection)) {
+    let variables = variables.into_iter().filter_map(|(key, name)| Some((key, var(name).ok()?)));
+    for (key, value) in variables.chain(parse_connection_string(&connection)) {
         if builder.get_config_value(&key).is_none() && !value.is_empty() {
             builder = builder.with_config(key, value);
         }
     }
     let is_set = |key: &AzureConfigKey| builder.get_config_value(key).is_some();
     let has_identity = var("IDENTITY_ENDPOINT").is_ok() || var("AZURE_MSI_ENDPOINT").is_ok();
-    if CREDENTIALS.iter().any(is_set) || has_identity || machine::is_at(Scheme::Az) {
+    if CREDENTIAL_KEYS.iter().any(is_set) || has_identity || machine::runs_in_cloud(Scheme::Az) {
         return builder;
     }
-    let tool = ["az", "account", "get-access-token", "--resource", "https://storage.azure.com/"];
-    let tool = [&tool[..], &["--query", "accessToken", "--output", "tsv"]].concat();
-    builder.with_credentials(Arc::new(ByProgram::new(&tool, token)))
+    let az_cli = ["az", "account", "get-access-token", "--resource", "https://storage.azure.com/"];
+    let az_cli = [&az_cli[..], &["--query", "accessToken", "--output", "tsv"]].concat();
+    builder.with_credentials(Arc::new(CommandProvider::new(&az_cli, parse_token)))
 }
 
 /// Parses a connection string such as `AccountName=…;AccountKey=…;EndpointSuffix=core.windows.net`.
-fn connected(text: &str) -> Vec<(AzureConfigKey, String)> {
+fn parse_connection_string(text: &str) -> Vec<(AzureConfigKey, String)> {
     let value = |name: &str| {
         text.split(';')
             .find_map(|part| part.trim().split_once('=').filter(|(key, _)| key.eq_ignore_ascii_case(name)))
@@ -57,18 +57,18 @@ fn connected(text: &str) -> Vec<(AzureConfigKey, String)> {
         let (account, suffix) = (account.as_ref()?, value("EndpointSuffix")?);
         Some(format!("https://{account}.blob.{suffix}"))
     });
-    let all = [
+    let settings = [
         (AzureConfigKey::AccountName, account),
         (AzureConfigKey::AccessKey, value("AccountKey")),
         (AzureConfigKey::SasKey, value("SharedAccessSignature")),
         (AzureConfigKey::Endpoint, endpoint),
     ];
-    all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    settings.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
-fn token(text: &str) -> Option<(AzureCredential, Duration)> {
+fn parse_token(text: &str) -> Option<(AzureCredential, Duration)> {
     let token = text.trim();
-    (!token.is_empty()).then(|| (AzureCredential::BearerToken(token.to_owned()), HOLDS))
+    (!token.is_empty()).then(|| (AzureCredential::BearerToken(token.to_owned()), TOKEN_LIFETIME))
 }
 
 #[cfg(test)]
@@ -76,12 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_string_has_all_that_is_needed() {
+    fn parses_connection_string() {
         let text = "DefaultEndpointsProtocol=https;AccountName=ann;AccountKey=a2V5PT0=;EndpointSuffix=core.windows.net";
-        let said: Vec<String> = connected(text).into_iter().map(|(_, value)| value).collect();
-        assert_eq!(said, ["ann", "a2V5PT0=", "https://ann.blob.core.windows.net"]);
-        let said = connected("BlobEndpoint=http://127.0.0.1:9/ann;SharedAccessSignature=sv=1&sig=x");
-        assert_eq!(said.len(), 2);
-        assert!(connected("").is_empty());
+        let values: Vec<String> = parse_connection_string(text).into_iter().map(|(_, value)| value).collect();
+        assert_eq!(values, ["ann", "a2V5PT0=", "https://ann.blob.core.windows.net"]);
+        let values =
+            parse_connection_string("BlobEndpoint=http://127.0.0.1:9/ann;SharedAccessSignature=sv=1&sig=x");
+        assert_eq!(values.len(), 2);
+        assert!(parse_connection_string("").is_empty());
     }
 }

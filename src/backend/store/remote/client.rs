@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 /// The time allowed from the start of a request to the start of its response. It must cover uploading an 8 MiB part
 /// over a slow link.
-const ANSWER: Duration = Duration::from_mins(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Creates the HTTP clients that `object_store` uses.
 #[derive(Debug, Clone)]
@@ -40,24 +40,24 @@ impl HttpConnector for Connector {
 #[async_trait::async_trait]
 impl HttpService for PooledClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        match timeout(ANSWER, self.send(request)).await {
-            Ok(Ok(response)) => Ok(as_response(response)),
-            Ok(Err(error)) => Err(HttpError::new(kind(&error), error)),
+        match timeout(RESPONSE_TIMEOUT, self.send(request)).await {
+            Ok(Ok(response)) => Ok(convert_response(response)),
+            Ok(Err(error)) => Err(HttpError::new(classify_error(&error), error)),
             Err(_) => {
-                let why = format!("no answer within {} s", ANSWER.as_secs());
-                Err(HttpError::new(HttpErrorKind::Timeout, io::Error::new(io::ErrorKind::TimedOut, why)))
+                let reason = format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs());
+                Err(HttpError::new(HttpErrorKind::Timeout, io::Error::new(io::ErrorKind::TimedOut, reason)))
             }
         }
     }
 }
 
-fn as_response(response: Response<Incoming>) -> HttpResponse {
+fn convert_response(response: Response<Incoming>) -> HttpResponse {
     response.map(|body| {
         HttpResponseBody::new(body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error)))
     })
 }
 
-fn kind(error: &Error) -> HttpErrorKind {
+fn classify_error(error: &Error) -> HttpErrorKind {
     if error.is_connect() {
         return HttpErrorKind::Connect;
     }

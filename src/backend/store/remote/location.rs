@@ -122,33 +122,33 @@ impl<'de> Deserialize<'de> for Location {
 mod tests {
     use super::*;
 
-    fn of(text: &str) -> Result<Location, String> {
+    fn parse(text: &str) -> Result<Location, String> {
         text.parse()
     }
 
     #[test]
-    fn addresses_are_read_and_written() {
+    fn round_trips_storage_urls() {
         for text in ["s3://b", "s3://b/etcd/prod", "gs://b/x", "az://c", "/var/backups", "backups"] {
-            assert_eq!(of(text).expect(text).to_string(), text);
+            assert_eq!(parse(text).expect(text).to_string(), text);
         }
-        assert_eq!(of("s3://b/etcd//").expect("trimmed").to_string(), "s3://b/etcd");
-        assert_eq!(of("file:///srv/x"), Ok(Location::Directory("/srv/x".into())));
-        let Ok(Location::Bucket(bucket)) = of("s3://b/p") else { panic!("a bucket") };
+        assert_eq!(parse("s3://b/etcd//").expect("trimmed").to_string(), "s3://b/etcd");
+        assert_eq!(parse("file:///srv/x"), Ok(Location::Directory("/srv/x".into())));
+        let Ok(Location::Bucket(bucket)) = parse("s3://b/p") else { panic!("a bucket") };
         assert_eq!(bucket.key("a.db"), "p/a.db");
     }
 
     #[test]
-    fn what_is_no_place_is_said() {
-        assert!(of("ftp://x/y").expect_err("unknown").contains("s3://, gs://"));
-        assert!(of("s3:///x").expect_err("no bucket").contains("s3://bucket/prefix"));
-        assert!(of("s3://b/../c").is_err());
-        assert!(of("file://host/dir").is_err());
-        assert!(of("").is_err());
+    fn rejects_invalid_storage_url() {
+        assert!(parse("ftp://x/y").expect_err("unknown").contains("s3://, gs://"));
+        assert!(parse("s3:///x").expect_err("no bucket").contains("s3://bucket/prefix"));
+        assert!(parse("s3://b/../c").is_err());
+        assert!(parse("file://host/dir").is_err());
+        assert!(parse("").is_err());
         for text in ["s3:/backups", "s3:backups/etcd", "gs:/b", "file:/srv", "host:/srv"] {
-            assert!(of(text).expect_err("a slash is missing").contains("s3://bucket"), "{text}");
+            assert!(parse(text).expect_err("a slash is missing").contains("s3://bucket"), "{text}");
         }
-        assert_eq!(of("./s3:/odd"), Ok(Location::Directory("./s3:/odd".into())));
-        let error = of("s3://AKIAEXAMPLE:s3cr3t@b/p").expect_err("a key");
+        assert_eq!(parse("./s3:/odd"), Ok(Location::Directory("./s3:/odd".into())));
+        let error = parse("s3://AKIAEXAMPLE:s3cr3t@b/p").expect_err("a key");
         assert!(error.contains("environment") && !error.contains("s3cr3t"), "{error}");
     }
 }

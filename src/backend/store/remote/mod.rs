@@ -7,20 +7,20 @@ mod aws;
 mod azure;
 mod bucket;
 mod client;
+mod command;
 mod directory;
-mod fault;
+mod errors;
 mod google;
 mod location;
 mod machine;
-mod program;
 
 pub use location::{Bucket, Location, Scheme};
 
-use super::part::sidecar;
+use super::part::sidecar_path;
 use crate::backend::error::Error;
 use crate::domain::change::Change;
+use crate::domain::failure::FailureKind;
 use crate::domain::guard::Permit;
-use crate::domain::report::FailureKind;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
@@ -44,16 +44,16 @@ pub struct S3Options {
 /// The destination and settings for copying stored files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
-    pub to: Location,
+    pub destination: Location,
     /// The settings to use if the destination is S3.
     pub s3: S3Options,
 }
 
 /// A copy that was read back and matched its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Copied {
+pub struct VerifiedCopy {
     /// The URL or path of the copy.
-    pub at: String,
+    pub location: String,
     pub size: u64,
 }
 
@@ -65,7 +65,7 @@ struct ExpectedFile {
 }
 
 /// A stored file and its sidecar, ready to be copied.
-struct Original<'a> {
+struct SourceFile<'a> {
     path: &'a Path,
     name: String,
     sidecar: Vec<u8>,
@@ -74,19 +74,20 @@ struct Original<'a> {
 
 const OP: &str = "copy";
 
-impl<'a> Original<'a> {
+impl<'a> SourceFile<'a> {
     fn read(path: &'a Path) -> Result<Self, Error> {
-        let fail = |why: String| Error::new(FailureKind::Local, OP, path.display().to_string(), why);
+        let fail = |reason: String| Error::new(FailureKind::Local, OP, path.display().to_string(), reason);
         let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(|| fail("no name".into()))?;
-        let sidecar = std::fs::read(sidecar(path)).map_err(|error| fail(format!("its sidecar: {error}")))?;
+        let sidecar =
+            std::fs::read(sidecar_path(path)).map_err(|error| fail(format!("its sidecar: {error}")))?;
         let expected =
             serde_json::from_slice(&sidecar).map_err(|error| fail(format!("its sidecar: {error}")))?;
         Ok(Self { path, name: name.to_owned(), sidecar, expected })
     }
 
-    fn changed(&self) -> Error {
-        let why = "the file is not the one that its sidecar describes";
-        Error::new(FailureKind::Local, OP, self.path.display().to_string(), why)
+    fn mismatch_error(&self) -> Error {
+        let reason = "the file is not the one that its sidecar describes";
+        Error::new(FailureKind::Local, OP, self.path.display().to_string(), reason)
     }
 }
 
@@ -101,14 +102,14 @@ impl Upload {
         progress: impl Fn(u64, u64) + Send + Sync,
         cancel: &CancellationToken,
         permit: &Permit,
-    ) -> Result<Copied, Error> {
+    ) -> Result<VerifiedCopy, Error> {
         permit.check(&Change::File(format!("copy {} elsewhere", file.display())))?;
-        let original = Original::read(file)?;
-        match &self.to {
-            Location::Directory(dir) => directory::copy(&original, dir, &progress, cancel).await,
+        let source = SourceFile::read(file)?;
+        match &self.destination {
+            Location::Directory(dir) => directory::copy(&source, dir, &progress, cancel).await,
             Location::Bucket(bucket) => {
-                let store = bucket::open(bucket, &self.s3)?;
-                bucket::copy(&original, bucket, store.as_ref(), &progress, cancel).await
+                let store = bucket::build_client(bucket, &self.s3)?;
+                bucket::copy(&source, bucket, store.as_ref(), &progress, cancel).await
             }
         }
     }

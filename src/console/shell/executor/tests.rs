@@ -17,17 +17,17 @@ fn executor() -> Executor {
 }
 
 async fn next(executor: &mut Executor) -> TaskResult {
-    tokio::time::timeout(PATIENCE, executor.next()).await.expect("the panic is reported")
+    tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, executor.next()).await.expect("the panic is reported")
 }
 
 #[tokio::test(start_paused = true)]
 async fn panicked_takeover_fails_its_operation() {
     let mut executor = executor();
     executor.spawn_takeover(OpId(7), async { panic!("injected") });
-    let TaskResult::Taken(op, result) = next(&mut executor).await else {
+    let TaskResult::TakenOver(op, result) = next(&mut executor).await else {
         panic!("no result for the takeover")
     };
-    let Some(Msg::RunLost(OpId(7), report)) = executor.taken(op, result) else {
+    let Some(Msg::RunLost(OpId(7), report)) = executor.handle_takeover(op, result) else {
         panic!("the operation still waits")
     };
     assert_eq!(report.kind, FailureKind::Unexpected);
@@ -36,7 +36,7 @@ async fn panicked_takeover_fails_its_operation() {
 #[tokio::test(start_paused = true)]
 async fn other_panicked_task_is_logged() {
     let mut executor = executor();
-    executor.reading.spawn(async { panic!("injected") });
+    executor.journal_tasks.spawn(async { panic!("injected") });
     let TaskResult::Msg(Msg::Log(line)) = next(&mut executor).await else { panic!("no log line") };
     assert!(line.level == Level::Error && line.text.contains("injected"), "{line:?}");
 }

@@ -3,24 +3,24 @@
 //! Cancel has the focus. The confirming key is spelled out, and dimmed until the dialog is armed.
 
 use super::facts;
-use super::sheet::{Sheet, room};
-use crate::console::alarm::{is_silent, refusal};
+use super::sheet::{Sheet, content_width};
+use crate::console::alarm::{is_unreachable, preflight_warning};
 use crate::console::dialog::FactTone::Attention;
-use crate::console::dialog::rehearsal::fact;
-use crate::console::dialog::{Choice, Confirm, Fact, Prompt, QuitAsk, StepQuestion};
+use crate::console::dialog::rehearsal::simulation_fact;
+use crate::console::dialog::{Choice, ConfirmDialog, Fact, Prompt, QuitDialog, StepDialog};
 use crate::console::keymap::{Code, Command, Key};
 use crate::console::layout::{rows, split_left};
 use crate::console::model::Model;
-use crate::console::mouse::Spot;
+use crate::console::mouse::MouseTarget;
 use crate::console::preflight;
-use crate::console::view::look::FrameStyle;
-use crate::console::view::text::{columns, cut, width, wrap};
+use crate::console::view::labels;
+use crate::console::view::style::FrameStyle;
+use crate::console::view::text::{saturating_u16, truncate, width, wrap};
 use crate::console::view::theme::Tone;
-use crate::console::view::words;
 use crate::domain::guard::ConfirmLevel;
 use crate::domain::kinds::Kind;
 use crate::domain::roll::RollAction;
-use crate::domain::undo::brief;
+use crate::domain::undo::summarize_changes;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -28,35 +28,47 @@ use ratatui::text::{Line, Span};
 /// The maximum text width of a confirmation dialog.
 pub(super) const WIDTH: u16 = 78;
 /// The width of `[ Cancel ] Esc` and the padding after it.
-const CANCEL: u16 = 18;
+const CANCEL_WIDTH: u16 = 18;
 /// Below this height, options are laid out in two columns.
-const TIGHT: u16 = 22;
+const COMPACT_HEIGHT: u16 = 22;
 
 /// Returns the reason the nodes cannot or should not be rebooted now, if any.
-fn hindered(model: &Model, confirm: &Confirm) -> Option<String> {
+fn reboot_obstacle(model: &Model, confirm: &ConfirmDialog) -> Option<String> {
     let request = &confirm.request;
     if !request.kind.rules().reboots || confirm.earlier.is_some() {
         return None;
     }
-    let silent = request.nodes.iter().find(|node| request.kind == Kind::Reboot && is_silent(model, node));
-    let silent = silent.map(|node| format!("{node} does not answer, so it cannot be asked to reboot"));
-    silent.or_else(|| request.nodes.iter().find_map(|node| refusal(model, node)))
+    let unreachable =
+        request.nodes.iter().find(|node| request.kind == Kind::Reboot && is_unreachable(model, node));
+    let unreachable =
+        unreachable.map(|node| format!("{node} does not answer, so it cannot be asked to reboot"));
+    unreachable.or_else(|| request.nodes.iter().find_map(|node| preflight_warning(model, node)))
 }
 
 /// Draws the dialog that confirms the start of a run.
-pub fn confirm(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, confirm: &Confirm) {
-    let room = room(area, WIDTH);
+pub fn draw_confirm(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: Rect,
+    confirm: &ConfirmDialog,
+) {
+    let max_width = content_width(area, WIDTH);
     let armed = confirm.prompt.is_armed(model.now);
-    let tight = area.height < TIGHT;
-    let mut bottom = notice(look, confirm.notice.as_deref(), room);
+    let is_compact = area.height < COMPACT_HEIGHT;
+    let mut bottom = notice_lines(style, confirm.notice.as_deref(), max_width);
     let first = bottom.len();
-    let choices = if tight { choices_in_pairs(look, confirm, room) } else { choices(look, confirm, room) };
+    let choices = if is_compact {
+        compact_option_lines(style, confirm, max_width)
+    } else {
+        option_lines(style, confirm, max_width)
+    };
     bottom.extend(choices);
-    let cancelled = confirm.at.is_none();
-    let does = confirm.request.kind.rules().does;
-    let what = match &confirm.level {
+    let cancel_focused = confirm.at.is_none();
+    let action = confirm.request.kind.rules().verb;
+    let input_label = match &confirm.level {
         ConfirmLevel::TypeContext(_) => "context's name",
-        ConfirmLevel::TypeName(text) if confirm.is_for_all() && text.parse::<usize>().is_ok() => {
+        ConfirmLevel::TypeName(text) if confirm.is_bulk_resolve() && text.parse::<usize>().is_ok() => {
             "number of blocks"
         }
         _ if confirm.request.resolve.is_some() => "name",
@@ -67,95 +79,113 @@ pub fn confirm(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, c
             _ => "node's name",
         },
     };
-    let is_asked = confirm.level != ConfirmLevel::Key;
-    let named = confirm.name().filter(|_| is_asked || !confirm.prompt.typed.is_empty());
-    if let Some(name) = named {
-        bottom.extend(typed(look, &confirm.prompt, what, name, room));
-        if !tight {
+    let requires_name = confirm.level != ConfirmLevel::Key;
+    let expected_name =
+        confirm.confirmation_name().filter(|_| requires_name || !confirm.prompt.typed.is_empty());
+    if let Some(name) = expected_name {
+        bottom.extend(name_field_lines(style, &confirm.prompt, input_label, name, max_width));
+        if !is_compact {
             bottom.push(Line::default());
         }
-        bottom.push(buttons(look, armed, cancelled, "Enter", does));
+        bottom.push(button_line(style, armed, cancel_focused, "Enter", action));
     } else {
-        let is_ambiguous = confirm.name().is_some_and(|name| name.starts_with('y'));
-        bottom.push(buttons(look, armed, cancelled, if is_ambiguous { "y Enter" } else { "y" }, does));
+        let is_ambiguous = confirm.confirmation_name().is_some_and(|name| name.starts_with('y'));
+        bottom.push(button_line(
+            style,
+            armed,
+            cancel_focused,
+            if is_ambiguous { "y Enter" } else { "y" },
+            action,
+        ));
     }
-    let mut all = confirm.facts.clone();
-    preflight::annotate(model, confirm, hindered(model, confirm), &mut all);
-    let rehearsed =
-        fact(model, &confirm.request).filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
-    all.splice(0..0, rehearsed);
-    let pinned = asking(look, buf, area, &confirm.title, &all, bottom, confirm.scroll);
-    spots(look, pinned, named.is_none());
+    let mut all_facts = confirm.facts.clone();
+    preflight::annotate(model, confirm, reboot_obstacle(model, confirm), &mut all_facts);
+    let rehearsed = simulation_fact(model, &confirm.request)
+        .filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
+    all_facts.splice(0..0, rehearsed);
+    let pinned = draw_prompt(style, buf, area, &confirm.title, &all_facts, bottom, confirm.scroll);
+    register_buttons(style, pinned, expected_name.is_none());
     // Skip the hint line above the options. The compact layout has no hint, and two options per row.
-    let (across, skip) = if tight { (2, 0) } else { (1, 1) };
-    for at in 0..confirm.choices.len() {
-        let row = rows(pinned).nth(first + skip + at / across);
+    let (per_row, skip) = if is_compact { (2, 0) } else { (1, 1) };
+    for index in 0..confirm.choices.len() {
+        let row = rows(pinned).nth(first + skip + index / per_row);
         let Some(row) = row else { continue };
-        let wide = row.width / columns(across);
-        let place = Rect { x: row.x + wide * columns(at % across), width: wide, ..row };
-        look.spot(place, Spot::Choice(at));
+        let cell_width = row.width / saturating_u16(per_row);
+        let target =
+            Rect { x: row.x + cell_width * saturating_u16(index % per_row), width: cell_width, ..row };
+        style.add_click_target(target, MouseTarget::Choice(index));
     }
 }
 
 /// Makes Cancel clickable, and the confirming key too if `has_key` is set.
-pub(super) fn spots(look: &FrameStyle, pinned: Rect, has_key: bool) {
+pub(super) fn register_buttons(style: &FrameStyle, pinned: Rect, has_key: bool) {
     let Some(row) = rows(pinned).last() else { return };
-    let (cancel, confirm) = split_left(row, CANCEL);
-    look.spot(cancel, Spot::Key(Key::of(Code::Esc)));
+    let (cancel, confirm) = split_left(row, CANCEL_WIDTH);
+    style.add_click_target(cancel, MouseTarget::Key(Key::new(Code::Esc)));
     if has_key {
-        look.spot(confirm, Spot::Key(Key::char('y')));
+        style.add_click_target(confirm, MouseTarget::Key(Key::char('y')));
     }
 }
 
 /// Draws the dialog that confirms a command on a run.
-pub fn ask(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ask: &StepQuestion) {
-    let room = room(area, WIDTH);
-    let armed = ask.prompt.is_armed(model.now);
-    let mut bottom = notice(look, ask.notice.as_deref(), room);
-    let does = match ask.command {
+pub fn draw_step_prompt(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: Rect,
+    question: &StepDialog,
+) {
+    let max_width = content_width(area, WIDTH);
+    let armed = question.prompt.is_armed(model.now);
+    let mut bottom = notice_lines(style, question.notice.as_deref(), max_width);
+    let action = match question.command {
         Command::Retry => "retry",
         Command::Skip => "skip",
         Command::Abort => "abort",
         _ => "run",
     };
-    bottom.push(buttons(look, armed, true, "y", does));
-    let pinned = asking(look, buf, area, &ask.title, &ask.facts, bottom, ask.scroll);
-    spots(look, pinned, true);
+    bottom.push(button_line(style, armed, true, "y", action));
+    let pinned = draw_prompt(style, buf, area, &question.title, &question.facts, bottom, question.scroll);
+    register_buttons(style, pinned, true);
 }
 
 /// Draws the quit confirmation, which lists the active runs and what they have changed.
-pub fn quit(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, quit: &QuitAsk) {
-    let room = room(area, WIDTH);
+pub fn draw_quit(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, quit: &QuitDialog) {
+    let max_width = content_width(area, WIDTH);
     let mut facts = Vec::new();
-    let away = model.away.iter().filter(|away| away.is_live()).map(|away| &away.run);
-    for run in model.live_runs().chain(away) {
-        let state = words::run(look, run.state);
-        let words = format!("{} {}, step {}", state.glyph, state.word, words::place(run));
-        facts.push(Fact::plain(&words::title(run), words));
-        let changed = brief(run);
+    let background = model
+        .background_runs
+        .iter()
+        .filter(|background| background.is_live())
+        .map(|background| &background.run);
+    for run in model.live_runs().chain(background) {
+        let state = labels::run_state_badge(style, run.state);
+        let text = format!("{} {}, step {}", state.glyph, state.label, labels::step_counter(run));
+        facts.push(Fact::plain(&labels::run_title(run), text));
+        let changed = summarize_changes(run);
         facts.push(if changed.is_empty() {
             Fact::plain("changed now", "nothing")
         } else {
-            Fact::toned(Attention, "changed now", changed)
+            Fact::with_tone(Attention, "changed now", changed)
         });
     }
     facts
         .extend(model.starting.values().map(|request| Fact::plain(&request.kind.to_string(), "is starting")));
-    let words = if model.setup.demo.is_some() {
+    let text = if model.setup.demo.is_some() {
         "The simulated cluster ends with the console"
     } else {
         "What is changed stays. Resume later, or abort first to undo"
     };
-    facts.push(Fact::plain("quitting", words));
-    let mut bottom = notice(look, quit.notice.as_deref(), room);
-    bottom.push(buttons(look, quit.prompt.is_armed(model.now), true, "y", "quit"));
-    let pinned = asking(look, buf, area, "Quit while work is under way?", &facts, bottom, 0);
-    spots(look, pinned, true);
+    facts.push(Fact::plain("quitting", text));
+    let mut bottom = notice_lines(style, quit.notice.as_deref(), max_width);
+    bottom.push(button_line(style, quit.prompt.is_armed(model.now), true, "y", "quit"));
+    let pinned = draw_prompt(style, buf, area, "Quit while work is under way?", &facts, bottom, 0);
+    register_buttons(style, pinned, true);
 }
 
 /// Draws a prompt with a scrollable list of facts above the `bottom` lines, and returns the area of those lines.
-pub(super) fn asking(
-    look: &FrameStyle,
+pub(super) fn draw_prompt(
+    style: &FrameStyle,
     buf: &mut Buffer,
     area: Rect,
     title: &str,
@@ -163,70 +193,74 @@ pub(super) fn asking(
     bottom: Vec<Line<'_>>,
     scroll: usize,
 ) -> Rect {
-    let room = room(area, WIDTH);
+    let max_width = content_width(area, WIDTH);
     let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
-    let body = facts::fitting(look, list, room, height);
+    let body = facts::render_to_fit(style, list, max_width, height);
     Sheet {
         title: title.to_owned(),
         tone: Tone::Accent,
         body,
         scroll: Some(scroll),
-        asks: true,
+        is_prompt: true,
         bottom,
-        room,
+        max_width,
     }
-    .draw(look, buf, area)
+    .draw(style, buf, area)
     .pinned
 }
 
 /// Renders a warning followed by a blank line, or nothing if there is no notice.
-pub(super) fn notice<'a>(look: &FrameStyle, notice: Option<&str>, room: usize) -> Vec<Line<'a>> {
+pub(super) fn notice_lines<'a>(style: &FrameStyle, notice: Option<&str>, max_width: usize) -> Vec<Line<'a>> {
     let Some(notice) = notice else { return Vec::new() };
-    wrap(&format!("{} {notice}", look.glyphs.warn), room)
+    wrap(&format!("{} {notice}", style.glyphs.warn), max_width)
         .into_iter()
-        .map(|line| look.line(Tone::Warn, line))
+        .map(|line| style.line(Tone::Warn, line))
         .chain([Line::default()])
         .collect()
 }
 
-fn choices<'a>(look: &FrameStyle, confirm: &Confirm, room: usize) -> Vec<Line<'a>> {
-    let flags = confirm.choices.iter().map(|choice| width(&choice.flag)).max().unwrap_or(0);
-    let line = |(at, choice): (usize, &Choice)| {
-        let chosen = confirm.at == Some(at);
-        let cursor = if chosen { look.glyphs.selected } else { " " };
+fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usize) -> Vec<Line<'a>> {
+    let flag_width = confirm.choices.iter().map(|choice| width(&choice.flag)).max().unwrap_or(0);
+    let line = |(index, choice): (usize, &Choice)| {
+        let is_selected = confirm.at == Some(index);
+        let cursor = if is_selected { style.glyphs.selected } else { " " };
         let switch = if choice.on { "[x]" } else { "[ ]" };
-        let padding = " ".repeat(flags - width(&choice.flag));
-        let words = cut(&choice.words, room.saturating_sub(flags + 10), look.glyphs.ellipsis).into_owned();
+        let padding = " ".repeat(flag_width - width(&choice.flag));
+        let text =
+            truncate(&choice.description, max_width.saturating_sub(flag_width + 10), style.glyphs.ellipsis)
+                .into_owned();
         Line::from(vec![
-            look.say(Tone::Accent, format!("{cursor} ")),
-            look.say(if choice.on { Tone::Warn } else { Tone::Text }, format!("{switch} ")),
-            look.say(if chosen { Tone::Strong } else { Tone::Text }, choice.flag.clone()),
-            look.say(Tone::Muted, format!("{padding}  {words}")),
+            style.span(Tone::Accent, format!("{cursor} ")),
+            style.span(if choice.on { Tone::Warn } else { Tone::Text }, format!("{switch} ")),
+            style.span(if is_selected { Tone::Strong } else { Tone::Text }, choice.flag.clone()),
+            style.span(Tone::Muted, format!("{padding}  {text}")),
         ])
     };
     let mut lines: Vec<Line<'a>> = confirm.choices.iter().enumerate().map(line).collect();
     if !lines.is_empty() {
         let is_needed = confirm.at.is_none() && confirm.choices.iter().any(|choice| choice.is_needed);
-        let words =
+        let text =
             if is_needed { "Options: Space turns on what is needed" } else { "Options: arrows, Space" };
-        lines.insert(0, look.line(Tone::Muted, words));
+        lines.insert(0, style.line(Tone::Muted, text));
         lines.push(Line::default());
     }
     lines
 }
 
 /// Renders the options two per line, without descriptions.
-fn choices_in_pairs<'a>(look: &FrameStyle, confirm: &Confirm, room: usize) -> Vec<Line<'a>> {
+fn compact_option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usize) -> Vec<Line<'a>> {
     let pair = |(pair, chunk): (usize, &[Choice])| {
         let mut spans = Vec::new();
-        for (at, choice) in chunk.iter().enumerate() {
-            let chosen = confirm.at == Some(pair * 2 + at);
-            let cursor = if chosen { look.glyphs.selected } else { " " };
+        for (index, choice) in chunk.iter().enumerate() {
+            let is_selected = confirm.at == Some(pair * 2 + index);
+            let cursor = if is_selected { style.glyphs.selected } else { " " };
             let switch = if choice.on { "[x]" } else { "[ ]" };
             let text = format!("{switch} {}", choice.flag);
-            let padding = " ".repeat((room / 2).saturating_sub(width(&text) + 1));
-            spans.push(look.say(Tone::Accent, cursor));
-            spans.push(look.say(if choice.on { Tone::Warn } else { Tone::Text }, format!("{text}{padding}")));
+            let padding = " ".repeat((max_width / 2).saturating_sub(width(&text) + 1));
+            spans.push(style.span(Tone::Accent, cursor));
+            spans.push(
+                style.span(if choice.on { Tone::Warn } else { Tone::Text }, format!("{text}{padding}")),
+            );
         }
         Line::from(spans)
     };
@@ -234,56 +268,56 @@ fn choices_in_pairs<'a>(look: &FrameStyle, confirm: &Confirm, room: usize) -> Ve
 }
 
 /// Renders the instruction to type `name` and the input field, which shows whether the text matches.
-pub(super) fn typed<'a>(
-    look: &FrameStyle,
+pub(super) fn name_field_lines<'a>(
+    style: &FrameStyle,
     prompt: &Prompt,
-    what: &str,
+    input_label: &str,
     name: &str,
-    room: usize,
+    max_width: usize,
 ) -> Vec<Line<'a>> {
-    let wide = (width(name) + 4).max(24).min(room);
-    let typed = cut(&prompt.typed, wide.saturating_sub(2), look.glyphs.ellipsis).into_owned();
-    let padding = " ".repeat(wide.saturating_sub(width(&typed) + 1));
+    let field_width = (width(name) + 4).max(24).min(max_width);
+    let typed = truncate(&prompt.typed, field_width.saturating_sub(2), style.glyphs.ellipsis).into_owned();
+    let padding = " ".repeat(field_width.saturating_sub(width(&typed) + 1));
     let tone = if name.starts_with(&prompt.typed) { Tone::Strong } else { Tone::Bad };
-    let field = look.theme.field();
+    let field = style.theme.field();
     let mut spans = vec![
-        Span::styled(typed, look.theme.of(tone).patch(field)),
-        Span::styled(" ", look.theme.of(Tone::Call)),
+        Span::styled(typed, style.theme.style(tone).patch(field)),
+        Span::styled(" ", style.theme.style(Tone::Call)),
         Span::styled(padding, field),
     ];
     if !name.starts_with(&prompt.typed) {
-        spans.push(look.say(Tone::Bad, format!("  {} does not match", look.glyphs.bad)));
+        spans.push(style.span(Tone::Bad, format!("  {} does not match", style.glyphs.bad)));
     } else if name == prompt.typed {
-        spans.push(look.say(Tone::Good, format!("  {} matches", look.glyphs.good)));
+        spans.push(style.span(Tone::Good, format!("  {} matches", style.glyphs.good)));
     }
     vec![
         Line::from(vec![
-            look.say(Tone::Text, format!("Type the {what}: ")),
-            look.say(Tone::Strong, name.to_owned()),
+            style.span(Tone::Text, format!("Type the {input_label}: ")),
+            style.span(Tone::Strong, name.to_owned()),
         ]),
         Line::from(spans),
     ]
 }
 
 /// Renders the Cancel button and the confirming key, which is dimmed until `armed`.
-pub(super) fn buttons<'a>(
-    look: &FrameStyle,
+pub(super) fn button_line<'a>(
+    style: &FrameStyle,
     armed: bool,
-    cancelled: bool,
+    cancel_focused: bool,
     key: &str,
-    does: &str,
+    action: &str,
 ) -> Line<'a> {
-    let cancel = if cancelled {
-        Span::styled("[ Cancel ]", look.theme.of(Tone::Strong).patch(look.theme.selection(true)))
+    let cancel = if cancel_focused {
+        Span::styled("[ Cancel ]", style.theme.style(Tone::Strong).patch(style.theme.selection(true)))
     } else {
-        look.say(Tone::Text, "  Cancel  ")
+        style.span(Tone::Text, "  Cancel  ")
     };
-    let mut spans = vec![cancel, look.say(Tone::Muted, " Esc    ")];
+    let mut spans = vec![cancel, style.span(Tone::Muted, " Esc    ")];
     if armed {
-        spans.push(look.say(Tone::Accent, key.to_owned()));
-        spans.push(look.say(Tone::Text, format!(" {does}")));
+        spans.push(style.span(Tone::Accent, key.to_owned()));
+        spans.push(style.span(Tone::Text, format!(" {action}")));
     } else {
-        spans.push(look.say(Tone::Faint, format!("{key} {does}, in a moment")));
+        spans.push(style.span(Tone::Faint, format!("{key} {action}, in a moment")));
     }
     Line::from(spans)
 }

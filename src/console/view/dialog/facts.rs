@@ -1,40 +1,42 @@
 //! Renders labeled facts in two columns, with the text wrapped next to its label.
 
-use super::tone;
+use super::fact_tone;
 use crate::console::dialog::{Fact, VERDICT};
-use crate::console::view::look::FrameStyle;
+use crate::console::view::style::FrameStyle;
 use crate::console::view::text::{width, wrap};
 use crate::console::view::theme::Tone;
 use ratatui::style::Modifier;
 use ratatui::text::{Line, Span};
 
 /// The maximum width of the label column.
-const LABEL: usize = 16;
+const MAX_LABEL_WIDTH: usize = 16;
 
 /// Renders `facts` within `max_width` columns. Verdicts come first, without a label.
-pub fn lines<'a>(look: &FrameStyle, facts: &[Fact], room: usize) -> Vec<Line<'a>> {
+pub fn render<'a>(style: &FrameStyle, facts: &[Fact], max_width: usize) -> Vec<Line<'a>> {
     let (verdicts, facts): (Vec<&Fact>, Vec<&Fact>) = facts.iter().partition(|fact| fact.label == VERDICT);
-    let labels = facts.iter().map(|fact| width(&fact.label)).max().unwrap_or(0).min(LABEL);
-    let indent = if labels == 0 { 0 } else { labels + 2 };
+    let label_width = facts.iter().map(|fact| width(&fact.label)).max().unwrap_or(0).min(MAX_LABEL_WIDTH);
+    let indent = if label_width == 0 { 0 } else { label_width + 2 };
     let mut lines = Vec::new();
     for fact in &verdicts {
-        let style = look.theme.of(tone(fact.tone)).add_modifier(Modifier::BOLD);
+        let verdict_style = style.theme.style(fact_tone(fact.tone)).add_modifier(Modifier::BOLD);
         lines.extend(
-            wrap(&fact.text, room.max(1)).into_iter().map(|part| Line::from(Span::styled(part, style))),
+            wrap(&fact.text, max_width.max(1))
+                .into_iter()
+                .map(|part| Line::from(Span::styled(part, verdict_style))),
         );
     }
     if !verdicts.is_empty() {
         lines.push(Line::default());
     }
     for fact in facts {
-        let text = wrap(&fact.text, room.saturating_sub(indent).max(1));
-        for (at, part) in text.into_iter().enumerate() {
-            let label = if at == 0 { fact.label.as_str() } else { "" };
-            let label = super::super::text::cut(label, labels, look.glyphs.ellipsis);
+        let text = wrap(&fact.text, max_width.saturating_sub(indent).max(1));
+        for (index, part) in text.into_iter().enumerate() {
+            let label = if index == 0 { fact.label.as_str() } else { "" };
+            let label = super::super::text::truncate(label, label_width, style.glyphs.ellipsis);
             let padding = " ".repeat(indent.saturating_sub(width(&label)));
             lines.push(Line::from(vec![
-                look.say(Tone::Muted, format!("{label}{padding}")),
-                look.say(tone(fact.tone), part),
+                style.span(Tone::Muted, format!("{label}{padding}")),
+                style.span(fact_tone(fact.tone), part),
             ]));
         }
     }
@@ -42,12 +44,17 @@ pub fn lines<'a>(look: &FrameStyle, facts: &[Fact], room: usize) -> Vec<Line<'a>
 }
 
 /// Renders `facts`, omitting the dimmed ones if the result would exceed `height` lines.
-pub fn fitting<'a>(look: &FrameStyle, facts: &[Fact], room: usize, height: usize) -> Vec<Line<'a>> {
-    let all = lines(look, facts, room);
+pub fn render_to_fit<'a>(
+    style: &FrameStyle,
+    facts: &[Fact],
+    max_width: usize,
+    height: usize,
+) -> Vec<Line<'a>> {
+    let all = render(style, facts, max_width);
     if all.len() <= height {
         return all;
     }
     let kept: Vec<Fact> =
         facts.iter().filter(|fact| fact.tone != crate::console::dialog::FactTone::Dim).cloned().collect();
-    lines(look, &kept, room)
+    render(style, &kept, max_width)
 }

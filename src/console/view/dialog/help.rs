@@ -1,9 +1,9 @@
 //! Draws the key reference, which is generated from the keymap.
 
-use super::sheet::{Sheet, room};
+use super::sheet::{Sheet, content_width};
 use crate::console::keymap::{self, Hint};
 use crate::console::model::Model;
-use crate::console::view::look::FrameStyle;
+use crate::console::view::style::FrameStyle;
 use crate::console::view::text::{width, wrap};
 use crate::console::view::theme::Tone;
 use ratatui::buffer::Buffer;
@@ -11,62 +11,64 @@ use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 
 /// Draws the help dialog, filtered by the current search.
-pub fn draw(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scroll: usize) {
-    let room = room(area, 96);
-    let wanted = model.searching.as_deref().unwrap_or_default().to_lowercase();
-    let is_wanted = |hint: &Hint| {
-        hint.word.to_lowercase().contains(&wanted)
-            || hint.keys.split(' ').any(|key| key.to_lowercase() == wanted)
+pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scroll: usize) {
+    let max_width = content_width(area, 96);
+    let query = model.searching.as_deref().unwrap_or_default().to_lowercase();
+    let matches_query = |hint: &Hint| {
+        hint.label.to_lowercase().contains(&query)
+            || hint.keys.split(' ').any(|key| key.to_lowercase() == query)
     };
-    let mut sections = keymap::help(model);
+    let mut sections = keymap::help_sections(model);
     for (_, hints) in &mut sections {
-        hints.retain(is_wanted);
+        hints.retain(matches_query);
     }
     sections.retain(|(_, hints)| !hints.is_empty());
-    let keys = sections.iter().flat_map(|(_, hints)| hints).map(|hint| width(&hint.keys)).max().unwrap_or(0);
+    let key_width =
+        sections.iter().flat_map(|(_, hints)| hints).map(|hint| width(&hint.keys)).max().unwrap_or(0);
     let mut body = Vec::new();
-    for (at, (title, hints)) in sections.iter().enumerate() {
-        if at > 0 {
+    for (index, (title, hints)) in sections.iter().enumerate() {
+        if index > 0 {
             body.push(Line::default());
         }
-        body.push(look.line(Tone::Strong, title.clone()));
+        body.push(style.line(Tone::Strong, title.clone()));
         for hint in hints {
-            body.extend(lines(look, hint, keys, room));
+            body.extend(hint_lines(style, hint, key_width, max_width));
         }
     }
     if body.is_empty() {
-        body.push(look.line(Tone::Muted, "no key does that"));
+        body.push(style.line(Tone::Muted, "no key does that"));
     }
     let bottom = vec![match &model.searching {
-        None => look.line(Tone::Muted, "/ search   j k scroll   Esc close"),
+        None => style.line(Tone::Muted, "/ search   j k scroll   Esc close"),
         Some(text) => Line::from(vec![
-            look.say(Tone::Accent, "/"),
+            style.span(Tone::Accent, "/"),
             Span::raw(text.clone()),
-            Span::styled(" ", look.theme.of(Tone::Call)),
-            look.say(Tone::Muted, "  Esc show all"),
+            Span::styled(" ", style.theme.style(Tone::Call)),
+            style.span(Tone::Muted, "  Esc show all"),
         ]),
     }];
     Sheet {
         title: "Keys".to_owned(),
         tone: Tone::Accent,
         body,
-        asks: false,
+        is_prompt: false,
         scroll: Some(scroll),
         bottom,
-        room,
+        max_width,
     }
-    .draw(look, buf, area);
+    .draw(style, buf, area);
 }
 
 /// Renders a key and its description, dimmed if the command is currently unavailable.
-fn lines<'a>(look: &FrameStyle, hint: &Hint, keys: usize, room: usize) -> Vec<Line<'a>> {
+fn hint_lines<'a>(style: &FrameStyle, hint: &Hint, key_width: usize, max_width: usize) -> Vec<Line<'a>> {
     let (key_tone, tone) =
-        if hint.obstacle.is_some() { (Tone::Muted, Tone::Muted) } else { (Tone::Accent, Tone::Text) };
+        if hint.disabled_reason.is_some() { (Tone::Muted, Tone::Muted) } else { (Tone::Accent, Tone::Text) };
     let mut lines = Vec::new();
-    for (at, part) in wrap(&hint.word, room.saturating_sub(keys + 3)).into_iter().enumerate() {
-        let key = if at == 0 { hint.keys.as_str() } else { "" };
-        let padding = " ".repeat((keys + 2).saturating_sub(width(key)));
-        lines.push(Line::from(vec![look.say(key_tone, format!(" {key}{padding}")), look.say(tone, part)]));
+    for (index, part) in wrap(&hint.label, max_width.saturating_sub(key_width + 3)).into_iter().enumerate() {
+        let key = if index == 0 { hint.keys.as_str() } else { "" };
+        let padding = " ".repeat((key_width + 2).saturating_sub(width(key)));
+        lines
+            .push(Line::from(vec![style.span(key_tone, format!(" {key}{padding}")), style.span(tone, part)]));
     }
     lines
 }

@@ -1,12 +1,12 @@
 //! Draws the SSH prompts for a key's passphrase and for an unknown host key.
 
-use super::confirm::{buttons, notice, spots, typed};
+use super::confirm::{button_line, name_field_lines, notice_lines, register_buttons};
 use super::facts;
-use super::sheet::{Sheet, room};
+use super::sheet::{Sheet, content_width};
 use crate::console::dialog::Fact;
-use crate::console::dialog::host::{MOST_DOTS, Passphrase, Trust};
+use crate::console::dialog::host::{HostKeyDialog, MAX_MASK_LEN, PassphraseDialog};
 use crate::console::model::Model;
-use crate::console::view::look::FrameStyle;
+use crate::console::view::style::FrameStyle;
 use crate::console::view::theme::Tone;
 use crate::domain::guard::ConfirmLevel;
 use ratatui::buffer::Buffer;
@@ -16,54 +16,54 @@ use ratatui::text::{Line, Span};
 const WIDTH: u16 = 78;
 
 /// Draws the passphrase prompt with its input masked.
-pub fn passphrase(look: &FrameStyle, buf: &mut Buffer, area: Rect, asked: &Passphrase) {
-    let room = room(area, WIDTH);
+pub fn draw_passphrase(style: &FrameStyle, buf: &mut Buffer, area: Rect, dialog: &PassphraseDialog) {
+    let max_width = content_width(area, WIDTH);
     let facts = [
-        Fact::plain("key", &*asked.path),
+        Fact::plain("key", &*dialog.path),
         Fact::plain("kept", "in memory until you quit; the passphrase is not kept"),
     ];
-    let mut bottom = notice(look, asked.notice.as_deref(), room);
-    let dots = "*".repeat(usize::from(asked.dots));
-    let more = if asked.dots >= MOST_DOTS { look.glyphs.ellipsis } else { "" };
-    let field = look.theme.field();
-    bottom.push(look.line(Tone::Text, "Type the passphrase:"));
+    let mut bottom = notice_lines(style, dialog.notice.as_deref(), max_width);
+    let dots = "*".repeat(usize::from(dialog.dots));
+    let more = if dialog.dots >= MAX_MASK_LEN { style.glyphs.ellipsis } else { "" };
+    let field = style.theme.field();
+    bottom.push(style.line(Tone::Text, "Type the passphrase:"));
     bottom.push(Line::from(vec![
-        Span::styled(format!("{dots}{more}"), look.theme.of(Tone::Strong).patch(field)),
-        Span::styled(" ", look.theme.of(Tone::Call)),
+        Span::styled(format!("{dots}{more}"), style.theme.style(Tone::Strong).patch(field)),
+        Span::styled(" ", style.theme.style(Tone::Call)),
         Span::styled(" ".repeat(20), field),
     ]));
     bottom.push(Line::default());
-    bottom.push(if asked.is_opening {
-        look.line(Tone::Busy, "opening the key")
+    bottom.push(if dialog.is_opening {
+        style.line(Tone::Busy, "opening the key")
     } else {
-        buttons(look, asked.dots > 0, true, "Enter", "open the key")
+        button_line(style, dialog.dots > 0, true, "Enter", "open the key")
     });
-    let body = facts::lines(look, &facts, room);
+    let body = facts::render(style, &facts, max_width);
     let title = "An SSH key needs its passphrase".to_owned();
-    let sheet = Sheet { title, tone: Tone::Accent, body, scroll: None, asks: true, bottom, room };
-    spots(look, sheet.draw(look, buf, area).pinned, false);
+    let sheet = Sheet { title, tone: Tone::Accent, body, scroll: None, is_prompt: true, bottom, max_width };
+    register_buttons(style, sheet.draw(style, buf, area).pinned, false);
 }
 
 /// Draws the prompt to trust an unknown host key.
-pub fn trust(look: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, asked: &Trust) {
-    let room = room(area, WIDTH);
-    let armed = asked.prompt.is_armed(model.now);
-    let mut bottom = notice(look, asked.notice.as_deref(), room);
-    match &asked.level {
-        ConfirmLevel::Key => bottom.push(buttons(look, armed, true, "y", "record it")),
+pub fn draw_trust(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dialog: &HostKeyDialog) {
+    let max_width = content_width(area, WIDTH);
+    let armed = dialog.prompt.is_armed(model.now);
+    let mut bottom = notice_lines(style, dialog.notice.as_deref(), max_width);
+    match &dialog.level {
+        ConfirmLevel::Key => bottom.push(button_line(style, armed, true, "y", "record it")),
         ConfirmLevel::TypeName(name) => {
-            let what = if asked.host.node.is_some() { "node's name" } else { "host's name" };
-            bottom.extend(typed(look, &asked.prompt, what, name, room));
-            bottom.push(buttons(look, armed, true, "Enter", "record it"));
+            let input_label = if dialog.host.node.is_some() { "node's name" } else { "host's name" };
+            bottom.extend(name_field_lines(style, &dialog.prompt, input_label, name, max_width));
+            bottom.push(button_line(style, armed, true, "Enter", "record it"));
         }
         ConfirmLevel::TypeContext(name) => {
-            bottom.extend(typed(look, &asked.prompt, "context's name", name, room));
-            bottom.push(buttons(look, armed, true, "Enter", "record it"));
+            bottom.extend(name_field_lines(style, &dialog.prompt, "context's name", name, max_width));
+            bottom.push(button_line(style, armed, true, "Enter", "record it"));
         }
     }
     let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
-    let body = facts::fitting(look, &asked.facts, room, height);
-    let title = format!("Is this the key of {}?", asked.host.name);
-    let sheet = Sheet { title, tone: Tone::Warn, body, scroll: Some(0), asks: true, bottom, room };
-    spots(look, sheet.draw(look, buf, area).pinned, asked.level == ConfirmLevel::Key);
+    let body = facts::render_to_fit(style, &dialog.facts, max_width, height);
+    let title = format!("Is this the key of {}?", dialog.host.name);
+    let sheet = Sheet { title, tone: Tone::Warn, body, scroll: Some(0), is_prompt: true, bottom, max_width };
+    register_buttons(style, sheet.draw(style, buf, area).pinned, dialog.level == ConfirmLevel::Key);
 }

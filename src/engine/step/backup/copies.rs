@@ -1,56 +1,60 @@
 //! Uploads backups and prunes old ones.
 
-use super::pace::StreamProgress;
+use super::progress::StreamProgress;
 use crate::backend::error::Error;
-use crate::backend::store::{Upload, keep};
+use crate::backend::store::{Upload, retention};
 use crate::domain::change::Change;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::text::count;
-use crate::engine::job::Job;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::text::pluralize;
+use crate::engine::context::StepContext;
 use futures::FutureExt;
 use std::path::{Path, PathBuf};
 
 /// Uploads `file`, verifies the copy and returns a message with its location.
-pub(super) async fn copy(job: &Job, upload: &Upload, file: &Path) -> Result<String, Report> {
-    let to = &upload.to;
+pub(super) async fn upload_file(ctx: &StepContext, upload: &Upload, file: &Path) -> Result<String, Failure> {
+    let destination = &upload.destination;
     let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let pace = StreamProgress::new(job, format!("to {to}, and read back: "));
-    let progress = |done, total| pace.tell(done, Some(total));
-    let request = upload.copy(file, progress, &job.cancel, job.permit()).boxed();
-    let copied = job.change(&Change::File(format!("copy {name} to {to}")), request).await?;
-    Ok(format!("copied to {}, read back and equal", copied.at))
+    let reporter = StreamProgress::new(ctx, format!("to {destination}, and read back: "));
+    let progress = |done, total| reporter.update(done, Some(total));
+    let request = upload.copy(file, progress, &ctx.cancel, ctx.permit()).boxed();
+    let copied = ctx.apply_change(&Change::File(format!("copy {name} to {destination}")), request).await?;
+    Ok(format!("copied to {}, read back and equal", copied.location))
 }
 
 /// Removes the backups beyond the retention count and returns a summary if any were removed. Errors are only logged.
-pub(super) async fn clear_up(job: &Job, cluster_id: &str, good: &Path) -> Option<String> {
-    let settings = &job.backends().settings;
+pub(super) async fn prune_old_backups(
+    ctx: &StepContext,
+    cluster_id: &str,
+    verified: &Path,
+) -> Option<String> {
+    let settings = &ctx.backends().settings;
     let (dir, keep) = (settings.snapshot_dir.clone(), settings.backup.keep);
-    let (node, cluster, good) = (job.step.node.clone(), cluster_id.to_owned(), good.to_owned());
+    let (node, cluster, verified) = (ctx.step.node.clone(), cluster_id.to_owned(), verified.to_owned());
     let listing = tokio::task::spawn_blocking(move || {
-        let mut gone = keep::surplus(&dir, &cluster, keep, Some(&good))?;
+        let mut surplus = retention::surplus_snapshots(&dir, &cluster, keep, Some(&verified))?;
         if let Some(node) = node {
-            gone.extend(keep::surplus_archives(&dir, node.as_str(), keep)?);
+            surplus.extend(retention::surplus_archives(&dir, node.as_str(), keep)?);
         }
-        Ok::<Vec<PathBuf>, Error>(gone)
+        Ok::<Vec<PathBuf>, Error>(surplus)
     });
-    let found = listing.await.unwrap_or_else(|error| {
+    let expired = listing.await.unwrap_or_else(|error| {
         Err(Error::new(FailureKind::Unexpected, "clear up", "old snapshots", error.to_string()))
     });
-    let found = match found {
-        Ok(found) if found.is_empty() => return None,
-        Ok(found) => found,
+    let expired = match expired {
+        Ok(expired) if expired.is_empty() => return None,
+        Ok(expired) => expired,
         Err(error) => {
-            job.warn(format!("nothing old was removed: {error}")).await;
+            ctx.warn(format!("nothing old was removed: {error}")).await;
             return None;
         }
     };
     let mut removed = 0;
-    for path in &found {
+    for path in &expired {
         let change = Change::File(format!("remove {}, beyond the newest {keep}", path.display()));
-        match job.change(&change, async { keep::remove(path, job.permit()) }).await {
+        match ctx.apply_change(&change, async { retention::remove(path, ctx.permit()) }).await {
             Ok(()) => removed += 1,
-            Err(error) => job.warn(error.to_string()).await,
+            Err(error) => ctx.warn(error.to_string()).await,
         }
     }
-    (removed > 0).then(|| format!("{} removed", count(removed, "old file")))
+    (removed > 0).then(|| format!("{} removed", pluralize(removed, "old file")))
 }

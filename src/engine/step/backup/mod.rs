@@ -3,52 +3,53 @@
 
 mod copies;
 mod files;
-mod pace;
+mod progress;
 
 use crate::backend::clock::now;
 use crate::backend::etcd::Etcd;
-use crate::backend::store::{self, Listed, Location, SnapshotFile, here, seal};
+use crate::backend::store::{self, Location, SnapshotEntry, SnapshotFile, encryption, locality};
 use crate::domain::change::Change;
 use crate::domain::cluster::ClusterState;
 use crate::domain::etcd::scheduled::newest;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::gate::GateId;
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Kind, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::run::Outcome;
 
-use crate::domain::text::{bytes, count};
-use crate::domain::time::brief;
-use crate::engine::facts::PlanInput;
-use crate::engine::job::{Job, StepEnding};
-use crate::engine::known::{self, NodesSeen};
+use crate::domain::text::{format_bytes, pluralize};
+use crate::domain::time::format_duration;
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::node_cache::{self, NodeListing};
+use crate::engine::plan_input::PlanInput;
 use crate::engine::settings::Settings;
 use futures::FutureExt;
-use pace::StreamProgress;
+use progress::StreamProgress;
 use rustix::fs::Access;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Plans the backup step. With `with_files`, it also archives the control-plane files of `node`.
-pub(in crate::engine) fn plan(node: Option<&NodeName>, facts: &PlanInput, with_files: bool) -> Step {
-    let dir = facts.settings.snapshot_dir.display();
-    let away = node.map_or_else(String::new, |node| format!(" from a member that is not on {node}"));
-    let mut what = format!("take an etcd snapshot{away}, verify it, and store it in {dir}");
+pub(in crate::engine) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool) -> Step {
+    let dir = input.settings.snapshot_dir.display();
+    let source_note = node.map_or_else(String::new, |node| format!(" from a member that is not on {node}"));
+    let mut what = format!("take an etcd snapshot{source_note}, verify it, and store it in {dir}");
     // Use a directory that the member's pod shares with its host.
-    let beside = facts.place.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
-    let mut command = crate::cmd!("etcdctl snapshot save {}/snapshot.db", beside);
+    let data_dir =
+        input.etcd_location.as_ref().map_or("/var/tmp", |place| place.data_dir.trim_end_matches('/'));
+    let mut command = crate::cmd!("etcdctl snapshot save {}/snapshot.db", data_dir);
     let mut unchecked = vec!["whether the snapshot can be restored".to_owned()];
     if let (true, Some(node)) = (with_files, node) {
-        let files = crate::domain::etcd::place::files(facts.distribution);
-        let places = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
-        if facts.has_ssh {
-            what.push_str(&format!("; archive {places} of {node} beside it"));
+        let files = crate::domain::etcd::discovery::control_plane_paths(input.distribution);
+        let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+        if input.has_ssh {
+            what.push_str(&format!("; archive {path_list} of {node} beside it"));
             let archive = crate::cmd!("ssh {} sudo tar -C / -cf - {} > {}/{}.tar", node, ..files, dir, node);
             command.push_str(&format!("; {archive}"));
         } else {
             let what = "certificates, keys, configuration";
-            unchecked.push(format!("{places} of {node} ({what}): not saved, no SSH"));
+            unchecked.push(format!("{path_list} of {node} ({what}): not saved, no SSH"));
         }
     }
     Step {
@@ -61,108 +62,112 @@ pub(in crate::engine) fn plan(node: Option<&NodeName>, facts: &PlanInput, with_f
 
 /// Plans the backup before a roll. It archives every control-plane node in the roll, since a problem may affect them
 /// all.
-pub(in crate::engine) fn plan_of_roll(facts: &PlanInput) -> Step {
-    let step = plan(None, facts, false);
-    if !facts.has_ssh {
+pub(in crate::engine) fn plan_for_roll(input: &PlanInput) -> Step {
+    let step = plan(None, input, false);
+    if !input.has_ssh {
         return step;
     }
-    let files = crate::domain::etcd::place::files(facts.distribution);
-    let places = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
-    Step { what: format!("{}; archive {places} of every control plane beside it", step.what), ..step }
+    let files = crate::domain::etcd::discovery::control_plane_paths(input.distribution);
+    let path_list = files.iter().map(|path| format!("/{path}")).collect::<Vec<_>>().join(", ");
+    Step { what: format!("{}; archive {path_list} of every control plane beside it", step.what), ..step }
 }
 
 /// The messages that the backup step has collected, and whether any is a warning.
 #[derive(Default)]
 struct BackupReport {
-    words: Vec<String>,
-    is_odd: bool,
+    messages: Vec<String>,
+    has_warnings: bool,
 }
 
 impl BackupReport {
-    fn add(&mut self, words: String) {
-        self.words.push(words);
+    fn add(&mut self, message: String) {
+        self.messages.push(message);
     }
 
-    fn warn(&mut self, words: String) {
-        self.is_odd = true;
-        self.words.push(words);
+    fn warn(&mut self, message: String) {
+        self.has_warnings = true;
+        self.messages.push(message);
     }
 }
 
 /// Runs the backup step. Fails if a snapshot cannot be taken, but only warns about missing files.
-pub(super) async fn backup(job: &Job) -> StepEnding {
-    let mut account = BackupReport::default();
-    let NodesSeen { nodes, doubt } = nodes(job).await?;
+pub(super) async fn run_backup(ctx: &StepContext) -> StepResult {
+    let mut summary = BackupReport::default();
+    let NodeListing { nodes, warning: doubt } = fetch_nodes(ctx).await?;
     if let Some(doubt) = &doubt {
-        job.warn(doubt.clone()).await;
+        ctx.warn(doubt.clone()).await;
     }
-    let on_node = place(&job.backends().settings, job.step.node.as_ref(), nodes.iter())?;
+    let on_node = check_storage_node(&ctx.backends().settings, ctx.step.node.as_ref(), nodes.iter())?;
     let (mut stored, mut clusters) = (Vec::new(), Vec::new());
-    if let Some((why, hint)) = job.backends().etcd.as_ref().and_then(Etcd::other_store) {
-        account.add(format!("{why}: {hint}"));
+    if let Some((reason, hint)) = ctx.backends().etcd.as_ref().and_then(Etcd::other_datastore) {
+        summary.add(format!("{reason}: {hint}"));
     } else {
         let rows = if doubt.is_none() { &*nodes } else { &[] };
-        let file = snapshot(job, rows, &mut account).await?;
+        let file = snapshot_main_cluster(ctx, rows, &mut summary).await?;
         clusters.push(file.meta.cluster_id.clone());
         stored.push(file.path);
     }
-    for (name, etcd) in job.backends().etcd.iter().flat_map(Etcd::beside_it) {
-        let file = snapshot_beside(job, &name, &etcd, &mut account).await?;
+    for (name, etcd) in ctx.backends().etcd.iter().flat_map(Etcd::named_extra_clusters) {
+        let file = snapshot_extra_cluster(ctx, &name, &etcd, &mut summary).await?;
         clusters.push(file.meta.cluster_id.clone());
         stored.push(file.path);
     }
-    stored.extend(files::save(job, &mut account).await?);
-    let files = seal_all(job, stored, &mut account).await?;
-    copy_all(job, &files, on_node.is_some(), &mut account).await?;
-    if let Some(node) = on_node.filter(|_| job.backends().settings.backup.upload.is_none()) {
-        account.warn(format!("it is stored on {node} itself. Copy it elsewhere"));
+    stored.extend(files::archive_hosts(ctx, &mut summary).await?);
+    let files = encrypt_all(ctx, stored, &mut summary).await?;
+    upload_all(ctx, &files, on_node.is_some(), &mut summary).await?;
+    if let Some(node) = on_node.filter(|_| ctx.backends().settings.backup.upload.is_none()) {
+        summary.warn(format!("it is stored on {node} itself. Copy it elsewhere"));
     }
     if doubt.is_none() {
-        account.words.extend(scheduled(job).await);
+        summary.messages.extend(describe_scheduled_backup(ctx).await);
     }
-    for (cluster, good) in clusters.iter().zip(&files) {
-        account.words.extend(copies::clear_up(job, cluster, good).await);
+    for (cluster, verified) in clusters.iter().zip(&files) {
+        summary.messages.extend(copies::prune_old_backups(ctx, cluster, verified).await);
     }
-    let words = account.words.join("; ");
-    Ok(if account.is_odd { job.found(&GateId::BackupCopy, words).await } else { Outcome::Done(words) })
+    let message = summary.messages.join("; ");
+    Ok(if summary.has_warnings {
+        ctx.finding_outcome(&GateId::BackupCopy, message).await
+    } else {
+        Outcome::Done(message)
+    })
 }
 
 /// Lists the nodes. A standalone snapshot must work during an API outage, so it can fall back to the last known nodes.
-async fn nodes(job: &Job) -> Result<NodesSeen, Report> {
-    if job.shared.plan.kind == Kind::Snapshot {
-        job.say("reading the nodes");
-        return known::nodes(job.backends()).await;
+async fn fetch_nodes(ctx: &StepContext) -> Result<NodeListing, Failure> {
+    if ctx.shared.plan.kind == Kind::Snapshot {
+        ctx.set_status("reading the nodes");
+        return node_cache::list_nodes(ctx.backends()).await;
     }
-    let nodes = job.patiently("reading the nodes", || job.backends().cluster.nodes()).await?;
-    Ok(NodesSeen { nodes, doubt: None })
+    let nodes = ctx.retry("reading the nodes", || ctx.backends().cluster.list_nodes()).await?;
+    Ok(NodeListing { nodes, warning: None })
 }
 
 /// Describes the cluster's newest scheduled backup.
 ///
 /// Returns `None` if there is none or it cannot be read, which the `etcd-backup` check reports.
-async fn scheduled(job: &Job) -> Option<String> {
-    let backups = job.backends().cluster.etcd_backups().await.ok()?;
-    newest(&backups).map(|backup| format!("scheduled: {}", backup.words(now())))
+async fn describe_scheduled_backup(ctx: &StepContext) -> Option<String> {
+    let backups = ctx.backends().cluster.list_etcd_backups().await.ok()?;
+    newest(&backups).map(|backup| format!("scheduled: {}", backup.describe(now())))
 }
 
 /// Returns the node whose disk holds the snapshot directory, if pitstop is running on one.
 ///
 /// Fails if that node is about to be rebooted and no copy is uploaded elsewhere.
-fn place<'a>(
+fn check_storage_node<'a>(
     settings: &Settings,
     target: Option<&NodeName>,
     rows: impl Iterator<Item = &'a NodeRow>,
-) -> Result<Option<String>, Report> {
-    let is_here = |row: &&NodeRow| here::is_on_machine(&settings.snapshot_dir, &row.boot_id);
+) -> Result<Option<String>, Failure> {
+    let is_local = |row: &&NodeRow| locality::is_on_machine(&settings.snapshot_dir, &row.boot_id);
     let rows = rows.filter(|row| target.is_none_or(|node| row.name == *node));
-    let Some(row) = rows.filter(is_here).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
-    if target.is_some() && !goes_elsewhere(settings, &row.boot_id) {
-        let why = format!(
+    let Some(row) = rows.filter(is_local).min_by_key(|row| !row.is_control_plane()) else { return Ok(None) };
+    if target.is_some() && !uploads_off_machine(settings, &row.boot_id) {
+        let reason = format!(
             "{} is stored on {} itself, which will reboot: that is not a backup",
             settings.snapshot_dir.display(),
             row.name
         );
-        return Err(Report::new(FailureKind::Denied, why).hint(
+        return Err(Failure::new(FailureKind::Denied, reason).with_hint(
             "run pitstop elsewhere, or set [cluster.X.snapshot] dir to a network file system or upload to a bucket",
         ));
     }
@@ -174,80 +179,90 @@ pub(in crate::engine) fn check_destination(
     settings: &Settings,
     target: Option<&NodeName>,
     cluster: &ClusterState,
-) -> Result<(), Report> {
-    place(settings, target, cluster.nodes.values())?;
+) -> Result<(), Failure> {
+    check_storage_node(settings, target, cluster.nodes.values())?;
     let dir = &settings.snapshot_dir;
     let is_writable = |path: &Path| path.is_dir() && rustix::fs::access(path, Access::WRITE_OK).is_ok();
     match dir.ancestors().find(|path| path.exists()).filter(|path| !is_writable(path)) {
         None => Ok(()),
         Some(path) => {
-            let report =
-                Report::new(FailureKind::Local, format!("cannot store a snapshot in {}", dir.display()));
-            Err(report
-                .because(format!("{} is not a writable directory", path.display()))
-                .hint("correct its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
+            let failure =
+                Failure::new(FailureKind::Local, format!("cannot store a snapshot in {}", dir.display()));
+            Err(failure
+                .with_cause(format!("{} is not a writable directory", path.display()))
+                .with_hint("correct its permissions, or set dir in [cluster.CONTEXT.snapshot]"))
         }
     }
 }
 
-fn goes_elsewhere(settings: &Settings, boot_id: &str) -> bool {
-    settings.backup.upload.as_ref().is_some_and(|upload| match &upload.to {
+fn uploads_off_machine(settings: &Settings, boot_id: &str) -> bool {
+    settings.backup.upload.as_ref().is_some_and(|upload| match &upload.destination {
         Location::Bucket(_) => true,
-        Location::Directory(dir) => !here::is_on_machine(dir, boot_id),
+        Location::Directory(dir) => !locality::is_on_machine(dir, boot_id),
     })
 }
 
 /// A backup younger than this is reused when the step is retried or the run is resumed.
-const RECENT: Duration = Duration::from_mins(30);
+const REUSE_WINDOW: Duration = Duration::from_mins(30);
 
 /// Maximum age of the run's snapshot when the node is rebooted. A slow drain or a run left overnight can exceed it.
-const FRESH: Duration = Duration::from_hours(1);
+const MAX_SNAPSHOT_AGE: Duration = Duration::from_hours(1);
 
 /// Fails unless this run's snapshot, or a newer one in the same directory, is recent enough for the reboot. Passes if
 /// the user skipped the backup.
-pub(super) fn still_recent(job: &Job) -> Result<(), Report> {
-    let Some(taken) = job.checkpoint().snapshot_taken else { return Ok(()) };
+pub(super) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
+    let Some(taken) = ctx.checkpoint().snapshot_taken else { return Ok(()) };
     let age = now().since(taken);
-    if age <= FRESH {
+    if age <= MAX_SNAPSHOT_AGE {
         return Ok(());
     }
-    let newest = store::list(&job.backends().settings.snapshot_dir).ok().and_then(|list| {
+    let newest = store::list(&ctx.backends().settings.snapshot_dir).ok().and_then(|list| {
         list.into_iter().find_map(|item| match item {
-            Listed::Snapshot(file) if file.meta.has_quorum => Some(file.meta.taken),
+            SnapshotEntry::Snapshot(file) if file.meta.has_quorum => Some(file.meta.taken),
             _ => None,
         })
     });
-    if newest.is_some_and(|newest| newest > taken && now().since(newest) <= FRESH) {
+    if newest.is_some_and(|newest| newest > taken && now().since(newest) <= MAX_SNAPSHOT_AGE) {
         return Ok(());
     }
-    let why = format!("the etcd snapshot of this run is {} old; the limit is {}", brief(age), brief(FRESH));
-    Err(Report::new(FailureKind::Denied, why)
-        .hint(format!("take another with {}, then try this step again", crate::cmd!("pitstop snapshot"))))
+    let reason = format!(
+        "the etcd snapshot of this run is {} old; the limit is {}",
+        format_duration(age),
+        format_duration(MAX_SNAPSHOT_AGE)
+    );
+    Err(Failure::new(FailureKind::Denied, reason).with_hint(format!(
+        "take another with {}, then try this step again",
+        crate::cmd!("pitstop snapshot")
+    )))
 }
 
 /// Returns the snapshot at `path` if it is valid and recent enough to reuse.
-async fn taken_already(path: Option<PathBuf>) -> Option<SnapshotFile> {
+async fn reusable_snapshot(path: Option<PathBuf>) -> Option<SnapshotFile> {
     let path = path?;
     let file = tokio::task::spawn_blocking(move || store::verify(&path)).await.ok()?.ok()?;
-    (now().since(file.meta.taken) <= RECENT).then_some(file)
+    (now().since(file.meta.taken) <= REUSE_WINDOW).then_some(file)
 }
 
 /// Takes or reuses a snapshot of the main etcd cluster.
-async fn snapshot(job: &Job, rows: &[NodeRow], account: &mut BackupReport) -> Result<SnapshotFile, Report> {
-    if let Some(file) = taken_already(job.checkpoint().snapshot).await {
-        account.add(format!("the snapshot that this run took is there, verified: {}", file.path.display()));
+async fn snapshot_main_cluster(
+    ctx: &StepContext,
+    rows: &[NodeRow],
+    summary: &mut BackupReport,
+) -> Result<SnapshotFile, Failure> {
+    if let Some(file) = reusable_snapshot(ctx.checkpoint().snapshot).await {
+        summary.add(format!("the snapshot that this run took is there, verified: {}", file.path.display()));
         return Ok(file);
     }
-    let etcd = job.backends().etcd.as_ref().ok_or_else(|| {
-        Report::new(FailureKind::Local, "no snapshot can be taken: etcd is not configured")
-            .hint("see [cluster.X.etcd] in the configuration")
+    let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
+        Failure::new(FailureKind::Local, "no snapshot can be taken: etcd is not configured")
+            .with_hint("see [cluster.X.etcd] in the configuration")
     })?;
     if !rows.is_empty() {
-        crate::engine::locate(job.backends(), rows).await;
+        crate::engine::locate_etcd(ctx.backends(), rows).await;
     }
-    let file = take(job, etcd, "store an etcd snapshot", account).await?;
+    let file = take_snapshot(ctx, etcd, "store an etcd snapshot", summary).await?;
     let (path, taken) = (file.path.clone(), file.meta.taken);
-    job.save(|checkpoint| {
+    ctx.save(|checkpoint| {
         checkpoint.snapshot = Some(path);
         checkpoint.snapshot_taken = Some(taken);
     })?;
@@ -255,50 +270,50 @@ async fn snapshot(job: &Job, rows: &[NodeRow], account: &mut BackupReport) -> Re
 }
 
 /// Takes or reuses a snapshot of the additional etcd cluster `name`.
-async fn snapshot_beside(
-    job: &Job,
+async fn snapshot_extra_cluster(
+    ctx: &StepContext,
     name: &str,
     etcd: &Etcd,
-    account: &mut BackupReport,
-) -> Result<SnapshotFile, Report> {
-    if let Some(file) = taken_already(job.checkpoint().snapshots_beside.remove(name)).await {
-        account.add(format!("that of {name} is there, verified: {}", file.path.display()));
+    summary: &mut BackupReport,
+) -> Result<SnapshotFile, Failure> {
+    if let Some(file) = reusable_snapshot(ctx.checkpoint().other_snapshots.remove(name)).await {
+        summary.add(format!("that of {name} is there, verified: {}", file.path.display()));
         return Ok(file);
     }
-    let file = take(job, etcd, &format!("store a snapshot of etcd {name}"), account).await?;
+    let file = take_snapshot(ctx, etcd, &format!("store a snapshot of etcd {name}"), summary).await?;
     let (name, path) = (name.to_owned(), file.path.clone());
-    job.save(|checkpoint| {
-        checkpoint.snapshots_beside.insert(name, path);
+    ctx.save(|checkpoint| {
+        checkpoint.other_snapshots.insert(name, path);
     })?;
     Ok(file)
 }
 
-async fn take(
-    job: &Job,
+async fn take_snapshot(
+    ctx: &StepContext,
     etcd: &Etcd,
-    what: &str,
-    account: &mut BackupReport,
-) -> Result<SnapshotFile, Report> {
-    let change = Change::File(what.to_owned());
-    let dir = &job.backends().settings.snapshot_dir;
-    let file = job
-        .patiently("taking an etcd snapshot", || {
-            let pace = StreamProgress::new(job, String::new());
-            let progress = move |done, total| pace.tell(done, Some(total));
+    description: &str,
+    summary: &mut BackupReport,
+) -> Result<SnapshotFile, Failure> {
+    let change = Change::File(description.to_owned());
+    let dir = &ctx.backends().settings.snapshot_dir;
+    let file = ctx
+        .retry("taking an etcd snapshot", || {
+            let reporter = StreamProgress::new(ctx, String::new());
+            let progress = move |done, total| reporter.update(done, Some(total));
             let request =
-                etcd.snapshot(job.step.node.as_ref(), dir, progress, &job.cancel, job.permit()).boxed();
-            job.change(&change, request)
+                etcd.snapshot(ctx.step.node.as_ref(), dir, progress, &ctx.cancel, ctx.permit()).boxed();
+            ctx.apply_change(&change, request)
         })
         .await?;
-    account.add(format!(
+    summary.add(format!(
         "verified snapshot of {} at revision {}, {}: {}",
         file.meta.member,
         file.meta.revision,
-        bytes(file.meta.size),
+        format_bytes(file.meta.size),
         file.path.display()
     ));
     if !file.meta.has_quorum {
-        account.warn(format!(
+        summary.warn(format!(
             "etcd has no quorum: this is from one member, {}, and may miss the last writes",
             file.meta.member
         ));
@@ -309,61 +324,66 @@ async fn take(
 /// Encrypts the verified files for the configured recipients, skipping those that an earlier attempt encrypted.
 ///
 /// Returns the resulting paths in the input order, so the snapshots come first.
-async fn seal_all(
-    job: &Job,
+async fn encrypt_all(
+    ctx: &StepContext,
     files: Vec<PathBuf>,
-    account: &mut BackupReport,
-) -> Result<Vec<PathBuf>, Report> {
-    let recipients = &job.backends().settings.backup.recipients;
-    let mut sealed = Vec::new();
+    summary: &mut BackupReport,
+) -> Result<Vec<PathBuf>, Failure> {
+    let recipients = &ctx.backends().settings.backup.recipients;
+    let mut encrypted = Vec::new();
     for file in files {
-        let is_open = seal::plain_name(&file) == file;
-        if recipients.is_empty() || !is_open {
-            sealed.push(file);
+        let is_plaintext = encryption::plaintext_path(&file) == file;
+        if recipients.is_empty() || !is_plaintext {
+            encrypted.push(file);
             continue;
         }
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let whom = count(recipients.len(), "reader");
-        let sealing = seal::seal(&file, recipients, job.permit()).boxed();
-        let path =
-            job.change(&Change::File(format!("seal {name} for {whom}")), sealing).await.map_err(|error| {
-                Report::from(error).because(format!("the plain file stays: {}", file.display()))
+        let recipient_count = pluralize(recipients.len(), "reader");
+        let encryption = encryption::encrypt_file(&file, recipients, ctx.permit()).boxed();
+        let path = ctx
+            .apply_change(&Change::File(format!("seal {name} for {recipient_count}")), encryption)
+            .await
+            .map_err(|error| {
+                Failure::from(error).with_cause(format!("the plain file stays: {}", file.display()))
             })?;
-        job.save(|checkpoint| {
-            let own = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
-            for known in own.chain(checkpoint.snapshots_beside.values_mut()).filter(|known| **known == file) {
-                known.clone_from(&path);
+        ctx.save(|checkpoint| {
+            let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
+            for recorded_path in recorded
+                .chain(checkpoint.other_snapshots.values_mut())
+                .filter(|recorded_path| **recorded_path == file)
+            {
+                recorded_path.clone_from(&path);
             }
         })?;
-        account.add(format!("sealed for {whom}: {}", path.display()));
-        sealed.push(path);
+        summary.add(format!("sealed for {recipient_count}: {}", path.display()));
+        encrypted.push(path);
     }
-    Ok(sealed)
+    Ok(encrypted)
 }
 
 /// Uploads the stored files, if an upload destination is configured.
 ///
 /// A failed upload fails the step if the run is a standalone snapshot or the files are on a cluster node. Otherwise it
 /// is a warning, since a backup still exists.
-async fn copy_all(
-    job: &Job,
+async fn upload_all(
+    ctx: &StepContext,
     files: &[PathBuf],
     is_on_node: bool,
-    account: &mut BackupReport,
-) -> Result<(), Report> {
-    let Some(upload) = &job.backends().settings.backup.upload else { return Ok(()) };
+    summary: &mut BackupReport,
+) -> Result<(), Failure> {
+    let Some(upload) = &ctx.backends().settings.backup.upload else { return Ok(()) };
     for file in files {
-        match copies::copy(job, upload, file).await {
-            Ok(words) => account.add(words),
-            Err(report)
+        match copies::upload_file(ctx, upload, file).await {
+            Ok(message) => summary.add(message),
+            Err(failure)
                 if is_on_node
-                    || job.shared.plan.kind == Kind::Snapshot
-                    || report.kind == FailureKind::Cancelled =>
+                    || ctx.shared.plan.kind == Kind::Snapshot
+                    || failure.kind == FailureKind::Cancelled =>
             {
-                let words = account.words.join("; ");
-                return Err(report.because(format!("what stays here: {words}")));
+                let message = summary.messages.join("; ");
+                return Err(failure.with_cause(format!("what stays here: {message}")));
             }
-            Err(report) => account.warn(format!("NOT copied to {}: {report}", upload.to)),
+            Err(failure) => summary.warn(format!("NOT copied to {}: {failure}", upload.destination)),
         }
     }
     Ok(())

@@ -7,23 +7,23 @@ use crate::backend::clock::now;
 use crate::backend::etcd::EtcdCluster;
 use crate::domain::change::Change;
 use crate::domain::etcd::MemberRow;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::ids::NodeName;
 use crate::domain::plan::StepKind;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::run::{Outcome, RunView, Skip, StepState, StepView};
-use crate::domain::text::count;
-use crate::domain::time::brief;
+use crate::domain::run::{Outcome, RunView, SkipReason, StepState, StepView};
+use crate::domain::text::pluralize;
+use crate::domain::time::format_duration;
 use crate::domain::undo::defrag;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
 use futures::FutureExt as _;
 
 /// Compacts the history of each etcd cluster that is full.
-pub(in crate::engine::step) async fn compact(job: &Job) -> StepEnding {
+pub(in crate::engine::step) async fn compact(ctx: &StepContext) -> StepResult {
     let change = Change::Defragment("compact the history of etcd".to_owned());
-    let mut outcome = Outcome::needless("etcd is not full; the API servers compact it every few minutes");
-    for cluster in refresh(job).await?.iter().filter(|cluster| cluster.view.is_full()) {
-        job.patiently("compacting", || job.change(&change, cluster.client.compact(job.permit()).boxed()))
+    let mut outcome = Outcome::not_needed("etcd is not full; the API servers compact it every few minutes");
+    for cluster in refresh(ctx).await?.iter().filter(|cluster| cluster.view.is_full()) {
+        ctx.retry("compacting", || ctx.apply_change(&change, cluster.client.compact(ctx.permit()).boxed()))
             .await?;
         outcome = Outcome::Done("compacted the key history".to_owned());
     }
@@ -31,33 +31,33 @@ pub(in crate::engine::step) async fn compact(job: &Job) -> StepEnding {
 }
 
 /// Disarms the alarm if every member is below its quota, then verifies that a write succeeds and the alarm stays off.
-pub(in crate::engine::step) async fn disarm(job: &Job) -> StepEnding {
-    let steps = job.shared.events.look(|view: &RunView| view.steps.clone()).unwrap_or_default();
+pub(in crate::engine::step) async fn disarm(ctx: &StepContext) -> StepResult {
+    let steps = ctx.shared.events.with_view(|view: &RunView| view.steps.clone()).unwrap_or_default();
     let has_compacted = steps.iter().any(|step| step.step.kind == StepKind::Compact && step.state.is_done());
-    let is_retry = steps.get(job.index).is_some_and(|step| step.attempts > 1);
-    let mut clusters = refresh(job).await?;
+    let is_retry = steps.get(ctx.index).is_some_and(|step| step.attempts > 1);
+    let mut clusters = refresh(ctx).await?;
     if !has_compacted && !is_retry && !clusters.iter().any(|cluster| cluster.view.is_full()) {
-        return Ok(Outcome::needless("there is no alarm"));
+        return Ok(Outcome::not_needed("there is no alarm"));
     }
     let is_allowed = |step: &&StepView| {
         step.step.kind == StepKind::Defragment
-            && !matches!(step.state, StepState::Ended(Outcome::Skipped(Skip::LeftOut), _))
+            && !matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _))
     };
     let nodes: Vec<NodeName> =
         steps.iter().filter(is_allowed).filter_map(|step| step.step.node.clone()).collect();
     // The alarm was raised after the compaction step, or the user may have deleted objects since the last attempt.
     if (!has_compacted || is_retry) && members(&clusters).any(|target| target.member.is_over_quota()) {
-        shrink_again(job, &nodes).boxed().await?;
-        clusters = refresh(job).await?;
+        shrink_again(ctx, &nodes).boxed().await?;
+        clusters = refresh(ctx).await?;
     }
-    require(job, &[below_quota(&clusters, &nodes)]).await?;
+    require(ctx, &[below_quota(&clusters, &nodes)]).await?;
     let (change, mut disarmed) = (defrag::disarm(), 0);
     for cluster in clusters.iter().filter(|cluster| cluster.view.has_nospace()) {
-        let request = || job.change(&change, cluster.client.disarm(job.permit()).boxed());
-        disarmed += job.patiently("disarming the alarm", request).await?;
+        let request = || ctx.apply_change(&change, cluster.client.disarm(ctx.permit()).boxed());
+        disarmed += ctx.retry("disarming the alarm", request).await?;
     }
-    let verified = verify(job, &clusters).boxed().await?;
-    Ok(Outcome::Done(format!("{} disarmed; {verified}", count(disarmed, "alarm"))))
+    let verified = verify(ctx, &clusters).boxed().await?;
+    Ok(Outcome::Done(format!("{} disarmed; {verified}", pluralize(disarmed, "alarm"))))
 }
 
 fn members(clusters: &[EtcdCluster]) -> impl Iterator<Item = DefragTarget<'_>> {
@@ -67,14 +67,14 @@ fn members(clusters: &[EtcdCluster]) -> impl Iterator<Item = DefragTarget<'_>> {
 }
 
 /// Compacts, then defragments the members on `nodes` that are over their quota.
-async fn shrink_again(job: &Job, nodes: &[NodeName]) -> Result<(), Report> {
-    require(job, &checks(job.backends(), &job.shared.plan.nodes).await).await?;
-    compact(job).await?;
+async fn shrink_again(ctx: &StepContext, nodes: &[NodeName]) -> Result<(), Failure> {
+    require(ctx, &checks(ctx.backends(), &ctx.shared.plan.nodes).await).await?;
+    compact(ctx).await?;
     for node in nodes {
         let skip =
             |target: DefragTarget<'_>| (!target.member.is_over_quota()).then(|| "below its quota".to_owned());
-        if let Outcome::Done(sizes) = defragment_node(job, node, skip).await? {
-            job.note(sizes).await;
+        if let Outcome::Done(sizes) = defragment_node(ctx, node, skip).await? {
+            ctx.note(sizes).await;
         }
     }
     Ok(())
@@ -117,41 +117,47 @@ fn below_quota(clusters: &[EtcdCluster], nodes: &[NodeName]) -> Gate {
 }
 
 /// Writes to each cluster, lets the control plane catch up on its own writes, and checks that no alarm returned.
-async fn verify(job: &Job, clusters: &[EtcdCluster]) -> Result<String, Report> {
+async fn verify(ctx: &StepContext, clusters: &[EtcdCluster]) -> Result<String, Failure> {
     let change = Change::Defragment("test a write to etcd".to_owned());
     for cluster in clusters {
-        let write = || job.change(&change, cluster.client.test_write(job.permit()).boxed());
-        job.patiently("testing a write", write).await.map_err(|report| {
-            if report.kind == FailureKind::Denied { report.hint(does_not_fit_hint()) } else { report }
+        let write = || ctx.apply_change(&change, cluster.client.test_write(ctx.permit()).boxed());
+        ctx.retry("testing a write", write).await.map_err(|failure| {
+            if failure.kind == FailureKind::Denied { failure.with_hint(does_not_fit_hint()) } else { failure }
         })?;
     }
-    let interval = job.backends().settings.timing.verify_interval;
-    job.say(format!("a test write succeeded; checking that the alarm stays off for {}", brief(interval)));
+    let interval = ctx.backends().settings.timing.verify_interval;
+    ctx.set_status(format!(
+        "a test write succeeded; checking that the alarm stays off for {}",
+        format_duration(interval)
+    ));
     tokio::time::sleep(interval).await;
-    let clusters = refresh(job).await?;
+    let clusters = refresh(ctx).await?;
     for view in clusters.iter().map(|cluster| &cluster.view) {
         if view.is_full() {
-            let message =
-                format!("{} is full again {} after the alarm was disarmed", view.label(), brief(interval));
-            return Err(Report::new(FailureKind::Denied, message).hint(does_not_fit_hint()));
+            let message = format!(
+                "{} is full again {} after the alarm was disarmed",
+                view.label(),
+                format_duration(interval)
+            );
+            return Err(Failure::new(FailureKind::Denied, message).with_hint(does_not_fit_hint()));
         }
-        if !view.leader().is_some_and(MemberRow::serves) {
+        if !view.leader().is_some_and(MemberRow::is_serving) {
             let message = format!(
                 "could not verify that the alarm stays off: {} has no reachable leader",
                 view.label()
             );
-            return Err(Report::new(FailureKind::Denied, message)
-                .hint(format!("run {}, then retry", crate::cmd!("pitstop check"))));
+            return Err(Failure::new(FailureKind::Denied, message)
+                .with_hint(format!("run {}, then retry", crate::cmd!("pitstop check"))));
         }
     }
     for target in members(&clusters) {
-        if let Some((percent @ 80.., false)) = target.member.fill() {
-            job.warn(format!(
+        if let Some((percent @ 80.., false)) = target.member.quota_usage() {
+            ctx.warn(format!(
                 "{} is still at {percent}% of its quota; delete objects or raise the quota soon",
                 target.name()
             ))
             .await;
         }
     }
-    Ok(format!("a test write succeeded and the alarm stayed off for {}", brief(interval)))
+    Ok(format!("a test write succeeded and the alarm stayed off for {}", format_duration(interval)))
 }

@@ -3,11 +3,11 @@
 use crate::backend::clock::now;
 use crate::backend::etcd::EtcdCluster;
 use crate::domain::etcd::{EtcdView, MemberRow, MemberStatus};
+use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, GateId, Offender, Verdict};
 use crate::domain::ids::NodeName;
-use crate::domain::report::Report;
-use crate::domain::text::bytes;
-use crate::domain::time::brief;
+use crate::domain::text::format_bytes;
+use crate::domain::time::format_duration;
 use crate::engine::settings::Backends;
 use futures::future::join_all;
 use std::time::Duration;
@@ -107,19 +107,20 @@ fn gate(name: GateId, results: impl IntoIterator<Item = CheckResult>) -> Gate {
 ///
 /// A failed gate refuses the run. A gate that is not applicable could not be checked, and its evidence is a warning.
 pub(in crate::engine) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate> {
-    if backends.etcd.as_ref().is_some_and(crate::backend::etcd::Etcd::wants_place)
-        && let Ok(rows) = backends.cluster.node_objects().await
+    if backends.etcd.as_ref().is_some_and(crate::backend::etcd::Etcd::needs_discovery)
+        && let Ok(rows) = backends.cluster.list_node_objects().await
     {
-        crate::engine::locate(backends, &rows).await;
+        crate::engine::locate_etcd(backends, &rows).await;
     }
-    let clusters = match super::read(backends).await.map_err(Report::from) {
+    let clusters = match super::read(backends).await.map_err(Failure::from) {
         Ok(clusters) => clusters,
-        Err(mut report) => {
-            let hint = report
+        Err(mut failure) => {
+            let hint = failure
                 .hint
                 .take()
                 .unwrap_or_else(|| format!("run {} to see how etcd is reached", crate::cmd!("pitstop info")));
-            let offender = Offender::new("EtcdCluster", "etcd", format!("cannot be read: {}", report.line()));
+            let offender =
+                Offender::new("EtcdCluster", "etcd", format!("cannot be read: {}", failure.to_line()));
             return vec![gate(GateId::EtcdQuorum, [CheckResult::Failed(Box::new(offender.hint(hint)))])];
         }
     };
@@ -162,7 +163,7 @@ fn disk_gate(results: impl IntoIterator<Item = CheckResult>) -> Gate {
 }
 
 fn quorum(target: DefragTarget<'_>) -> CheckResult {
-    match target.cluster.view.spares(target.member) {
+    match target.cluster.view.check_can_block(target.member) {
         Ok(evidence) => CheckResult::Passed(evidence),
         Err(why) => failed(
             target.name(),
@@ -223,15 +224,18 @@ async fn live_data_fits(cluster: &EtcdCluster) -> Option<CheckResult> {
     Some(if live.bytes >= quota {
         failed(
             name,
-            format!("holds more live data than its quota of {}, so defragmenting cannot help", bytes(quota)),
+            format!(
+                "holds more live data than its quota of {}, so defragmenting cannot help",
+                format_bytes(quota)
+            ),
             does_not_fit_hint(),
         )
     } else if live.is_complete {
-        CheckResult::Passed(format!("live data: {}", bytes(live.bytes)))
+        CheckResult::Passed(format!("live data: {}", format_bytes(live.bytes)))
     } else {
         CheckResult::Unchecked(format!(
             "the data in use on {name} exceeds its quota of {}; if compaction does not free enough, {}",
-            bytes(quota),
+            format_bytes(quota),
             does_not_fit_hint()
         ))
     })
@@ -248,7 +252,7 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
             let why = error.message;
             return CheckResult::Unchecked(format!(
                 "free disk space on {name} is unchecked ({why}); it needs {}",
-                bytes(needed)
+                format_bytes(needed)
             ));
         }
     };
@@ -258,18 +262,21 @@ async fn disk(target: DefragTarget<'_>, is_compacted: bool) -> CheckResult {
         if live.is_complete {
             needed = needed.min(live.bytes.saturating_mul(2));
         } else if live.bytes < free && !is_compacted {
-            let free = bytes(free);
+            let free = format_bytes(free);
             return CheckResult::Unchecked(format!(
                 "{name} has only {free} free, which is checked again after compaction"
             ));
         }
     }
-    let sizes = format!("{} of free disk space and needs {}", bytes(free), bytes(needed));
+    let sizes = format!("{} of free disk space and needs {}", format_bytes(free), format_bytes(needed));
     if free >= needed {
         return CheckResult::Passed(format!("{name} has {sizes}"));
     }
-    let hint =
-        format!("free {} on the file system of {}, then retry", bytes(needed - free), cluster.database_dir());
+    let hint = format!(
+        "free {} on the file system of {}, then retry",
+        format_bytes(needed - free),
+        cluster.database_dir()
+    );
     failed(name, format!("has only {sizes} for a second copy of its data"), hint)
 }
 
@@ -277,13 +284,13 @@ fn pause(target: DefragTarget<'_>) -> Option<CheckResult> {
     let (name, status) = (target.name(), target.member.current_status()?);
     let time = status.defragment_time();
     Some(if time < LONG_PAUSE {
-        CheckResult::Passed(format!("less than {} per member", brief(LONG_PAUSE)))
+        CheckResult::Passed(format!("less than {} per member", format_duration(LONG_PAUSE)))
     } else {
         CheckResult::Unchecked(format!(
             "{name} has {} in use and may be blocked for {} on a slow disk; kubeadm's liveness probe kills etcd after \
              about 2m, so consider raising its failureThreshold first",
-            bytes(status.db_in_use),
-            brief(time)
+            format_bytes(status.db_in_use),
+            format_duration(time)
         ))
     })
 }

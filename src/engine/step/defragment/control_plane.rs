@@ -8,10 +8,10 @@ use super::{blocks_api_writes, read};
 use crate::backend::clock::now;
 use crate::backend::kube::Cluster;
 use crate::domain::actor::Leader;
+use crate::domain::failure::Failure;
 use crate::domain::gate::{Gate, GateId, Offender, Verdict};
-use crate::domain::report::Report;
-use crate::engine::job::Job;
-use crate::engine::step::gates::{not_passed, show_closed};
+use crate::engine::context::StepContext;
+use crate::engine::step::gates::{checks_failure, report_failing};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub enum ControlPlanePart {
 
 async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
     let ((listed, probes), leaders, clock) =
-        futures::join!(cluster.api_servers(), cluster.leaders(), cluster.server_time());
+        futures::join!(cluster.probe_api_servers(), cluster.fetch_leaders(), cluster.server_time());
     let (probes, clock) = (probes.unwrap_or_default(), clock.unwrap_or_else(|_| now()));
     let api = probes.iter().any(|(_, result)| result.is_ok()).then_some(ControlPlanePart::Api);
     // A server that cannot be probed from here counts while it is listed, because it renews its own entry.
@@ -54,41 +54,41 @@ async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
 }
 
 /// Returns the parts that were healthy when the run started. The first call records them in the journal.
-pub(super) async fn baseline(job: &Job) -> Result<BTreeSet<ControlPlanePart>, Report> {
-    if let Some(parts) = job.checkpoint().healthy_before_defrag {
+pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlanePart>, Failure> {
+    if let Some(parts) = ctx.checkpoint().healthy_before_defrag {
         return Ok(parts);
     }
-    let parts = healthy_parts(&job.backends().cluster).await;
-    job.save(|checkpoint| checkpoint.healthy_before_defrag = Some(parts.clone()))?;
+    let parts = healthy_parts(&ctx.backends().cluster).await;
+    ctx.save(|checkpoint| checkpoint.healthy_before_defrag = Some(parts.clone()))?;
     Ok(parts)
 }
 
 /// Waits until every part of the [`baseline`] is healthy. While etcd is full, it ignores leases and gives up with a
 /// warning instead of failing.
-pub(super) async fn wait(job: &Job) -> Result<(), Report> {
-    let (baseline, started) = (baseline(job).await?, Instant::now());
+pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
+    let (baseline, started) = (baseline(ctx).await?, Instant::now());
     loop {
-        let healthy = healthy_parts(&job.backends().cluster).await;
+        let healthy = healthy_parts(&ctx.backends().cluster).await;
         let missing: Vec<&ControlPlanePart> = baseline.difference(&healthy).collect();
         let is_full =
-            !missing.is_empty() && read(job.backends()).await.is_ok_and(|all| blocks_api_writes(&all));
-        let gates = gates(&missing, is_full).map(|gate| job.shared.accepted.weigh(gate, job.step.kind));
+            !missing.is_empty() && read(ctx.backends()).await.is_ok_and(|all| blocks_api_writes(&all));
+        let gates = gates(&missing, is_full).map(|gate| ctx.shared.accepted.apply(gate, ctx.step.kind));
         let timeout = if is_full { TIMEOUT_WHILE_FULL } else { TIMEOUT };
-        let failure = not_passed(&gates);
+        let failure = checks_failure(&gates);
         if failure.is_some() && started.elapsed() < timeout {
-            show_closed(job, &crate::engine::gate::closed(&gates));
-            tokio::time::sleep(job.backends().settings.timing.poll).await;
+            report_failing(ctx, &crate::engine::gate::failed_gates(&gates));
+            tokio::time::sleep(ctx.backends().settings.timing.poll).await;
             continue;
         }
         if let Some(report) = failure.filter(|_| is_full) {
-            job.warn(format!(
+            ctx.warn(format!(
                 "{}; continuing, because it may not recover while etcd is full",
                 report.message
             ))
             .await;
             return Ok(());
         }
-        return super::require(job, &gates).await;
+        return super::require(ctx, &gates).await;
     }
 }
 

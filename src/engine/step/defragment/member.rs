@@ -3,11 +3,11 @@
 use super::checks::{DefragTarget, before_member};
 use super::{control_plane, refresh, require};
 use crate::domain::change::Change;
+use crate::domain::failure::Failure;
 use crate::domain::ids::NodeName;
-use crate::domain::report::Report;
 use crate::domain::run::Outcome;
-use crate::domain::text::bytes;
-use crate::engine::job::{Job, StepEnding};
+use crate::domain::text::format_bytes;
+use crate::engine::context::{StepContext, StepResult};
 use futures::FutureExt as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,67 +16,74 @@ use tokio::time::Instant;
 const BALANCER_DELAY: Duration = Duration::from_secs(15);
 
 /// Defragments each member on the step's node, unless it has little to gain.
-pub(in crate::engine::step) async fn defragment(job: &Job) -> StepEnding {
-    let is_named = !job.shared.plan.nodes.is_empty();
-    defragment_node(job, job.node()?, |target| target.skip_reason(is_named)).await
+pub(in crate::engine::step) async fn defragment(ctx: &StepContext) -> StepResult {
+    let is_named = !ctx.shared.plan.nodes.is_empty();
+    defragment_node(ctx, ctx.node()?, |target| target.skip_reason(is_named)).await
 }
 
 /// Defragments each member on `node` for which `skip` returns no reason, and waits for the control plane.
 pub(super) async fn defragment_node(
-    job: &Job,
+    ctx: &StepContext,
     node: &NodeName,
     skip: impl Fn(DefragTarget<'_>) -> Option<String>,
-) -> StepEnding {
+) -> StepResult {
     // A resumed run may have stopped while it was waiting after the previous member.
-    control_plane::wait(job).boxed().await?;
-    let clusters = refresh(job).await?;
+    control_plane::wait(ctx).boxed().await?;
+    let clusters = refresh(ctx).await?;
     let (mut results, mut blocked) = (Vec::new(), None);
     for target in DefragTarget::on(&clusters, std::slice::from_ref(node)) {
         if let Some(why) = skip(target) {
             results.push(why);
             continue;
         }
-        require(job, &before_member(target).boxed().await).await?;
-        job.say(format!("defragmenting {}", target.name()));
+        require(ctx, &before_member(target).boxed().await).await?;
+        ctx.set_status(format!("defragmenting {}", target.name()));
         let (change, started) = (Change::Defragment(format!("defragment etcd on {node}")), Instant::now());
-        let size =
-            match job.change(&change, target.cluster.client.defragment(node, job.permit()).boxed()).await {
-                Ok(size) => size,
-                Err(error) if job.cancel.is_cancelled() => return Err(error.into()),
-                Err(error) => return Err(diagnose(job, target, error.into()).boxed().await),
-            };
+        let size = match ctx
+            .apply_change(&change, target.cluster.client.defragment(node, ctx.permit()).boxed())
+            .await
+        {
+            Ok(size) => size,
+            Err(error) if ctx.cancel.is_cancelled() => return Err(error.into()),
+            Err(error) => return Err(diagnose(ctx, target, error.into()).boxed().await),
+        };
         *blocked.get_or_insert(Duration::ZERO) += started.elapsed();
-        results.push(format!("{}: {} before, {} now", target.name(), bytes(size.before), bytes(size.after)));
+        results.push(format!(
+            "{}: {} before, {} now",
+            target.name(),
+            format_bytes(size.before),
+            format_bytes(size.after)
+        ));
     }
     let Some(blocked) = blocked else {
         let none = || format!("{node} hosts no etcd member");
-        return Ok(Outcome::needless(if results.is_empty() { none() } else { results.join("; ") }));
+        return Ok(Outcome::not_needed(if results.is_empty() { none() } else { results.join("; ") }));
     };
-    control_plane::wait(job).boxed().await?;
+    control_plane::wait(ctx).boxed().await?;
     tokio::time::sleep(blocked.min(BALANCER_DELAY)).await;
     Ok(Outcome::Done(results.join("; ")))
 }
 
 /// Adds the member's current state and any temporary file on its disk to the report of a failed defragmentation.
-async fn diagnose(job: &Job, target: DefragTarget<'_>, report: Report) -> Report {
+async fn diagnose(ctx: &StepContext, target: DefragTarget<'_>, failure: Failure) -> Failure {
     let (DefragTarget { cluster, member }, name) = (target, target.name());
-    let (view, files) = futures::join!(cluster.client.look(), cluster.temp_files(member));
+    let (view, files) = futures::join!(cluster.client.fetch_status(), cluster.temp_files(member));
     let current = view.ok().and_then(|view| view.members.into_iter().find(|row| row.id == member.id));
-    let report = report.because(match current {
-        Some(row) if row.serves() => format!("{name} is serving requests"),
+    let failure = failure.with_cause(match current {
+        Some(row) if row.is_serving() => format!("{name} is serving requests"),
         _ => format!("{name} is NOT serving requests now"),
     });
     let (verb, files) = match files {
         Ok(files) if files.is_empty() => {
             let hint =
-                report.hint.clone().unwrap_or_else(|| format!("check etcd's log on {name}, then retry"));
-            return report.because("no temporary file is left").hint(hint);
+                failure.hint.clone().unwrap_or_else(|| format!("check etcd's log on {name}, then retry"));
+            return failure.with_cause("no temporary file is left").with_hint(hint);
         }
         Ok(files) => ("left", files.join(", ")),
         Err(_) => ("may have left", format!("{}/db.tmp.*", cluster.database_dir())),
     };
-    job.asks().await;
-    report.because(format!("etcd {verb} {files} on {name}")).hint(format!(
+    ctx.mark_request_sent().await;
+    failure.with_cause(format!("etcd {verb} {files} on {name}")).with_hint(format!(
         "once etcd's log on {name} shows that the defragmentation has stopped, delete that file and restart the member \
          (before 3.4.35 and 3.5.17, etcd crashes at the next write); then retry"
     ))

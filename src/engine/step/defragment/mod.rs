@@ -13,19 +13,19 @@ pub(in crate::engine) use checks::checks;
 pub use control_plane::ControlPlanePart;
 pub(super) use member::defragment;
 
-use super::gates::{not_passed, open_gates};
+use super::gates::{checks_failure, summarize_passed};
 use crate::backend::error::Error;
 use crate::backend::etcd::{Etcd, EtcdCluster};
 use crate::domain::etcd::EtcdView;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::gate::{Gate, GateId, Verdict};
 use crate::domain::guard::Request;
 use crate::domain::ids::NodeName;
 use crate::domain::lock::LockChoice;
-use crate::domain::plan::{SHORT, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::plan::{SHORT_TIMEOUT, Step, StepKind};
 use crate::domain::run::Outcome;
-use crate::engine::facts::PlanInput;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
+use crate::engine::plan_input::PlanInput;
 use crate::engine::settings::Backends;
 use futures::FutureExt as _;
 use std::collections::BTreeSet;
@@ -34,17 +34,17 @@ use std::time::Duration;
 const MEMBER_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Returns the steps for the requested nodes, or for all voting members if the request names none.
-pub(in crate::engine) fn steps(request: &Request, facts: &PlanInput) -> Vec<Step> {
-    let members = facts.cluster.etcd.iter().flat_map(EtcdView::all_members);
+pub(in crate::engine) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
+    let members = input.cluster.etcd.iter().flat_map(EtcdView::all_members);
     let mut nodes: BTreeSet<&NodeName> =
         members.filter(|member| !member.learner).filter_map(|member| member.node.as_ref()).collect();
     if nodes.is_empty() {
-        nodes.extend(&facts.cluster.etcd_hosts);
+        nodes.extend(&input.cluster.etcd_hosts);
     }
     nodes.retain(|node| request.nodes.is_empty() || request.nodes.contains(node));
     let preflight = Step {
         gates: checks::NAMES.to_vec(),
-        timeout: SHORT,
+        timeout: SHORT_TIMEOUT,
         ..Step::new(
             StepKind::Preflight,
             "check the quorum, and each member's quota and free disk space",
@@ -68,12 +68,12 @@ pub(in crate::engine) fn steps(request: &Request, facts: &PlanInput) -> Vec<Step
     };
     let mut steps = vec![
         preflight,
-        lock(super::lock::plan(first, &facts.settings)),
-        super::backup::plan(None, facts, false),
+        lock(super::lock::plan(first, &input.settings)),
+        super::backup::plan(None, input, false),
         compact,
     ];
     steps.extend(nodes.iter().copied().map(member_step));
-    steps.extend([disarm, lock(super::lock::plan_return(first, &facts.settings))]);
+    steps.extend([disarm, lock(super::lock::plan_release(first, &input.settings))]);
     steps
 }
 
@@ -85,40 +85,45 @@ fn member_step(node: &NodeName) -> Step {
         gates: vec![GateId::EtcdQuorum, GateId::EtcdDisk, GateId::Api, GateId::Leaders],
         timeout: MEMBER_TIMEOUT,
         may_skip: true,
-        ..Step::on(StepKind::Defragment, node, what, "etcdctl defrag --command-timeout=10m  # on that member")
+        ..Step::for_node(
+            StepKind::Defragment,
+            node,
+            what,
+            "etcdctl defrag --command-timeout=10m  # on that member",
+        )
     }
 }
 
 /// Refuses the run unless [`checks()`] pass.
-pub(super) async fn preflight(job: &Job) -> StepEnding {
-    let gates = checks(job.backends(), &job.shared.plan.nodes).boxed().await;
-    require(job, &gates).await?;
-    control_plane::baseline(job).await?;
-    Ok(Outcome::Done(open_gates(&gates, "")))
+pub(super) async fn preflight(ctx: &StepContext) -> StepResult {
+    let gates = checks(ctx.backends(), &ctx.shared.plan.nodes).boxed().await;
+    require(ctx, &gates).await?;
+    control_plane::baseline(ctx).await?;
+    Ok(Outcome::Done(summarize_passed(&gates, "")))
 }
 
 /// Takes the maintenance lock, unless etcd is full and cannot store it.
-pub(super) async fn lock(job: &Job) -> StepEnding {
-    let is_full = || async { read(job.backends()).await.is_ok_and(|clusters| blocks_api_writes(&clusters)) };
+pub(super) async fn lock(ctx: &StepContext) -> StepResult {
+    let is_full = || async { read(ctx.backends()).await.is_ok_and(|clusters| blocks_api_writes(&clusters)) };
     if !is_full().await {
-        let taken = super::lock::take(job).await;
+        let taken = super::lock::acquire(ctx).await;
         if taken.is_ok() || !is_full().await {
             return taken;
         }
     }
-    Ok(Outcome::needless("etcd is full and cannot store the lock"))
+    Ok(Outcome::not_needed("etcd is full and cannot store the lock"))
 }
 
 /// Reports `gates`, those that could not be checked as warnings, and fails unless all of them are open.
-async fn require(job: &Job, gates: &[Gate]) -> Result<(), Report> {
+async fn require(ctx: &StepContext, gates: &[Gate]) -> Result<(), Failure> {
     for gate in gates {
         if gate.verdict == Verdict::NotApplicable {
-            job.warn(gate.evidence.clone()).await;
+            ctx.warn(gate.evidence.clone()).await;
         } else {
-            job.show(gate.clone()).await;
+            ctx.emit_gate(gate.clone()).await;
         }
     }
-    not_passed(gates).map_or(Ok(()), Err)
+    checks_failure(gates).map_or(Ok(()), Err)
 }
 
 async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
@@ -133,11 +138,13 @@ async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
 ///
 /// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would block
 /// the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still releases it.
-async fn refresh(job: &Job) -> Result<Vec<EtcdCluster>, Report> {
-    let clusters = job.patiently("reading the status of etcd", || read(job.backends())).await?;
-    if blocks_api_writes(&clusters) && job.shared.renewer().is_some_and(|renewer| renewer.gone().is_none()) {
-        job.shared.keep(None);
-        job.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is cleared")
+async fn refresh(ctx: &StepContext) -> Result<Vec<EtcdCluster>, Failure> {
+    let clusters = ctx.retry("reading the status of etcd", || read(ctx.backends())).await?;
+    if blocks_api_writes(&clusters)
+        && ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none())
+    {
+        ctx.shared.replace_renewer(None);
+        ctx.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is cleared")
             .await;
     }
     Ok(clusters)

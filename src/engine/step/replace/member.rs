@@ -1,22 +1,22 @@
 //! Removes the lost node's member from each etcd cluster that it belonged to.
 
-use super::{NO_UNDO, lost, reading};
+use super::{NO_UNDO, loss_checks_timeout, lost_node};
 use crate::domain::change::Change;
 use crate::domain::etcd::EtcdView;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::NodeName;
-use crate::domain::plan::{SHORT, Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
+use crate::domain::plan::{SHORT_TIMEOUT, Step, StepKind};
 use crate::domain::run::Outcome;
 use crate::engine::checkpoint::MemberBefore;
-use crate::engine::job::{Job, StepEnding};
+use crate::engine::context::{StepContext, StepResult};
 use crate::engine::settings::Settings;
 
 /// Plans the removal of the etcd members of `node`.
 pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
     Step {
-        timeout: SHORT + reading(settings),
+        timeout: SHORT_TIMEOUT + loss_checks_timeout(settings),
         undo: Some(NO_UNDO.to_owned()),
-        ..Step::on(
+        ..Step::for_node(
             StepKind::RemoveMember,
             node,
             format!("remove the etcd member of {node} for good, through another member"),
@@ -26,54 +26,57 @@ pub(in crate::engine) fn plan(node: &NodeName, settings: &Settings) -> Step {
 }
 
 /// Removes the members by the IDs recorded at the start of the run. Fails if the node now has a different member.
-pub(in crate::engine::step) async fn remove(job: &Job) -> StepEnding {
-    let (node, lost) = (job.node()?, lost(job)?);
-    let etcd = job.backends().etcd.as_ref().ok_or_else(|| {
-        Report::new(FailureKind::Local, "etcd is not configured")
-            .hint("see [cluster.X.etcd] in the configuration")
+pub(in crate::engine::step) async fn remove_members(ctx: &StepContext) -> StepResult {
+    let (node, lost) = (ctx.node()?, lost_node(ctx)?);
+    let etcd = ctx.backends().etcd.as_ref().ok_or_else(|| {
+        Failure::new(FailureKind::Local, "etcd is not configured")
+            .with_hint("see [cluster.X.etcd] in the configuration")
     })?;
-    let rows = job.patiently("reading the nodes", || job.backends().cluster.node_objects()).await?;
-    crate::engine::locate(job.backends(), &rows).await;
-    let view = job.patiently("looking at etcd", || etcd.look()).await?;
+    let rows = ctx.retry("reading the nodes", || ctx.backends().cluster.list_node_objects()).await?;
+    crate::engine::locate_etcd(ctx.backends(), &rows).await;
+    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
     let is_known = |cluster: &EtcdView| {
-        let id = cluster.on_node(node).map(|member| member.id);
-        id.is_none_or(|id| lost.members.iter().any(|known| known.cluster == cluster.name && known.id == id))
+        let id = cluster.member_on(node).map(|member| member.id);
+        id.is_none_or(|id| {
+            lost.members.iter().any(|recorded| recorded.cluster == cluster.name && recorded.id == id)
+        })
     };
     if let Some(cluster) = view.clusters().find(|cluster| !is_known(cluster)) {
-        let words = format!("the {} member on {node} is another one than at the beginning", cluster.label());
-        return Err(Report::new(FailureKind::Identity, words)
-            .hint("somebody works on it already: look at etcdctl member list, then abort"));
+        let messages =
+            format!("the {} member on {node} is another one than at the beginning", cluster.label());
+        return Err(Failure::new(FailureKind::Identity, messages)
+            .with_hint("somebody works on it already: look at etcdctl member list, then abort"));
     }
     if lost.members.is_empty() {
-        return Ok(Outcome::needless(format!("{node} had no etcd member")));
+        return Ok(Outcome::not_needed(format!("{node} had no etcd member")));
     }
-    let mut words = Vec::new();
+    let mut messages = Vec::new();
     for member in &lost.members {
-        words.push(one(job, member).await?);
+        messages.push(remove_one_member(ctx, member).await?);
     }
-    Ok(Outcome::Done(words.join("; ")))
+    Ok(Outcome::Done(messages.join("; ")))
 }
 
 /// Removes one member unless it is already gone, and returns a log message.
-async fn one(job: &Job, member: &MemberBefore) -> Result<String, Report> {
-    let (node, id) = (job.node()?, member.id);
-    let named = job.backends().etcd.as_ref().and_then(|etcd| etcd.named_so(&member.cluster));
-    let etcd = named.ok_or_else(|| {
-        Report::new(FailureKind::NotFound, format!("etcd {} is not looked at any more", member.cluster))
+async fn remove_one_member(ctx: &StepContext, member: &MemberBefore) -> Result<String, Failure> {
+    let (node, id) = (ctx.node()?, member.id);
+    let client = ctx.backends().etcd.as_ref().and_then(|etcd| etcd.cluster_by_name(&member.cluster));
+    let etcd = client.ok_or_else(|| {
+        Failure::new(FailureKind::NotFound, format!("etcd {} is not looked at any more", member.cluster))
     })?;
-    let gone = format!("member {id:x} is on no list any more");
-    let view = job.patiently("looking at etcd", || etcd.look()).await?;
+    let already_removed = format!("member {id:x} is on no list any more");
+    let view = ctx.retry("looking at etcd", || etcd.fetch_status()).await?;
     if view.unseen.is_none() && !view.members.iter().any(|row| row.id == id) {
-        return Ok(gone);
+        return Ok(already_removed);
     }
-    crate::engine::step::recheck::still_open(job).await?;
+    crate::engine::step::recheck::recheck_if_stale(ctx).await?;
     let change = Change::RemoveMember { node: node.clone(), member: id };
-    let go = job.begin_irreversible(&change, |_| {});
-    job.say(format!("removing member {id:x}"));
-    let answer = etcd.remove_member(node, id, job.permit(), go).await;
-    job.answered(&change, &answer);
-    Ok(match answer? {
+    let before_send = ctx.begin_irreversible(&change, |_| {});
+    ctx.set_status(format!("removing member {id:x}"));
+    let result = etcd.remove_member(node, id, ctx.permit(), before_send).await;
+    ctx.record_result(&change, &result);
+    Ok(match result? {
         Some(witness) => format!("member {id:x} removed: {witness} does not list it any more"),
-        None => gone,
+        None => already_removed,
     })
 }

@@ -8,24 +8,28 @@ pub(in crate::engine) mod machine;
 pub(in crate::engine) mod member;
 pub(in crate::engine) mod object;
 
-pub(super) use join::join;
+pub(super) use join::wait_for_join;
 pub(super) use machine::provision;
-pub(super) use member::remove;
-pub(super) use object::delete;
+pub(super) use member::remove_members;
+pub(super) use object::delete_node_object;
 
-use super::gates::PATIENCE_AFTER;
+use super::gates::POST_CHANGE_GRACE;
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::ids::NodeName;
 use crate::domain::node::NodeRow;
 use crate::domain::plan::{Step, StepKind};
-use crate::domain::report::{FailureKind, Report};
 use crate::engine::checkpoint::LostNode;
-use crate::engine::gate::{GatePhase, read_at};
-use crate::engine::job::Job;
+use crate::engine::context::StepContext;
+use crate::engine::gate::{GatePhase, gate_names};
 use crate::engine::settings::Settings;
 use std::time::Duration;
 
 /// Plans the checks that `node` is really lost and that the cluster can tolerate its removal.
-pub(in crate::engine) fn plan_preflight(node: &NodeName, is_master: bool, settings: &Settings) -> Step {
+pub(in crate::engine) fn plan_preflight(
+    node: &NodeName,
+    is_control_plane: bool,
+    settings: &Settings,
+) -> Step {
     let mut unchecked = Vec::new();
     if !settings.service.bmc.contains_key(node) {
         unchecked.push(format!(
@@ -33,10 +37,10 @@ pub(in crate::engine) fn plan_preflight(node: &NodeName, is_master: bool, settin
         ));
     }
     Step {
-        gates: read_at(GatePhase::Loss, is_master),
-        timeout: reading(settings),
+        gates: gate_names(GatePhase::Loss, is_control_plane),
+        timeout: loss_checks_timeout(settings),
         unchecked,
-        ..Step::on(
+        ..Step::for_node(
             StepKind::Preflight,
             node,
             format!("read every gate: {node} is lost, and the others can do without it"),
@@ -50,37 +54,37 @@ pub(in crate::engine) fn plan_preflight(node: &NodeName, is_master: bool, settin
 }
 
 /// Plans a repeat of the preflight checks before anything is removed.
-pub(in crate::engine) fn plan_recheck(node: &NodeName, is_master: bool, settings: &Settings) -> Step {
+pub(in crate::engine) fn plan_recheck(node: &NodeName, is_control_plane: bool, settings: &Settings) -> Step {
     Step {
         kind: StepKind::Recheck,
         what: format!("check every gate again before anything of {node} is removed"),
         unchecked: Vec::new(),
-        ..plan_preflight(node, is_master, settings)
+        ..plan_preflight(node, is_control_plane, settings)
     }
 }
 
 const NO_UNDO: &str = "cannot be undone: only a new machine takes its place";
 
 /// Returns the time allowed for the node loss checks, including the provisioner's check command.
-fn reading(settings: &Settings) -> Duration {
+fn loss_checks_timeout(settings: &Settings) -> Duration {
     let check = settings.service.replace.check.as_ref();
-    settings.timing.gates() + PATIENCE_AFTER + check.map_or(Duration::ZERO, |check| check.limit)
+    settings.timing.checks_timeout() + POST_CHANGE_GRACE + check.map_or(Duration::ZERO, |check| check.timeout)
 }
 
 /// Returns the lost node as recorded by the preflight step.
-fn lost(job: &Job) -> Result<LostNode, Report> {
-    job.checkpoint().lost.ok_or_else(|| {
-        Report::new(FailureKind::Unexpected, "the gates were not read: what is to be removed is unknown")
-            .hint("abort, then start again")
+fn lost_node(ctx: &StepContext) -> Result<LostNode, Failure> {
+    ctx.checkpoint().lost.ok_or_else(|| {
+        Failure::new(FailureKind::Unexpected, "the gates were not read: what is to be removed is unknown")
+            .with_hint("abort, then start again")
     })
 }
 
 /// Fetches the Node object that currently has the lost node's name, if any.
-async fn present(job: &Job) -> Result<Option<NodeRow>, Report> {
-    let node = job.node()?;
-    match job.patiently("reading the node", || job.backends().cluster.node_object(node)).await {
+async fn current_node(ctx: &StepContext) -> Result<Option<NodeRow>, Failure> {
+    let node = ctx.node()?;
+    match ctx.retry("reading the node", || ctx.backends().cluster.fetch_node_object(node)).await {
         Ok(row) => Ok(Some(row)),
-        Err(report) if report.kind == FailureKind::NotFound => Ok(None),
-        Err(report) => Err(report),
+        Err(failure) if failure.kind == FailureKind::NotFound => Ok(None),
+        Err(failure) => Err(failure),
     }
 }

@@ -11,29 +11,29 @@ mod pending;
 mod unit;
 mod versions;
 
-pub(in crate::engine) use fetch::{fetch, plan as plan_fetch};
-pub(in crate::engine) use node::{kubeadm, kubelet, plan_kubeadm, plan_kubelet};
-pub use offers::upgrade_offers;
+pub(in crate::engine) use fetch::{plan as plan_fetch, prefetch};
+pub(in crate::engine) use node::{plan_kubeadm, plan_kubelet, run_kubeadm, upgrade_kubelet};
+pub use offers::fetch_available_upgrades;
 pub(in crate::engine) use pending::pending_nodes;
-pub use versions::{UpgradePlan, upgrade_plan, version_skew};
-pub(in crate::engine) use versions::{check_upgrade, look, plan as plan_versions};
+pub use versions::{UpgradePlan, check_version_skew, plan_upgrade};
+pub(in crate::engine) use versions::{check_upgrade, check_versions, plan as plan_versions};
 
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::plan::StepKind;
-use crate::domain::report::{FailureKind, Report};
 use crate::domain::roll::RollAction;
 use crate::domain::run::StepView;
 use crate::domain::upgrade::Upgrade;
-use crate::engine::job::Job;
+use crate::engine::context::StepContext;
 
 /// Returns whether the run's kubeadm step has been attempted.
-pub(super) fn has_begun(job: &Job) -> bool {
-    let is_begun = |step: &StepView| step.step.kind == StepKind::Kubeadm && step.attempts > 0;
-    job.shared.events.look(|view| view.steps.iter().any(is_begun)).unwrap_or_default()
+pub(super) fn has_kubeadm_started(ctx: &StepContext) -> bool {
+    let is_started = |step: &StepView| step.step.kind == StepKind::Kubeadm && step.attempts > 0;
+    ctx.shared.events.with_view(|view| view.steps.iter().any(is_started)).unwrap_or_default()
 }
 
-fn goal(job: &Job) -> Result<Upgrade, Report> {
-    match job.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
+fn planned_upgrade(ctx: &StepContext) -> Result<Upgrade, Failure> {
+    match ctx.shared.plan.roll.as_ref().map(|roll| &roll.options.action) {
         Some(RollAction::Upgrade(upgrade)) => Ok(*upgrade),
-        _ => Err(Report::new(FailureKind::Unexpected, "this plan names no version to upgrade to")),
+        _ => Err(Failure::new(FailureKind::Unexpected, "this plan names no version to upgrade to")),
     }
 }

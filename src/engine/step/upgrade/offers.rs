@@ -1,47 +1,53 @@
 //! Queries a control-plane host for the available upgrade versions. Read-only.
 
+use crate::domain::failure::{Failure, FailureKind};
 use crate::domain::node::NodeRow;
-use crate::domain::report::{FailureKind, Report};
-use crate::domain::upgrade::{Image, Offers};
+use crate::domain::upgrade::{AvailableUpgrades, Image};
 use crate::domain::version::Version;
 use crate::engine::settings::Backends;
 
-const NAMED: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
+const EXPLICIT_VERSION_HINT: crate::domain::command::LazyText = crate::domain::command::LazyText(|| {
     format!("name the version yourself: {}", crate::cmd!("pitstop upgrade --to v1.36.3"))
 });
 
 /// Returns the versions that the cluster can be upgraded to, and the nodes that are behind its current version.
 ///
 /// Fails if kubeadm does not manage the cluster or no control-plane host can list the versions.
-pub async fn upgrade_offers(backends: &Backends) -> Result<Offers, Report> {
-    let no = |words: &str| Report::new(FailureKind::Denied, words);
-    let known = backends.cluster.kubeadm().await?;
-    let now = known.and_then(|known| Version::read(&known.version)).ok_or_else(|| {
-        no("kubeadm does not manage this cluster").hint("docs/upgrading.md has the way of other clusters")
+pub async fn fetch_available_upgrades(backends: &Backends) -> Result<AvailableUpgrades, Failure> {
+    let denied = |message: &str| Failure::new(FailureKind::Denied, message);
+    let config = backends.cluster.fetch_kubeadm_config().await?;
+    let current = config.and_then(|config| Version::parse_lenient(&config.version)).ok_or_else(|| {
+        denied("kubeadm does not manage this cluster")
+            .with_hint("docs/upgrading.md has the way of other clusters")
     })?;
-    let rows = backends.cluster.node_objects().await?;
+    let rows = backends.cluster.list_node_objects().await?;
     let row = rows.iter().find(|row| row.is_control_plane() && row.is_ready());
     let (Some(hosts), Some(row)) = (&backends.hosts, row) else {
-        return Err(no("no host of the control plane can be asked which versions there are").hint(NAMED));
+        return Err(denied("no host of the control plane can be asked which versions there are")
+            .with_hint(EXPLICIT_VERSION_HINT));
     };
-    let offered =
-        hosts.offered(row, [now.minor, now.minor + 1]).await.map_err(|error| error.report().hint(NAMED))?;
+    let offered = hosts
+        .list_available_versions(row, [current.minor, current.minor + 1])
+        .await
+        .map_err(|error| error.to_failure().with_hint(EXPLICIT_VERSION_HINT))?;
     if offered.is_empty() {
-        return Err(no(&format!("the repositories of {} name no version of kubeadm", row.name)).hint(NAMED));
+        return Err(denied(&format!("the repositories of {} name no version of kubeadm", row.name))
+            .with_hint(EXPLICIT_VERSION_HINT));
     }
-    let offers = Offers::new(now, &offered, Vec::new());
+    let offers = AvailableUpgrades::new(current, &offered, Vec::new());
     let beside = match offers.patch {
-        Some(patch) => images(backends, row, patch).await,
+        Some(patch) => bundled_images(backends, row, patch).await,
         None => Vec::new(),
     };
-    let is_behind = |row: &&NodeRow| Version::read(&row.version).is_some_and(|has| has < now);
+    let is_behind =
+        |row: &&NodeRow| Version::parse_lenient(&row.version).is_some_and(|version| version < current);
     let behind = rows.iter().filter(is_behind).map(|row| row.name.clone()).collect();
-    Ok(Offers { beside, behind, ..offers })
+    Ok(AvailableUpgrades { bundled_images: beside, behind, ..offers })
 }
 
 /// Returns the images that kubeadm on the host lists for a version. Empty if they cannot be listed, as with an older
 /// kubeadm.
-pub(super) async fn images(backends: &Backends, row: &NodeRow, to: Version) -> Vec<Image> {
+pub(super) async fn bundled_images(backends: &Backends, row: &NodeRow, target: Version) -> Vec<Image> {
     let Some(hosts) = &backends.hosts else { return Vec::new() };
-    hosts.images(row, to).await.unwrap_or_default()
+    hosts.list_kubeadm_images(row, target).await.unwrap_or_default()
 }

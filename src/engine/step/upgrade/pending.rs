@@ -5,7 +5,7 @@ use crate::domain::cluster::ClusterState;
 use crate::domain::ids::NodeName;
 use crate::domain::plan::Plan;
 use crate::domain::roll::{RollAction, up_to_date};
-use crate::domain::upgrade::KUBERNETES;
+use crate::domain::upgrade::KUBERNETES_COMPONENTS;
 use crate::engine::settings::Backends;
 
 /// Returns the nodes of `plan` in order, without those that an upgrade will skip. Queries the API server only for an upgrade.
@@ -19,12 +19,12 @@ pub(in crate::engine) async fn pending_nodes(
     else {
         return Ok(plan.nodes.clone());
     };
-    let cluster = ClusterState::of_nodes(backends.cluster.node_objects().await?);
+    let cluster = ClusterState::from_nodes(backends.cluster.list_node_objects().await?);
     let mut skipped = up_to_date(action, &plan.nodes, &cluster);
     if !skipped.is_empty() {
-        for component in backends.cluster.control_planes().await? {
-            let is_outdated =
-                KUBERNETES.contains(&component.name.as_str()) && component.kubernetes() != Some(upgrade.to);
+        for component in backends.cluster.list_control_plane_components().await? {
+            let is_outdated = KUBERNETES_COMPONENTS.contains(&component.name.as_str())
+                && component.kubernetes_version() != Some(upgrade.to);
             if let Some(node) = component.node.filter(|_| is_outdated) {
                 skipped.remove(&node);
             }

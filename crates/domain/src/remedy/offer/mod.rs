@@ -1,7 +1,7 @@
 //! Builds an offer for each applicable remedy, with its preconditions, impact and undo. Each submodule covers one
 //! family of remedies.
 
-mod explained;
+mod manual;
 mod pods;
 mod relax;
 mod skip;
@@ -10,11 +10,11 @@ mod wait;
 
 use super::class::{BlockClass, BlockFinding};
 use super::detect::known_operator;
-use super::facts::{BudgetFacts, CoveredPod, Learned, Workload};
+use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, data_risk};
-use super::keepers::{Keeper, Keepers};
+use super::managers::{FieldManager, Ownership};
 use super::{Remedy, size};
-use crate::budget::Demand;
+use crate::budget::BudgetConstraint;
 use crate::pod::PodRow;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -50,26 +50,30 @@ pub struct Condition {
 
 impl Condition {
     /// Returns the evidence for an unmet precondition, or its description if there is no evidence.
-    pub fn lack(&self) -> &str {
+    pub fn unmet_reason(&self) -> &str {
         if self.why.is_empty() { &self.what } else { &self.why }
     }
 
-    fn new(what: &str, met: Met, why: impl Into<String>) -> Self {
-        Self { what: what.to_owned(), met, why: why.into() }
+    fn new(description: &str, met: Met, reason: impl Into<String>) -> Self {
+        Self { what: description.to_owned(), met, why: reason.into() }
     }
 
-    fn check(what: &str, is_met: bool, why: impl Into<String>) -> Self {
-        Self::new(what, if is_met { Met::Yes } else { Met::No }, why)
+    fn check(description: &str, is_met: bool, reason: impl Into<String>) -> Self {
+        Self::new(description, if is_met { Met::Yes } else { Met::No }, reason)
     }
 
     /// Evaluates a fetched value. The result is unknown if the value could not be fetched.
-    fn known<T>(what: &str, fact: &Learned<T>, judge: impl FnOnce(&T) -> (bool, String)) -> Self {
+    fn from_fetched<T>(
+        description: &str,
+        fact: &Fetched<T>,
+        evaluate: impl FnOnce(&T) -> (bool, String),
+    ) -> Self {
         match fact {
             Ok(fact) => {
-                let (is_met, why) = judge(fact);
-                Self::check(what, is_met, why)
+                let (is_met, reason) = evaluate(fact);
+                Self::check(description, is_met, reason)
             }
-            Err(why) => Self::new(what, Met::Unknown, why),
+            Err(reason) => Self::new(description, Met::Unknown, reason),
         }
     }
 }
@@ -96,7 +100,7 @@ pub struct Offer {
     pub surge: Option<i32>,
     /// The requirement that the PDB has while it is relaxed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub relaxed: Option<Demand>,
+    pub relaxed: Option<BudgetConstraint>,
 }
 
 impl Offer {
@@ -115,18 +119,18 @@ impl Offer {
         }
     }
 
-    fn needs(mut self, condition: Condition) -> Self {
+    fn with_condition(mut self, condition: Condition) -> Self {
         self.conditions.push(condition);
         self
     }
 
-    fn types(mut self, command: impl Into<String>) -> Self {
+    fn with_command(mut self, command: impl Into<String>) -> Self {
         self.commands.push(command.into());
         self
     }
 
-    fn beware(mut self, trap: impl Into<String>) -> Self {
-        self.traps.push(trap.into());
+    fn with_warning(mut self, warning: impl Into<String>) -> Self {
+        self.traps.push(warning.into());
         self
     }
 
@@ -138,47 +142,47 @@ impl Offer {
         self
     }
 
-    fn restores(mut self, words: impl Into<String>) -> Self {
-        self.restores = words.into();
+    fn with_undo(mut self, description: impl Into<String>) -> Self {
+        self.restores = description.into();
         self
     }
 
     /// Returns whether pitstop can apply the remedy and no precondition is known to be unmet.
-    pub fn may_run(&self) -> bool {
-        self.remedy.is_carried_out() && self.missing().is_none()
+    pub fn is_runnable(&self) -> bool {
+        self.remedy.is_automated() && self.first_unmet().is_none()
     }
 
     /// Returns the first unmet precondition.
-    pub fn missing(&self) -> Option<&Condition> {
+    pub fn first_unmet(&self) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.met == Met::No)
     }
 
     /// Returns whether any precondition could not be verified.
-    pub fn is_unsure(&self) -> bool {
+    pub fn is_uncertain(&self) -> bool {
         self.conditions.iter().any(|condition| condition.met == Met::Unknown)
     }
 }
 
 /// Returns the applicable offers, safest first, and notes on what was ruled out or could not be fetched.
-pub(super) fn offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Offer>, Vec<String>) {
+pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Offer>, Vec<String>) {
     let mut notes = Vec::new();
     if findings.is_empty() {
         return (Vec::new(), notes);
     }
-    let case = Case { facts, findings };
-    let mut offers = vec![wait::wait(&case)];
-    offers.extend(explained::safe(&case));
-    offers.extend(surge::surge(&case, &mut notes));
-    offers.extend(surge::restart(&case));
-    offers.extend(relax::allow_unhealthy(&case));
-    offers.extend(pods::delete_unready(&case));
-    offers.extend(relax::relax(&case));
-    offers.extend(skip::skips(&case));
-    offers.extend(pods::delete_healthy(&case));
-    offers.extend(pods::disable_eviction(&case));
-    offers.extend(pods::out_of_service(&case));
-    offers.extend(explained::last_resorts(&case));
-    if facts.is_unprotected() || facts.targets().any(|pod| facts.grave(&pod.row).is_some()) {
+    let diagnosis = Diagnosis { facts, findings };
+    let mut offers = vec![wait::offer_wait(&diagnosis)];
+    offers.extend(manual::safe_offers(&diagnosis));
+    offers.extend(surge::offer_surge(&diagnosis, &mut notes));
+    offers.extend(surge::offer_restart(&diagnosis));
+    offers.extend(relax::offer_allow_unhealthy(&diagnosis));
+    offers.extend(pods::offer_delete_unready(&diagnosis));
+    offers.extend(relax::offer_relax(&diagnosis));
+    offers.extend(skip::skip_offers(&diagnosis));
+    offers.extend(pods::offer_delete_healthy(&diagnosis));
+    offers.extend(pods::offer_disable_eviction(&diagnosis));
+    offers.extend(pods::offer_out_of_service(&diagnosis));
+    offers.extend(manual::last_resort_offers(&diagnosis));
+    if facts.is_unprotected() || facts.targets().any(|pod| facts.dead_node_of(&pod.row).is_some()) {
         // Neither eviction nor deletion terminates a pod on a dead node.
         offers.retain(|offer| {
             matches!(
@@ -188,27 +192,27 @@ pub(super) fn offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (Vec<Off
         });
     }
     for offer in &mut offers {
-        if let Some(why) = data_risk(facts, offer.remedy) {
-            offer.conditions.insert(0, Condition::new("the PDB does not guard data", Met::No, why));
+        if let Some(reason) = data_risk(facts, offer.remedy) {
+            offer.conditions.insert(0, Condition::new("the PDB does not guard data", Met::No, reason));
         }
     }
     offers.sort_by_key(|offer| offer.remedy);
-    for unread in [
-        facts.workloads.as_ref().err().map(|why| format!("the owners of its pods: {why}")),
-        facts.nodes.as_ref().err().map(|why| format!("the nodes: {why}")),
+    for fetch_error in [
+        facts.workloads.as_ref().err().map(|reason| format!("the owners of its pods: {reason}")),
+        facts.nodes.as_ref().err().map(|reason| format!("the nodes: {reason}")),
     ] {
-        notes.extend(unread.map(|words| format!("unknown: {words}")));
+        notes.extend(fetch_error.map(|message| format!("unknown: {message}")));
     }
     (offers, notes)
 }
 
 /// The facts about a PDB and the findings derived from them.
-struct Case<'a> {
+struct Diagnosis<'a> {
     facts: &'a BudgetFacts,
     findings: &'a [BlockFinding],
 }
 
-impl<'a> Case<'a> {
+impl<'a> Diagnosis<'a> {
     fn has(&self, class: BlockClass) -> bool {
         self.findings.iter().any(|finding| finding.class == class)
     }
@@ -228,82 +232,92 @@ impl<'a> Case<'a> {
         self.facts.targets().filter(|pod| pod.row.deleting.is_none())
     }
 
-    fn first(&self, ready: bool) -> Option<&'a CoveredPod> {
+    fn first_target(&self, ready: bool) -> Option<&'a CoveredPod> {
         self.targets().find(|pod| pod.row.ready == ready)
     }
 
     /// Returns the workload that owns the target pods, or `None` if there are several. Falls back to the PDB's only
     /// workload if no target has one.
-    fn workload(&self) -> Learned<Option<&'a Workload>> {
+    fn workload(&self) -> Fetched<Option<&'a Workload>> {
         let workloads = self.facts.workloads.as_ref().map_err(Clone::clone)?;
-        let mut of_targets =
+        let mut owners =
             self.targets().filter_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
-        match of_targets.next() {
-            Some(first) if of_targets.all(|other| other.key == first.key) => Ok(Some(first)),
+        match owners.next() {
+            Some(first) if owners.all(|other| other.key == first.key) => Ok(Some(first)),
             Some(_) => Ok(None),
-            None => Ok(self.facts.only_workload()),
+            None => Ok(self.facts.single_workload()),
         }
     }
 
-    fn needs_target(&self) -> Condition {
+    fn target_condition(&self) -> Condition {
         let names: Vec<&str> = self.targets().map(|pod| pod.row.key.name.as_str()).collect();
-        let why = match names.as_slice() {
+        let reason = match names.as_slice() {
             [] => "none of its pods is on a cordoned node. Cordon the node, or name the pod".to_owned(),
-            [one] => (*one).to_owned(),
-            [first, more @ ..] => format!("{first} and {} more", more.len()),
+            [name] => (*name).to_owned(),
+            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
         };
-        Condition::check("a pod that is to move", !names.is_empty(), why)
+        Condition::check("a pod that is to move", !names.is_empty(), reason)
     }
 
-    fn needs_room(&self) -> Condition {
-        Condition::known("another node has room for the new pod", &self.facts.room, |nodes| {
-            match nodes.as_slice() {
+    fn capacity_condition(&self) -> Condition {
+        Condition::from_fetched(
+            "another node has room for the new pod",
+            &self.facts.candidate_nodes,
+            |nodes| match nodes.as_slice() {
                 [] => (false, "no schedulable node has room for one more pod".to_owned()),
-                [one] => (true, one.to_string()),
-                [one, more @ ..] => (true, format!("{one} and {} more", more.len())),
-            }
-        })
+                [node] => (true, node.to_string()),
+                [node, rest @ ..] => (true, format!("{node} and {} more", rest.len())),
+            },
+        )
     }
 }
 
 /// Lists first what bypassing the PDB of a known operator would cost.
-fn past_operator(case: &Case<'_>, mut offer: Offer) -> Offer {
-    let Some((operator, _)) = known_operator(case.facts) else { return offer };
+fn add_operator_risk(diagnosis: &Diagnosis<'_>, mut offer: Offer) -> Offer {
+    let Some((operator, _)) = known_operator(diagnosis.facts) else { return offer };
     offer.traps.insert(0, operator.loss.to_owned());
     offer
 }
 
 /// Checks that no deployment tool reverts changes to `fields`. Returns the precondition and an optional warning.
-fn kept_by(keepers: &Keepers, fields: &[&str], namespace: &str) -> (Condition, Option<String>) {
-    let what = format!("no other tool resets {}", fields.join(" or "));
-    match keepers.of(fields) {
+fn check_field_managers(
+    ownership: &Ownership,
+    fields: &[&str],
+    namespace: &str,
+) -> (Condition, Option<String>) {
+    let description = format!("no other tool resets {}", fields.join(" or "));
+    match ownership.manager_of(fields) {
         None => {
             let others: Vec<&str> =
-                keepers.others(fields).into_iter().map(super::keepers::Tool::name).collect();
-            let why = match others.as_slice() {
+                ownership.other_trackers(fields).into_iter().map(super::managers::DeployTool::name).collect();
+            let reason = match others.as_slice() {
                 [] => "no such manager in managedFields".to_owned(),
                 names => format!("{} tracks it and does not manage that field", names.join(", ")),
             };
-            (Condition::new(&what, Met::Yes, why), None)
+            (Condition::new(&description, Met::Yes, reason), None)
         }
-        Some(Keeper { tool, evidence, .. }) if !tool.reverts() => {
-            let trap = format!("{} writes it again at the next release", tool.name());
-            (Condition::new(&what, Met::Yes, format!("{evidence}: only a release writes it")), Some(trap))
+        Some(FieldManager { tool, evidence, .. }) if !tool.reverts_changes() => {
+            let warning = format!("{} writes it again at the next release", tool.name());
+            (
+                Condition::new(&description, Met::Yes, format!("{evidence}: only a release writes it")),
+                Some(warning),
+            )
         }
-        Some(keeper) => {
-            let words = format!(
+        Some(manager) => {
+            let message = format!(
                 "{}: {} resets it within minutes unless it is suspended",
-                keeper.evidence,
-                keeper.tool.name()
+                manager.evidence,
+                manager.tool.name()
             );
-            let trap = format!("suspend {} first: {}", keeper.tool.name(), keeper.suspend(namespace));
-            (Condition::new(&what, Met::Unknown, words), Some(trap))
+            let warning =
+                format!("suspend {} first: {}", manager.tool.name(), manager.suspend_command(namespace));
+            (Condition::new(&description, Met::Unknown, message), Some(warning))
         }
     }
 }
 
 /// Returns the PDB's expected pod count, or the number of covered pods if the status has none.
-fn counted(facts: &BudgetFacts) -> i32 {
+fn expected_pods(facts: &BudgetFacts) -> i32 {
     if facts.budget.expected > 0 {
         facts.budget.expected
     } else {
@@ -313,11 +327,11 @@ fn counted(facts: &BudgetFacts) -> i32 {
 
 /// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The last two
 /// cases add a note.
-fn small_surge(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
-    let pods = counted(facts);
-    match size::surge(facts.spec.demand, pods) {
+fn surge_size(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
+    let pods = expected_pods(facts);
+    match size::required_surge(facts.spec.demand, pods) {
         Some(0) => None,
-        Some(delta) if delta <= size::LARGEST_SURGE => Some(delta),
+        Some(delta) if delta <= size::MAX_SURGE => Some(delta),
         Some(delta) => {
             notes.push(format!(
                 "{} of {pods} would need {delta} more pods: too many to offer",

@@ -1,138 +1,151 @@
 //! Remedies that temporarily change the PDB, either for one eviction or for unready pods.
 
-use super::{Case, Condition, Met, Offer, counted, kept_by, past_operator};
-use crate::budget::{Amount, Demand, UnhealthyPolicy};
+use super::{Condition, Diagnosis, Met, Offer, add_operator_risk, check_field_managers, expected_pods};
+use crate::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::change::BudgetSpec;
 use crate::remedy::class::BlockClass;
-use crate::remedy::{Remedy, size, words};
+use crate::remedy::{Remedy, kubectl, size};
 
 /// The first Kubernetes minor version that enables `unhealthyPodEvictionPolicy` by default (beta).
-const KNOWS_POLICY: u32 = 27;
+const UNHEALTHY_POLICY_MIN_MINOR: u32 = 27;
 
-fn operator_condition(case: &Case<'_>) -> Option<Condition> {
-    let owner = case.facts.keepers.operator()?;
-    let why = format!("{} {} owns it and writes it again", owner.kind, owner.name);
-    Some(Condition::check("no operator keeps the budget", false, why))
+fn operator_condition(diagnosis: &Diagnosis<'_>) -> Option<Condition> {
+    let owner = diagnosis.facts.ownership.operator()?;
+    let reason = format!("{} {} owns it and writes it again", owner.kind, owner.name);
+    Some(Condition::check("no operator keeps the budget", false, reason))
 }
 
 /// Offers to allow the eviction of unready pods regardless of the PDB.
-pub(super) fn allow_unhealthy(case: &Case<'_>) -> Option<Offer> {
-    if !case.has(BlockClass::AppUnhealthy) || case.has(BlockClass::Overlap) {
+pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
+    if !diagnosis.has(BlockClass::AppUnhealthy) || diagnosis.has(BlockClass::Overlap) {
         return None;
     }
-    let facts = case.facts;
+    let facts = diagnosis.facts;
     if facts.budget.unhealthy == UnhealthyPolicy::AlwaysAllow {
         return None;
     }
-    let ours = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..facts.spec };
-    let (set, back) = words::patch(facts, ours);
-    let unready: Vec<_> = case.targets().filter(|pod| !pod.row.ready).collect();
-    let (kept, trap) =
-        kept_by(&facts.keepers, &["spec.unhealthyPodEvictionPolicy"], &facts.budget.key.namespace);
+    let patched = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..facts.spec };
+    let (apply, revert) = kubectl::patch(facts, patched);
+    let unready: Vec<_> = diagnosis.targets().filter(|pod| !pod.row.ready).collect();
+    let (manager_condition, warning) = check_field_managers(
+        &facts.ownership,
+        &["spec.unhealthyPodEvictionPolicy"],
+        &facts.budget.key.namespace,
+    );
     let mut offer = Offer::new(Remedy::AllowUnhealthy, "Evicts pods that are not Ready; no extra downtime")
-        .needs(case.needs_target())
-        .needs(Condition::check(
+        .with_condition(diagnosis.target_condition())
+        .with_condition(Condition::check(
             "a pod that is to move is not Ready",
             !unready.is_empty(),
             unready.first().map_or("all of them are Ready", |pod| &pod.row.key.name),
         ))
-        .needs(Condition::known("the server knows the policy (1.27)", &facts.minor, |minor| {
-            (*minor >= KNOWS_POLICY, format!("1.{minor}"))
-        }))
-        .needs(kept)
-        .types(set);
+        .with_condition(Condition::from_fetched(
+            "the server knows the policy (1.27)",
+            &facts.server_minor,
+            |minor| (*minor >= UNHEALTHY_POLICY_MIN_MINOR, format!("1.{minor}")),
+        ))
+        .with_condition(manager_condition)
+        .with_command(apply);
     for pod in unready {
-        offer = offer.types(words::evict(&pod.row.key));
+        offer = offer.with_command(kubectl::evict(&pod.row.key));
     }
-    offer.conditions.extend(operator_condition(case));
-    offer.traps.extend(trap);
-    if case.has(BlockClass::OperatorOwned) {
-        offer = offer.beware("in a quorum application a member that is not Ready may hold the newest data");
+    offer.conditions.extend(operator_condition(diagnosis));
+    offer.traps.extend(warning);
+    if diagnosis.has(BlockClass::OperatorOwned) {
+        offer =
+            offer.with_warning("in a quorum application a member that is not Ready may hold the newest data");
     }
     Some(
         offer
-            .types(back)
-            .beware("pods that are only starting may be let go too while it lasts")
-            .restores("the policy goes back right after the evictions"),
+            .with_command(revert)
+            .with_warning("pods that are only starting may be let go too while it lasts")
+            .with_undo("the policy goes back right after the evictions"),
     )
 }
 
 /// Offers to relax the PDB just enough for one eviction.
-pub(super) fn relax(case: &Case<'_>) -> Option<Offer> {
+pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let classes = [BlockClass::StructuralZero, BlockClass::AppUnhealthy, BlockClass::Uncomputed];
-    if !case.has_any(&classes) || case.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
+    if !diagnosis.has_any(&classes) || diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
         return None;
     }
-    let facts = case.facts;
-    let relaxed = relaxed(case)?;
-    let ours = BudgetSpec { demand: relaxed, ..facts.spec };
-    let (set, back) = words::patch(facts, ours);
+    let facts = diagnosis.facts;
+    let relaxed = relaxed_demand(diagnosis)?;
+    let patched = BudgetSpec { demand: relaxed, ..facts.spec };
+    let (apply, revert) = kubectl::patch(facts, patched);
     let field = match facts.spec.demand {
-        Demand::MaxUnavailable(_) => "spec.maxUnavailable",
+        BudgetConstraint::MaxUnavailable(_) => "spec.maxUnavailable",
         _ => "spec.minAvailable",
     };
-    let (kept, trap) = kept_by(&facts.keepers, &[field], &facts.budget.key.namespace);
-    let target = case.first(true).or_else(|| case.targets().next());
-    let is_computed = facts.controller.as_ref().is_ok_and(|age| age.as_secs() <= 30);
-    let is_down =
-        target.map_or(facts.healthy() == 1, |pod| case.is_down_without(|other| other.key == pod.row.key));
+    let (manager_condition, warning) =
+        check_field_managers(&facts.ownership, &[field], &facts.budget.key.namespace);
+    let target = diagnosis.first_target(true).or_else(|| diagnosis.targets().next());
+    let is_computed = facts.controller_lease_age.as_ref().is_ok_and(|age| age.as_secs() <= 30);
+    let is_down = target
+        .map_or(facts.healthy() == 1, |pod| diagnosis.is_down_without(|other| other.key == pod.row.key));
     let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));
     let mut offer = Offer::new(
         Remedy::Relax,
         &format!("One pod fewer for a moment: {left} of {} healthy", facts.healthy()),
     )
     .downtime_if(is_down, "until the next one is Ready")
-    .needs(case.needs_target())
-    .needs(Condition::known("the controller of budgets is at work", &facts.controller, |age| {
-        (is_computed, format!("its lease was renewed {} ago", crate::time::brief(*age)))
-    }))
-    .needs(nothing_else(case))
-    .needs(case.needs_room())
-    .needs(kept)
-    .types(set)
-    .types(words::watch(facts));
+    .with_condition(diagnosis.target_condition())
+    .with_condition(Condition::from_fetched(
+        "the controller of budgets is at work",
+        &facts.controller_lease_age,
+        |age| (is_computed, format!("its lease was renewed {} ago", crate::time::format_duration(*age))),
+    ))
+    .with_condition(check_no_concurrent_eviction(diagnosis))
+    .with_condition(diagnosis.capacity_condition())
+    .with_condition(manager_condition)
+    .with_command(apply)
+    .with_command(kubectl::watch(facts));
     if let Some(pod) = target {
-        offer = offer.types(words::evict(&pod.row.key));
+        offer = offer.with_command(kubectl::evict(&pod.row.key));
     }
-    offer.conditions.extend(operator_condition(case));
-    offer.traps.extend(trap);
+    offer.conditions.extend(operator_condition(diagnosis));
+    offer.traps.extend(warning);
     offer.relaxed = Some(relaxed);
     if is_down {
-        offer = offer.beware("no pod serves until the new one is Ready");
+        offer = offer.with_warning("no pod serves until the new one is Ready");
     }
     let offer = offer
-        .types(back)
-        .beware("until then another drain may use the free place")
-        .restores("the budget is restored right after the eviction");
-    Some(past_operator(case, offer))
+        .with_command(revert)
+        .with_warning("until then another drain may use the free place")
+        .with_undo("the budget is restored right after the eviction");
+    Some(add_operator_risk(diagnosis, offer))
 }
 
-fn relaxed(case: &Case<'_>) -> Option<Demand> {
-    let facts = case.facts;
+fn relaxed_demand(diagnosis: &Diagnosis<'_>) -> Option<BudgetConstraint> {
+    let facts = diagnosis.facts;
     let row = &facts.budget;
     // Percentages and `maxUnavailable` depend on the owners' scale. An integer `minAvailable` works even if that lookup
     // fails.
-    if facts.is_dead() || row.expected == 0 {
-        let healthy = facts.pods.iter().filter(|pod| row.counts(&pod.row)).count();
+    if facts.is_status_stale() || row.expected == 0 {
+        let healthy = facts.pods.iter().filter(|pod| row.counts_as_healthy(&pod.row)).count();
         let healthy = i32::try_from(healthy).unwrap_or(i32::MAX);
-        return (healthy > 0).then_some(Demand::MinAvailable(Amount::Pods(healthy - 1)));
+        return (healthy > 0).then_some(BudgetConstraint::MinAvailable(Amount::Pods(healthy - 1)));
     }
-    size::relaxed(facts.spec.demand, row.healthy, counted(facts))
+    size::relaxed_demand(facts.spec.demand, row.healthy, expected_pods(facts))
 }
 
 /// Checks that no other eviction can consume the extra disruption.
-fn nothing_else(case: &Case<'_>) -> Condition {
-    let what = "nothing else is being drained under this budget";
-    let disrupted = &case.facts.budget.disrupted;
+fn check_no_concurrent_eviction(diagnosis: &Diagnosis<'_>) -> Condition {
+    let description = "nothing else is being drained under this budget";
+    let disrupted = &diagnosis.facts.budget.disrupted;
     if !disrupted.is_empty() {
-        return Condition::check(what, false, format!("{} is going", disrupted.join(", ")));
+        return Condition::check(description, false, format!("{} is going", disrupted.join(", ")));
     }
     let mut nodes: Vec<&str> =
-        case.facts.targets().filter_map(|pod| pod.row.node.as_ref().map(|node| node.as_str())).collect();
+        diagnosis.facts.targets().filter_map(|pod| pod.row.node.as_ref().map(|node| node.as_str())).collect();
     nodes.sort_unstable();
     nodes.dedup();
     if nodes.len() > 1 {
-        return Condition::new(what, Met::Unknown, format!("its pods are on cordoned {}", nodes.join(", ")));
+        return Condition::new(
+            description,
+            Met::Unknown,
+            format!("its pods are on cordoned {}", nodes.join(", ")),
+        );
     }
-    Condition::new(what, Met::Yes, "no other eviction is under way")
+    Condition::new(description, Met::Yes, "no other eviction is under way")
 }

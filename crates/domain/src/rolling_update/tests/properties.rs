@@ -4,24 +4,24 @@
 use super::*;
 use proptest::prelude::*;
 
-fn step(story: &mut RollStory, what: u8, on: &str) {
-    let exists = story.world.nodes.contains_key(&NodeName::from(on));
-    match what {
-        7 if !exists => story.add(on),
+fn apply_action(sim: &mut Simulation, action: u8, target: &str) {
+    let exists = sim.cluster.nodes.contains_key(&NodeName::from(target));
+    match action {
+        7 if !exists => sim.add(target),
         _ if !exists => {}
-        0 => story.cordon(on, "x"),
-        1 => story.uncordon(on),
-        2 => story.drain(on, 2),
-        3 => story.away(on),
-        4 => story.ready(on),
-        5 => story.boot(on),
-        6 => story.remove(on),
-        7 => story.change(on, |row| row.version = NEW.into()),
-        8 => story.budget(3, 3, 0),
-        9 => story.budget(3, 2, 1),
-        10 => story.change(on, |row| row.foreign_locks = vec!["kops: scheduled for update".into()]),
-        11 => story.change(on, |row| row.foreign_locks.clear()),
-        _ => story.wait(400),
+        0 => sim.cordon(target, "x"),
+        1 => sim.uncordon(target),
+        2 => sim.drain(target, 2),
+        3 => sim.set_unreachable(target),
+        4 => sim.set_ready(target),
+        5 => sim.change_boot_id(target),
+        6 => sim.remove(target),
+        7 => sim.update_node(target, |row| row.version = NEW_VERSION.into()),
+        8 => sim.set_budget(3, 3, 0),
+        9 => sim.set_budget(3, 2, 1),
+        10 => sim.update_node(target, |row| row.foreign_locks = vec!["kops: scheduled for update".into()]),
+        11 => sim.update_node(target, |row| row.foreign_locks.clear()),
+        _ => sim.advance(400),
     }
 }
 
@@ -33,25 +33,25 @@ proptest! {
         steps in proptest::collection::vec((0u8..13, 0usize..7), 1..50),
     ) {
         let names = ["cp-1", "cp-2", "worker-1", "worker-2", "worker-3", "worker-8", "worker-9"];
-        let mut story = RollStory::new(2, 3);
+        let mut story = Simulation::new(2, 3);
         for (what, on) in steps {
-            let lines = story.rolling_update.timeline.end();
+            let lines = story.rolling_update.timeline.next_index();
             let began = story.rolling_update.began();
-            step(&mut story, what, names[on]);
-            story.wait(1);
+            apply_action(&mut story, what, names[on]);
+            story.advance(1);
             let members = story.rolling_update.members();
-            let of = |phase: TurnPhase| members.iter().filter(|track| track.phase == phase).count();
-            let sum = TurnPhase::ALL.into_iter().map(of).sum::<usize>();
+            let of = |phase: NodePhase| members.iter().filter(|track| track.phase == phase).count();
+            let sum = NodePhase::ALL.into_iter().map(of).sum::<usize>();
             let (done, total) = story.rolling_update.progress();
             prop_assert_eq!(total, sum);
-            prop_assert_eq!(done, of(TurnPhase::Done));
+            prop_assert_eq!(done, of(NodePhase::Done));
             prop_assert_eq!(
-                done + story.rolling_update.at_work().len() + of(TurnPhase::Waiting) + of(TurnPhase::Failed), total
+                done + story.rolling_update.active_nodes().len() + of(NodePhase::Waiting) + of(NodePhase::Failed), total
             );
-            prop_assert!(story.rolling_update.timeline.end() >= lines || story.rolling_update.began() != began);
+            prop_assert!(story.rolling_update.timeline.next_index() >= lines || story.rolling_update.began() != began);
             for track in members {
                 let spent: Duration = track.spent.values().sum();
-                if let Some(took) = track.took.filter(|_| track.phase == TurnPhase::Done && track.flaps == 0) {
+                if let Some(took) = track.took.filter(|_| track.phase == NodePhase::Done && track.flaps == 0) {
                     prop_assert!(spent <= took + Duration::from_secs(1), "{spent:?} {took:?}");
                 }
                 prop_assert!(track.load.left <= track.load.total);

@@ -3,24 +3,24 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::core::between;
-use super::{Column, Layout, age, items, labels, number, since, text_or};
-use crate::api::selector::object_text;
+use super::core::format_elapsed;
+use super::{Column, Layout, age, format_age, format_labels, items, number, text_or};
+use crate::api::selector::format_label_selector;
 use crate::store::resources::{
     CONTROLLER_REVISIONS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS,
 };
 use crate::store::{Resource, meta};
 
 /// Returns the table layout for a workload resource, or `None` for any other.
-pub(super) fn layout(r: &Resource) -> Option<Layout> {
-    let (columns, cells): (&'static [Column], super::Cells) = match r {
-        r if *r == DEPLOYMENTS => (DEPLOYMENT, deployment),
-        r if *r == REPLICA_SETS => (REPLICA_SET, replica_set),
-        r if *r == STATEFUL_SETS => (STATEFUL_SET, stateful_set),
-        r if *r == DAEMON_SETS => (DAEMON_SET, daemon_set),
-        r if *r == JOBS => (JOB, job),
-        r if *r == CRON_JOBS => (CRON_JOB, cron_job),
-        r if *r == CONTROLLER_REVISIONS => (REVISION, revision),
+pub(super) fn layout(resource: &Resource) -> Option<Layout> {
+    let (columns, cells): (&'static [Column], super::CellsFn) = match resource {
+        resource if *resource == DEPLOYMENTS => (DEPLOYMENT, deployment),
+        resource if *resource == REPLICA_SETS => (REPLICA_SET, replica_set),
+        resource if *resource == STATEFUL_SETS => (STATEFUL_SET, stateful_set),
+        resource if *resource == DAEMON_SETS => (DAEMON_SET, daemon_set),
+        resource if *resource == JOBS => (JOB, job),
+        resource if *resource == CRON_JOBS => (CRON_JOB, cron_job),
+        resource if *resource == CONTROLLER_REVISIONS => (REVISION, revision),
         _ => return None,
     };
     Some(Layout { columns, cells })
@@ -32,16 +32,16 @@ fn name(object: &Value) -> Value {
 
 /// Returns the comma-separated names and images of a pod template's containers.
 fn containers(spec: &Value) -> (Value, Value) {
-    let all = items(&spec["template"]["spec"]["containers"]);
+    let containers = items(&spec["template"]["spec"]["containers"]);
     let joined = |field: &str| {
-        let texts: Vec<&str> = all.iter().filter_map(|c| c[field].as_str()).collect();
+        let texts: Vec<&str> = containers.iter().filter_map(|c| c[field].as_str()).collect();
         json!(texts.join(","))
     };
     (joined("name"), joined("image"))
 }
 
 fn selector(spec: &Value) -> Value {
-    let text = object_text(&spec["selector"]);
+    let text = format_label_selector(&spec["selector"]);
     json!(if text.is_empty() { "<none>".to_owned() } else { text })
 }
 
@@ -137,7 +137,7 @@ fn daemon_set(object: &Value, now: Timestamp) -> Vec<Value> {
         count("numberReady"),
         count("updatedNumberScheduled"),
         count("numberAvailable"),
-        json!(labels(&spec["template"]["spec"]["nodeSelector"])),
+        json!(format_labels(&spec["template"]["spec"]["nodeSelector"])),
         age(object, now),
         names,
         images,
@@ -172,7 +172,7 @@ fn job(object: &Value, now: Timestamp) -> Vec<Value> {
     };
     let succeeded = number(&status["succeeded"]);
     let completions = match (spec["completions"].as_i64(), number(&spec["parallelism"])) {
-        (Some(wanted), _) => format!("{succeeded}/{wanted}"),
+        (Some(desired), _) => format!("{succeeded}/{desired}"),
         (None, parallel) if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
         (None, _) => format!("{succeeded}/1"),
     };
@@ -180,7 +180,7 @@ fn job(object: &Value, now: Timestamp) -> Vec<Value> {
         name(object),
         json!(state),
         json!(completions),
-        json!(between(&status["startTime"], &status["completionTime"], now)),
+        json!(format_elapsed(&status["startTime"], &status["completionTime"], now)),
         age(object, now),
         names,
         images,
@@ -211,7 +211,7 @@ fn cron_job(object: &Value, now: Timestamp) -> Vec<Value> {
         text_or(&spec["timeZone"], "<none>"),
         json!(if spec["suspend"] == true { "True" } else { "False" }),
         json!(items(&status["active"]).len()),
-        json!(if last.is_null() { "<none>".to_owned() } else { since(last, now) }),
+        json!(if last.is_null() { "<none>".to_owned() } else { format_age(last, now) }),
         age(object, now),
         names,
         images,
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workloads_show_their_counts() {
+    fn workload_rows_show_counts_and_status() {
         let object = json!({
             "metadata": { "name": "web" },
             "spec": { "replicas": 3, "selector": { "matchLabels": { "app": "web" } },

@@ -3,24 +3,24 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Layout, age, human, items, labels, number, pod, since, text_or};
+use super::{Layout, age, format_age, format_duration, format_labels, items, number, pod, text_or};
 use crate::store::resources::{
     CONFIG_MAPS, ENDPOINTS, EVENTS, NAMESPACES, NODES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::store::{Resource, clock, meta};
 
 /// Returns the table layout for a core resource, or `None` if it has none.
-pub(super) fn layout(r: &Resource) -> Option<Layout> {
-    let (columns, cells): (&'static [super::Column], super::Cells) = match r {
-        r if *r == PODS => (pod::COLUMNS, pod::cells),
-        r if *r == NODES => (NODE, node),
-        r if *r == NAMESPACES => (NAMESPACE, namespace),
-        r if *r == EVENTS => (EVENT, event),
-        r if *r == SERVICES => (SERVICE, service),
-        r if *r == ENDPOINTS => (ENDPOINT, endpoints),
-        r if *r == CONFIG_MAPS => (CONFIG_MAP, config_map),
-        r if *r == SERVICE_ACCOUNTS => (SERVICE_ACCOUNT, service_account),
-        r if *r == SECRETS => (SECRET, secret),
+pub(super) fn layout(resource: &Resource) -> Option<Layout> {
+    let (columns, cells): (&'static [super::Column], super::CellsFn) = match resource {
+        resource if *resource == PODS => (pod::COLUMNS, pod::cells),
+        resource if *resource == NODES => (NODE, node),
+        resource if *resource == NAMESPACES => (NAMESPACE, namespace),
+        resource if *resource == EVENTS => (EVENT, event),
+        resource if *resource == SERVICES => (SERVICE, service),
+        resource if *resource == ENDPOINTS => (ENDPOINT, endpoints),
+        resource if *resource == CONFIG_MAPS => (CONFIG_MAP, config_map),
+        resource if *resource == SERVICE_ACCOUNTS => (SERVICE_ACCOUNT, service_account),
+        resource if *resource == SECRETS => (SECRET, secret),
         _ => return None,
     };
     Some(Layout { columns, cells })
@@ -103,16 +103,16 @@ const EVENT: &[super::Column] = &[
 ];
 
 fn event(event: &Value, now: Timestamp) -> Vec<Value> {
-    let when = |fields: &[&Value]| fields.iter().find_map(|v| v.as_str()).map(|t| since(&json!(t), now));
+    let when = |fields: &[&Value]| fields.iter().find_map(|v| v.as_str()).map(|t| format_age(&json!(t), now));
     let first =
         when(&[&event["firstTimestamp"], &event["eventTime"]]).unwrap_or_else(|| "<unknown>".to_owned());
     let series = &event["series"];
     let count = series["count"].as_i64().or(event["count"].as_i64()).unwrap_or(1);
     let last = when(&[&series["lastObservedTime"], &event["lastTimestamp"]]).unwrap_or_else(|| first.clone());
     let seen = if count > 1 { format!("{last} (x{count} over {first})") } else { last };
-    let about = &event["involvedObject"];
-    let kind = about["kind"].as_str().unwrap_or_default().to_lowercase();
-    let object = format!("{kind}/{}", about["name"].as_str().unwrap_or_default());
+    let involved = &event["involvedObject"];
+    let kind = involved["kind"].as_str().unwrap_or_default().to_lowercase();
+    let object = format!("{kind}/{}", involved["name"].as_str().unwrap_or_default());
     let component = event["source"]["component"].as_str().filter(|c| !c.is_empty());
     let component = component.or(event["reportingComponent"].as_str()).unwrap_or_default();
     let host = event["source"]["host"].as_str().filter(|h| !h.is_empty());
@@ -122,7 +122,7 @@ fn event(event: &Value, now: Timestamp) -> Vec<Value> {
         text_or(&event["type"], ""),
         text_or(&event["reason"], ""),
         json!(object),
-        text_or(&about["fieldPath"], ""),
+        text_or(&involved["fieldPath"], ""),
         json!(source),
         json!(event["message"].as_str().unwrap_or_default().trim()),
         json!(first),
@@ -172,26 +172,26 @@ fn service(service: &Value, now: Timestamp) -> Vec<Value> {
         json!(external),
         json!(ports),
         age(service, now),
-        json!(labels(&spec["selector"])),
+        json!(format_labels(&spec["selector"])),
     ]
 }
 
 const ENDPOINT: &[super::Column] = &[("Name", "string", 0), ("Endpoints", "string", 0), ("Age", "string", 0)];
 
 fn endpoints(object: &Value, now: Timestamp) -> Vec<Value> {
-    let mut all: Vec<String> = Vec::new();
+    let mut addresses: Vec<String> = Vec::new();
     for subset in items(&object["subsets"]) {
         for address in items(&subset["addresses"]) {
             let ip = address["ip"].as_str().unwrap_or_default();
             for port in items(&subset["ports"]) {
-                all.push(format!("{ip}:{}", port["port"]));
+                addresses.push(format!("{ip}:{}", port["port"]));
             }
         }
     }
-    let text = match all.len() {
+    let text = match addresses.len() {
         0 => "<none>".to_owned(),
-        count if count > 3 => format!("{} + {} more...", all[..3].join(","), count - 3),
-        _ => all.join(","),
+        count if count > 3 => format!("{} + {} more...", addresses[..3].join(","), count - 3),
+        _ => addresses.join(","),
     };
     vec![json!(meta::name(object)), json!(text), age(object, now)]
 }
@@ -219,11 +219,11 @@ fn secret(object: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 /// Formats the time between two timestamps, using `now` if `to` is unset.
-pub(super) fn between(from: &Value, to: &Value, now: Timestamp) -> String {
+pub(super) fn format_elapsed(from: &Value, to: &Value, now: Timestamp) -> String {
     let parse = |value: &Value| value.as_str().and_then(clock::parse);
     match (parse(from), parse(to)) {
         (None, _) => String::new(),
-        (Some(from), to) => human(to.unwrap_or(now).duration_since(from).as_secs()),
+        (Some(from), to) => format_duration(to.unwrap_or(now).duration_since(from).as_secs()),
     }
 }
 
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_show_state_and_roles() {
+    fn node_row_shows_status_and_roles() {
         let object = json!({
             "metadata": { "name": "cp-1", "labels": { "node-role.kubernetes.io/control-plane": "" } },
             "spec": { "unschedulable": true },
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_events_show_their_count() {
+    fn event_row_shows_repeat_count() {
         let object = json!({
             "metadata": { "name": "e" }, "type": "Warning", "reason": "Rebooted", "message": "m\n", "count": 3,
             "involvedObject": { "kind": "Node", "name": "n" },

@@ -3,13 +3,13 @@
 
 mod apps;
 mod core;
+mod other;
 mod pod;
-mod rest;
 
 use serde_json::{Value, json};
 
 use super::request::{Call, Target};
-use super::{Api, answer, events};
+use super::{Api, events, response};
 use crate::store::{Resource, clock, meta};
 use jiff::Timestamp;
 
@@ -17,12 +17,12 @@ use jiff::Timestamp;
 type Column = (&'static str, &'static str, u8);
 
 /// Renders an object's cells, computing ages relative to the given time.
-type Cells = fn(&Value, Timestamp) -> Vec<Value>;
+type CellsFn = fn(&Value, Timestamp) -> Vec<Value>;
 
 /// The table columns of a resource and the function that fills them.
 struct Layout {
     columns: &'static [Column],
-    cells: Cells,
+    cells: CellsFn,
 }
 
 /// The client's options for a Table response.
@@ -31,35 +31,38 @@ pub(super) struct Options {
     /// The `includeObject` parameter: `None`, `Metadata` or `Object`.
     include: String,
     /// Whether to leave the column definitions empty, as a watch does after its first event.
-    pub(super) without_columns: bool,
+    pub(super) omit_columns: bool,
 }
 
 impl Options {
     /// Reads the options from the request's query parameters.
-    pub(super) fn of(call: &Call) -> Options {
+    pub(super) fn from_call(call: &Call) -> Options {
         let include = call.param("includeObject").unwrap_or("Metadata").to_owned();
-        Options { include, without_columns: false }
+        Options { include, omit_columns: false }
     }
 }
 
-const DEFAULT: Layout = Layout {
+const DEFAULT_LAYOUT: Layout = Layout {
     columns: &[("Name", "string", 0), ("Age", "string", 0)],
     cells: |object, now| vec![json!(meta::name(object)), age(object, now)],
 };
 
-fn layout(r: &Resource) -> Layout {
-    core::layout(r).or_else(|| apps::layout(r)).or_else(|| rest::layout(r)).unwrap_or(DEFAULT)
+fn layout_for(resource: &Resource) -> Layout {
+    core::layout(resource)
+        .or_else(|| apps::layout(resource))
+        .or_else(|| other::layout(resource))
+        .unwrap_or(DEFAULT_LAYOUT)
 }
 
 /// Builds a Table with one row per object and `metadata` as its list metadata.
-pub(super) fn table<T: std::borrow::Borrow<Value>>(
+pub(super) fn build_table<T: std::borrow::Borrow<Value>>(
     api: &Api,
     target: &Target,
     objects: &[T],
     options: &Options,
     metadata: &Value,
 ) -> Value {
-    let layout = layout(target.stored);
+    let layout = layout_for(target.stored);
     let now = api.store().clock().timestamp();
     let rows: Vec<Value> = objects
         .iter()
@@ -68,16 +71,16 @@ pub(super) fn table<T: std::borrow::Borrow<Value>>(
             let mut row = json!({ "cells": (layout.cells)(object, now) });
             match options.include.as_str() {
                 "None" => {}
-                "Object" => row["object"] = events::shown(target, object).into_owned(),
-                _ => row["object"] = answer::partial(object),
+                "Object" => row["object"] = events::to_served(target, object).into_owned(),
+                _ => row["object"] = response::partial(object),
             }
             row
         })
         .collect();
-    let columns: Vec<Value> = if options.without_columns {
+    let columns: Vec<Value> = if options.omit_columns {
         Vec::new()
     } else {
-        layout.columns.iter().map(|column| definition(*column)).collect()
+        layout.columns.iter().map(|column| column_definition(*column)).collect()
     };
     json!({
         "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "columnDefinitions": columns,
@@ -85,49 +88,53 @@ pub(super) fn table<T: std::borrow::Borrow<Value>>(
     })
 }
 
-fn definition((name, kind, priority): Column) -> Value {
+fn column_definition((name, kind, priority): Column) -> Value {
     let format = if name == "Name" && priority == 0 { "name" } else { "" };
     json!({ "name": name, "type": kind, "format": format, "description": "", "priority": priority })
 }
 
 fn age(object: &Value, now: Timestamp) -> Value {
-    json!(since(&object["metadata"]["creationTimestamp"], now))
+    json!(format_age(&object["metadata"]["creationTimestamp"], now))
 }
 
 /// Formats the time elapsed since `timestamp` as a kubectl age.
-fn since(at: &Value, now: Timestamp) -> String {
-    match at.as_str().and_then(clock::parse) {
-        Some(at) => human(now.duration_since(at).as_secs()),
+fn format_age(timestamp: &Value, now: Timestamp) -> String {
+    match timestamp.as_str().and_then(clock::parse) {
+        Some(timestamp) => format_duration(now.duration_since(timestamp).as_secs()),
         None => "<unknown>".to_owned(),
     }
 }
 
 /// Formats a duration in seconds like apimachinery's `duration.HumanDuration`.
-fn human(seconds: i64) -> String {
-    let two = |big: i64, unit: &str, small: i64, part: &str| {
-        if small == 0 { format!("{big}{unit}") } else { format!("{big}{unit}{small}{part}") }
+fn format_duration(seconds: i64) -> String {
+    let two_units = |major: i64, major_unit: &str, minor: i64, minor_unit: &str| {
+        if minor == 0 {
+            format!("{major}{major_unit}")
+        } else {
+            format!("{major}{major_unit}{minor}{minor_unit}")
+        }
     };
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match seconds {
         s if s < -1 => "<invalid>".to_owned(),
         s if s < 0 => "0s".to_owned(),
         s if s < 120 => format!("{s}s"),
-        s if minutes < 10 => two(minutes, "m", s % 60, "s"),
+        s if minutes < 10 => two_units(minutes, "m", s % 60, "s"),
         _ if minutes < 180 => format!("{minutes}m"),
-        _ if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        _ if hours < 8 => two_units(hours, "h", minutes % 60, "m"),
         _ if hours < 48 => format!("{hours}h"),
-        _ if hours < 192 => two(days, "d", hours % 24, "h"),
+        _ if hours < 192 => two_units(days, "d", hours % 24, "h"),
         _ if days < 730 => format!("{days}d"),
-        _ if days < 2920 => two(days / 365, "y", days % 365, "d"),
+        _ if days < 2920 => two_units(days / 365, "y", days % 365, "d"),
         _ => format!("{}y", days / 365),
     }
 }
 
 /// Returns `value` if it is a non-empty string, or `default` otherwise.
-fn text_or(value: &Value, otherwise: &str) -> Value {
+fn text_or(value: &Value, default: &str) -> Value {
     match value.as_str() {
         Some(text) if !text.is_empty() => json!(text),
-        _ => json!(otherwise),
+        _ => json!(default),
     }
 }
 
@@ -140,7 +147,7 @@ fn items(value: &Value) -> &[Value] {
 }
 
 /// Formats labels as `a=1,b=2`, or `<none>` if there are none.
-fn labels(map: &Value) -> String {
+fn format_labels(map: &Value) -> String {
     let parts: Vec<String> = map
         .as_object()
         .into_iter()
@@ -155,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_as_kubectl_words_them() {
+    fn formats_durations_like_kubectl() {
         for (seconds, text) in [
             (-5, "<invalid>"),
             (0, "0s"),
@@ -174,7 +181,7 @@ mod tests {
             (70_000_000, "2y80d"),
             (252_288_000, "8y"),
         ] {
-            assert_eq!(human(seconds), text, "{seconds}");
+            assert_eq!(format_duration(seconds), text, "{seconds}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Column, age, human, items, number, text_or};
+use super::{Column, age, format_duration, items, number, text_or};
 use crate::store::{clock, meta};
 
 /// The columns of `kubectl get pods -o wide`.
@@ -20,21 +20,21 @@ pub(super) const COLUMNS: &[Column] = &[
 ];
 
 /// A pod's status, aggregated over its containers.
-struct Sum {
+struct PodSummary {
     /// The value of the Status column.
     reason: String,
     /// The number of ready containers.
     ready: usize,
     restarts: i64,
     /// The time of the most recent container restart, if any.
-    restarted: Option<Timestamp>,
+    last_restart: Option<Timestamp>,
 }
 
 fn restart_time(status: &Value) -> Option<Timestamp> {
     status["lastState"]["terminated"]["finishedAt"].as_str().and_then(clock::parse)
 }
 
-fn ended(prefix: &str, terminated: &Value) -> String {
+fn termination_reason(prefix: &str, terminated: &Value) -> String {
     if let Some(reason) = terminated["reason"].as_str().filter(|reason| !reason.is_empty()) {
         return format!("{prefix}{reason}");
     }
@@ -45,10 +45,10 @@ fn ended(prefix: &str, terminated: &Value) -> String {
 }
 
 /// Updates `summary` from the init containers and returns `true` if the pod is still initializing.
-fn initializing(pod: &Value, sum: &mut Sum) -> bool {
+fn summarize_init_containers(pod: &Value, summary: &mut PodSummary) -> bool {
     let total = items(&pod["spec"]["initContainers"]).len();
-    for (at, status) in items(&pod["status"]["initContainerStatuses"]).iter().enumerate() {
-        sum.restarts += number(&status["restartCount"]);
+    for (index, status) in items(&pod["status"]["initContainerStatuses"]).iter().enumerate() {
+        summary.restarts += number(&status["restartCount"]);
         let state = &status["state"];
         let sidecar = items(&pod["spec"]["initContainers"])
             .iter()
@@ -57,76 +57,80 @@ fn initializing(pod: &Value, sum: &mut Sum) -> bool {
             continue;
         }
         let waiting = state["waiting"]["reason"].as_str().unwrap_or_default();
-        sum.reason = if state["terminated"].is_object() {
-            ended("Init:", &state["terminated"])
+        summary.reason = if state["terminated"].is_object() {
+            termination_reason("Init:", &state["terminated"])
         } else if !waiting.is_empty() && waiting != "PodInitializing" {
             format!("Init:{waiting}")
         } else {
-            format!("Init:{at}/{total}")
+            format!("Init:{index}/{total}")
         };
         return true;
     }
     false
 }
 
-fn running(pod: &Value, sum: &mut Sum) {
-    sum.restarts = 0;
-    let mut some_running = false;
+fn summarize_containers(pod: &Value, summary: &mut PodSummary) {
+    summary.restarts = 0;
+    let mut has_running = false;
     for status in items(&pod["status"]["containerStatuses"]).iter().rev() {
-        sum.restarts += number(&status["restartCount"]);
-        sum.restarted = sum.restarted.max(restart_time(status));
+        summary.restarts += number(&status["restartCount"]);
+        summary.last_restart = summary.last_restart.max(restart_time(status));
         let state = &status["state"];
         if let Some(reason) = state["waiting"]["reason"].as_str().filter(|reason| !reason.is_empty()) {
-            reason.clone_into(&mut sum.reason);
+            reason.clone_into(&mut summary.reason);
         } else if state["terminated"].is_object() {
-            sum.reason = ended("", &state["terminated"]);
+            summary.reason = termination_reason("", &state["terminated"]);
         } else if status["ready"] == true && state["running"].is_object() {
-            some_running = true;
-            sum.ready += 1;
+            has_running = true;
+            summary.ready += 1;
         }
     }
-    if sum.reason == "Completed" && some_running {
+    if summary.reason == "Completed" && has_running {
         let ready =
             items(&pod["status"]["conditions"]).iter().any(|c| c["type"] == "Ready" && c["status"] == "True");
-        if ready { "Running" } else { "NotReady" }.clone_into(&mut sum.reason);
+        if ready { "Running" } else { "NotReady" }.clone_into(&mut summary.reason);
     }
 }
 
-fn summed(pod: &Value) -> Sum {
+fn summarize_pod(pod: &Value) -> PodSummary {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
-    let own = pod["status"]["reason"].as_str().unwrap_or_default();
-    let reason = if own.is_empty() { phase } else { own }.to_owned();
-    let mut sum = Sum { reason, ready: 0, restarts: 0, restarted: None };
+    let pod_reason = pod["status"]["reason"].as_str().unwrap_or_default();
+    let reason = if pod_reason.is_empty() { phase } else { pod_reason }.to_owned();
+    let mut summary = PodSummary { reason, ready: 0, restarts: 0, last_restart: None };
     let gated = items(&pod["status"]["conditions"])
         .iter()
         .any(|c| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated");
     if gated {
-        "SchedulingGated".clone_into(&mut sum.reason);
+        "SchedulingGated".clone_into(&mut summary.reason);
     }
-    if !initializing(pod, &mut sum) {
-        running(pod, &mut sum);
+    if !summarize_init_containers(pod, &mut summary) {
+        summarize_containers(pod, &mut summary);
     }
     if meta::is_deleting(pod) {
-        if own == "NodeLost" {
-            "Unknown".clone_into(&mut sum.reason);
+        if pod_reason == "NodeLost" {
+            "Unknown".clone_into(&mut summary.reason);
         } else if !matches!(phase, "Succeeded" | "Failed") {
-            "Terminating".clone_into(&mut sum.reason);
+            "Terminating".clone_into(&mut summary.reason);
         }
     }
-    sum
+    summary
 }
 
 /// Renders the cells of a pod's row.
 pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
-    let sum = summed(pod);
-    let restarts = match sum.restarted {
-        Some(at) if sum.restarts > 0 => {
-            format!("{} ({} ago)", sum.restarts, human(now.duration_since(at).as_secs()))
+    let summary = summarize_pod(pod);
+    let restarts = match summary.last_restart {
+        Some(restarted_at) if summary.restarts > 0 => {
+            format!(
+                "{} ({} ago)",
+                summary.restarts,
+                format_duration(now.duration_since(restarted_at).as_secs())
+            )
         }
-        _ => sum.restarts.to_string(),
+        _ => summary.restarts.to_string(),
     };
     let gates = items(&pod["spec"]["readinessGates"]);
-    let open = gates
+    let passed_gates = gates
         .iter()
         .filter(|gate| {
             items(&pod["status"]["conditions"])
@@ -134,11 +138,12 @@ pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
                 .any(|c| c["type"] == gate["conditionType"] && c["status"] == "True")
         })
         .count();
-    let gates = if gates.is_empty() { "<none>".to_owned() } else { format!("{open}/{}", gates.len()) };
+    let gates =
+        if gates.is_empty() { "<none>".to_owned() } else { format!("{passed_gates}/{}", gates.len()) };
     vec![
         json!(meta::name(pod)),
-        json!(format!("{}/{}", sum.ready, items(&pod["spec"]["containers"]).len())),
-        json!(sum.reason),
+        json!(format!("{}/{}", summary.ready, items(&pod["spec"]["containers"]).len())),
+        json!(summary.reason),
         json!(restarts),
         age(pod, now),
         text_or(&pod["status"]["podIP"], "<none>"),
@@ -152,27 +157,27 @@ pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
 mod tests {
     use super::*;
 
-    fn status(pod: &Value) -> (String, String) {
+    fn ready_and_status(pod: &Value) -> (String, String) {
         let cells = cells(pod, Timestamp::UNIX_EPOCH);
         (cells[1].as_str().unwrap().to_owned(), cells[2].as_str().unwrap().to_owned())
     }
 
     #[test]
-    fn the_status_of_a_pod() {
+    fn status_column_reflects_container_state() {
         let mut pod = json!({
             "metadata": { "name": "x" }, "spec": { "containers": [{ "name": "a" }] },
             "status": { "phase": "Running", "containerStatuses": [
                 { "name": "a", "ready": true, "restartCount": 0, "state": { "running": {} } }] },
         });
-        assert_eq!(status(&pod), ("1/1".into(), "Running".into()));
+        assert_eq!(ready_and_status(&pod), ("1/1".into(), "Running".into()));
         pod["status"]["containerStatuses"][0] = json!({ "name": "a", "restartCount": 3, "state": { "waiting": { "reason": "CrashLoopBackOff" } } });
-        assert_eq!(status(&pod), ("0/1".into(), "CrashLoopBackOff".into()));
+        assert_eq!(ready_and_status(&pod), ("0/1".into(), "CrashLoopBackOff".into()));
         pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-        assert_eq!(status(&pod).1, "Terminating");
+        assert_eq!(ready_and_status(&pod).1, "Terminating");
         let init = json!({
             "spec": { "initContainers": [{ "name": "i" }], "containers": [{}] },
             "status": { "phase": "Pending", "initContainerStatuses": [{ "name": "i", "state": { "running": {} } }] },
         });
-        assert_eq!(status(&init).1, "Init:0/1");
+        assert_eq!(ready_and_status(&init).1, "Init:0/1");
     }
 }

@@ -4,9 +4,9 @@
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::Bench;
+use super::TestServer;
 use crate::store::resources::{DEPLOYMENTS, EVENTS, LEASES, NAMESPACES, POD_DISRUPTION_BUDGETS, PODS};
-use crate::store::{ChangeKind, Deletion, Store, meta};
+use crate::store::{ChangeKind, DeleteOptions, Store, meta};
 
 struct Kubectl {
     server: String,
@@ -30,106 +30,109 @@ impl Kubectl {
     }
 }
 
-fn fill(bench: &Bench) {
+fn populate_store(fixture: &TestServer) {
     for name in ["n", "m"] {
-        bench.node(name);
+        fixture.add_node(name);
         let lease = json!({ "metadata": { "name": name, "namespace": "kube-node-lease" },
-            "spec": { "holderIdentity": name, "renewTime": bench.store.now_micro() } });
-        bench.store.create(&LEASES, lease).unwrap();
+            "spec": { "holderIdentity": name, "renewTime": fixture.store.now_micro() } });
+        fixture.store.create(&LEASES, lease).unwrap();
     }
-    let controlled = json!([{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": true }]);
+    let owner_refs = json!([{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": true }]);
     for name in ["x", "y"] {
-        bench.pod(name);
-        bench
+        fixture.add_pod(name);
+        fixture
             .store
-            .modify(&PODS, "a", name, |p| p["metadata"]["ownerReferences"] = controlled.clone())
+            .modify(&PODS, "a", name, |p| p["metadata"]["ownerReferences"] = owner_refs.clone())
             .unwrap();
     }
     let template = json!({ "metadata": { "labels": { "app": "web" } }, "spec": { "containers": [{ "name": "c", "image": "i" }] } });
     let spec =
         json!({ "replicas": 2, "selector": { "matchLabels": { "app": "web" } }, "template": template });
-    bench
+    fixture
         .store
         .create(&DEPLOYMENTS, json!({ "metadata": { "name": "web", "namespace": "a" }, "spec": spec }))
         .unwrap();
-    bench.budget("b", &json!({ "observedGeneration": 1, "disruptionsAllowed": 2, "currentHealthy": 2, "desiredHealthy": 0, "expectedPods": 2 }),
+    fixture.add_pdb("b", &json!({ "observedGeneration": 1, "disruptionsAllowed": 2, "currentHealthy": 2, "desiredHealthy": 0, "expectedPods": 2 }),
     );
     let event = json!({
         "metadata": { "name": "n.1", "namespace": "default" }, "reason": "Rebooted", "message": "Node n has been rebooted",
         "type": "Warning", "involvedObject": { "kind": "Node", "name": "n", "uid": "n" }, "count": 1,
-        "lastTimestamp": bench.store.now(), "firstTimestamp": bench.store.now(),
+        "lastTimestamp": fixture.store.now(), "firstTimestamp": fixture.store.now(),
     });
-    bench.store.create(&EVENTS, event).unwrap();
+    fixture.store.create(&EVENTS, event).unwrap();
 }
 
 /// Acts as a kubelet that removes terminating pods immediately.
-async fn kubelet(store: Store) {
-    let mut feed = store.subscribe(None).unwrap();
-    while let Some(change) = feed.next().await {
+async fn run_fake_kubelet(store: Store) {
+    let mut changes = store.subscribe(None).unwrap();
+    while let Some(change) = changes.next().await {
         let pod = &change.object;
         if *change.resource == PODS && change.kind == ChangeKind::Modified && meta::is_deleting(pod) {
-            let _ = store.delete(&PODS, meta::namespace(pod), meta::name(pod), &Deletion::now());
+            let _ = store.delete(&PODS, meta::namespace(pod), meta::name(pod), &DeleteOptions::now());
         }
     }
 }
 
-fn contains_all(text: &str, parts: &[&str]) {
+fn assert_contains_all(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not in:\n{text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_reads_and_maintains() {
+async fn supports_kubectl_read_and_maintenance_commands() {
     if Command::new("kubectl").args(["version", "--client"]).output().await.is_err() {
         println!("skipped: kubectl is not installed");
         return;
     }
-    let bench = Bench::new();
-    fill(&bench);
+    let fixture = TestServer::new();
+    populate_store(&fixture);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
-    let router = bench.api.router();
-    let serving = tokio::spawn(async move { axum::serve(listener, router).await });
-    let ending = tokio::spawn(kubelet(bench.store.clone()));
+    let router = fixture.api.router();
+    let server_task = tokio::spawn(async move { axum::serve(listener, router).await });
+    let kubelet_task = tokio::spawn(run_fake_kubelet(fixture.store.clone()));
     let kubectl = Kubectl { server, home: tempfile::tempdir().unwrap() };
 
-    contains_all(
+    assert_contains_all(
         &kubectl.run("get nodes,pods,pdb -A -o wide").await,
         &["node/n", "Ready", "pod/x", "Running", "b"],
     );
-    contains_all(
+    assert_contains_all(
         &kubectl.run("describe node n").await,
         &["HolderIdentity:  n", "Rebooted", "has been rebooted"],
     );
-    contains_all(&kubectl.run("describe pdb b -n a").await, &["Allowed disruptions:  2"]);
-    contains_all(&kubectl.run("describe pod x -n a").await, &["Node:", "app=web"]);
-    contains_all(&kubectl.run("describe deploy web -n a").await, &["Replicas:", "2 desired"]);
-    contains_all(&kubectl.run("get pods -n a -w --request-timeout=1s").await, &["NAME", "x", "y"]);
+    assert_contains_all(&kubectl.run("describe pdb b -n a").await, &["Allowed disruptions:  2"]);
+    assert_contains_all(&kubectl.run("describe pod x -n a").await, &["Node:", "app=web"]);
+    assert_contains_all(&kubectl.run("describe deploy web -n a").await, &["Replicas:", "2 desired"]);
+    assert_contains_all(&kubectl.run("get pods -n a -w --request-timeout=1s").await, &["NAME", "x", "y"]);
     kubectl.run("cordon m").await;
-    contains_all(&kubectl.run("get node m").await, &["Ready,SchedulingDisabled"]);
+    assert_contains_all(&kubectl.run("get node m").await, &["Ready,SchedulingDisabled"]);
     kubectl.run("uncordon m").await;
-    contains_all(
+    assert_contains_all(
         &kubectl.run("drain n --ignore-daemonsets --timeout=30s").await,
         &["pod/x evicted", "node/n drained"],
     );
-    assert!(bench.store.list(&PODS, Some("a")).is_empty());
+    assert!(fixture.store.list(&PODS, Some("a")).is_empty());
     kubectl.run("scale deploy/web -n a --replicas=5").await;
     kubectl.run("rollout restart deploy/web -n a").await;
-    let deployment = bench.store.get(&DEPLOYMENTS, "a", "web").unwrap();
+    let deployment = fixture.store.get(&DEPLOYMENTS, "a", "web").unwrap();
     assert_eq!(deployment["spec"]["replicas"], 5);
     let annotations = &deployment["spec"]["template"]["metadata"]["annotations"];
     assert_ne!(annotations["kubectl.kubernetes.io/restartedAt"], Value::Null);
     kubectl.run("delete pdb b -n a").await;
-    assert!(bench.store.get(&POD_DISRUPTION_BUDGETS, "a", "b").is_none());
+    assert!(fixture.store.get(&POD_DISRUPTION_BUDGETS, "a", "b").is_none());
     kubectl.run("create pdb c -n a --selector=app=web --min-available=1").await;
     kubectl.run("create deploy d -n a --image=i --replicas=2").await;
-    contains_all(&kubectl.run("auth can-i patch nodes").await, &["yes"]);
-    contains_all(&kubectl.run("auth whoami").await, &["kubernetes-admin"]);
+    assert_contains_all(&kubectl.run("auth can-i patch nodes").await, &["yes"]);
+    assert_contains_all(&kubectl.run("auth whoami").await, &["kubernetes-admin"]);
     kubectl.run("delete ns a").await;
-    assert!(bench.store.get(&NAMESPACES, "", "a").is_none());
-    contains_all(&kubectl.run("get --raw /readyz?verbose").await, &["[+]etcd ok", "readyz check passed"]);
-    contains_all(&kubectl.run("get --raw /sim/history").await, &["/api/v1/nodes/n", "eviction"]);
-    serving.abort();
-    ending.abort();
+    assert!(fixture.store.get(&NAMESPACES, "", "a").is_none());
+    assert_contains_all(
+        &kubectl.run("get --raw /readyz?verbose").await,
+        &["[+]etcd ok", "readyz check passed"],
+    );
+    assert_contains_all(&kubectl.run("get --raw /sim/history").await, &["/api/v1/nodes/n", "eviction"]);
+    server_task.abort();
+    kubelet_task.abort();
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
-use super::{Bench, pod};
+use super::{TestServer, pod};
 use crate::api::Options;
 use crate::api::faults::Connection;
 use crate::store::resources::PODS;
@@ -20,32 +20,32 @@ fn event(kind: &str, name: &str) -> (String, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_come_in_order_after_the_state() {
-    let bench = Bench::new();
-    bench.pod("x");
-    let mut watch = bench.watch(PATH).await;
-    assert_eq!(watch.brief().await, event("ADDED", "x"));
-    bench.pod("y");
-    bench.store.modify(&PODS, "a", "x", |p| p["status"]["phase"] = json!("Failed")).unwrap();
-    bench.store.remove(&PODS, "a", "x");
-    assert_eq!(watch.brief().await, event("ADDED", "y"));
-    assert_eq!(watch.brief().await, event("MODIFIED", "x"));
-    let gone = watch.next().await.unwrap();
-    assert_eq!(gone["type"], "DELETED");
-    assert_eq!(gone["object"]["status"]["phase"], "Failed");
-    assert_eq!(gone["object"]["metadata"]["resourceVersion"], bench.store.revision().to_string());
+async fn sends_initial_state_then_changes_in_order() {
+    let server = TestServer::new();
+    server.add_pod("x");
+    let mut watch = server.watch(PATH).await;
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
+    server.add_pod("y");
+    server.store.modify(&PODS, "a", "x", |p| p["status"]["phase"] = json!("Failed")).unwrap();
+    server.store.remove(&PODS, "a", "x");
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "y"));
+    assert_eq!(watch.next_type_and_name().await, event("MODIFIED", "x"));
+    let deleted = watch.next().await.unwrap();
+    assert_eq!(deleted["type"], "DELETED");
+    assert_eq!(deleted["object"]["status"]["phase"], "Failed");
+    assert_eq!(deleted["object"]["metadata"]["resourceVersion"], server.store.revision().to_string());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_starts_after_it_and_too_old_is_an_error_event() {
-    let bench = Bench::new();
-    bench.pod("x");
-    let revision = bench.store.revision();
-    bench.pod("y");
+async fn resumes_from_resource_version_until_compacted() {
+    let server = TestServer::new();
+    server.add_pod("x");
+    let revision = server.store.revision();
+    server.add_pod("y");
     let path = format!("{PATH}&resourceVersion={revision}");
-    assert_eq!(bench.watch(&path).await.brief().await, event("ADDED", "y"));
-    bench.store.compact();
-    let mut old = bench.watch(&path).await;
+    assert_eq!(server.watch(&path).await.next_type_and_name().await, event("ADDED", "y"));
+    server.store.compact();
+    let mut old = server.watch(&path).await;
     let error = old.next().await.unwrap();
     assert_eq!(error["type"], "ERROR");
     assert_eq!((&error["object"]["code"], &error["object"]["reason"]), (&json!(410), &json!("Expired")));
@@ -54,52 +54,52 @@ async fn a_revision_starts_after_it_and_too_old_is_an_error_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn objects_enter_and_leave_a_selection() {
-    let bench = Bench::new();
-    bench.pod("x");
+async fn selector_transitions_emit_added_and_deleted() {
+    let server = TestServer::new();
+    server.add_pod("x");
     let mut watch =
-        bench.watch(&format!("{PATH}&labelSelector=app%3Dweb&fieldSelector=spec.nodeName%3Dn")).await;
-    assert_eq!(watch.brief().await, event("ADDED", "x"));
-    bench.store.modify(&PODS, "a", "x", |p| p["metadata"]["labels"]["app"] = json!("db")).unwrap();
-    let left = watch.next().await.unwrap();
-    assert_eq!(left["type"], "DELETED");
-    assert_eq!(left["object"]["metadata"]["labels"]["app"], "web", "the last state that was selected");
-    bench.store.modify(&PODS, "a", "x", |p| p["metadata"]["labels"]["app"] = json!("web")).unwrap();
-    assert_eq!(watch.brief().await, event("ADDED", "x"));
+        server.watch(&format!("{PATH}&labelSelector=app%3Dweb&fieldSelector=spec.nodeName%3Dn")).await;
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
+    server.store.modify(&PODS, "a", "x", |p| p["metadata"]["labels"]["app"] = json!("db")).unwrap();
+    let deleted = watch.next().await.unwrap();
+    assert_eq!(deleted["type"], "DELETED");
+    assert_eq!(deleted["object"]["metadata"]["labels"]["app"], "web", "the last state that was selected");
+    server.store.modify(&PODS, "a", "x", |p| p["metadata"]["labels"]["app"] = json!("web")).unwrap();
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
     let mut other = pod("z");
     other["spec"]["nodeName"] = json!("m");
-    bench.store.create(&PODS, other).unwrap();
-    bench.pod("w");
-    assert_eq!(watch.brief().await, event("ADDED", "w"));
+    server.store.create(&PODS, other).unwrap();
+    server.add_pod("w");
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "w"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn initial_events_end_with_a_marked_bookmark() {
-    let bench = Bench::new();
-    bench.pod("x");
+async fn initial_events_end_with_annotated_bookmark() {
+    let server = TestServer::new();
+    server.add_pod("x");
     let path =
         format!("{PATH}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true");
-    let mut watch = bench.watch(&path).await;
-    assert_eq!(watch.brief().await, event("ADDED", "x"));
+    let mut watch = server.watch(&path).await;
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
     let bookmark = watch.next().await.unwrap();
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["kind"], "Pod");
     assert_eq!(bookmark["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
-    bench.pod("y");
-    assert_eq!(watch.brief().await, event("ADDED", "y"));
+    server.add_pod("y");
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "y"));
     for bad in [
         "sendInitialEvents=true",
         "resourceVersionMatch=NotOlderThan",
         "sendInitialEvents=true&resourceVersionMatch=Exact",
     ] {
-        assert_eq!(bench.get(&format!("{PATH}&{bad}")).await.code, 422, "{bad}");
+        assert_eq!(server.get(&format!("{PATH}&{bad}")).await.code, 422, "{bad}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn bookmarks_come_with_time_and_the_time_limit_ends() {
-    let bench = Bench::new();
-    let mut watch = bench.watch(&format!("{PATH}&allowWatchBookmarks=true&timeoutSeconds=90")).await;
+async fn sends_periodic_bookmarks_until_timeout() {
+    let server = TestServer::new();
+    let mut watch = server.watch(&format!("{PATH}&allowWatchBookmarks=true&timeoutSeconds=90")).await;
     let started = Instant::now();
     let first = watch.next().await.unwrap();
     assert_eq!(first["type"], "BOOKMARK");
@@ -110,34 +110,34 @@ async fn bookmarks_come_with_time_and_the_time_limit_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_breaks_with_the_server_and_is_silent_without_quorum() {
+async fn stalls_without_quorum_and_ends_when_server_is_down() {
     let (quorum, receiver) = tokio::sync::watch::channel(true);
-    let bench = Bench::with(Options { quorum: Some(receiver), ..Options::default() });
-    let mut watch = bench.watch(PATH).await;
+    let server = TestServer::with_options(Options { quorum: Some(receiver), ..Options::default() });
+    let mut watch = server.watch(PATH).await;
     quorum.send(false).unwrap();
-    bench.pod("x");
+    server.add_pod("x");
     assert!(tokio::time::timeout(Duration::from_secs(30), watch.next()).await.is_err(), "silent");
     quorum.send(true).unwrap();
-    assert_eq!(watch.brief().await, event("ADDED", "x"));
-    bench.api.faults().set_connection(Connection::Down);
+    assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
+    server.api.faults().set_connection(Connection::Down);
     assert!(watch.next().await.is_none());
     let down =
-        bench.api.endpoint().oneshot(Request::get(PATH).body(Body::empty()).unwrap()).await.unwrap_err();
+        server.api.endpoint().oneshot(Request::get(PATH).body(Body::empty()).unwrap()).await.unwrap_err();
     assert_eq!(down.kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
 #[tokio::test(start_paused = true)]
-async fn tables_can_be_watched() {
-    let bench = Bench::new();
+async fn table_watch_sends_column_definitions_once() {
+    let server = TestServer::new();
     for name in ["x", "y"] {
-        bench.pod(name);
+        server.add_pod(name);
     }
     let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
     let request = Request::get(format!("{PATH}&timeoutSeconds=1"))
         .header("accept", accept)
         .body(Body::empty())
         .unwrap();
-    let text = bench.send(request).await.text;
+    let text = server.send(request).await.text;
     let events: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(events.len(), 2);

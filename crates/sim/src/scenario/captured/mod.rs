@@ -3,11 +3,11 @@
 //! The format is documented in `assets/scenarios/README.md`. Pod specs and the metadata that an owner's pods share are
 //! stored only once. `Capture` holds the parsed file, and `create_objects` adds its content to a store.
 
-pub mod names;
+pub mod anonymize;
+pub mod defaults;
+mod import;
 mod node;
 mod pod;
-mod put;
-pub mod usual;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub(super) use node::specs;
-pub use put::{finish, put};
+pub use import::{create_objects, restore_restart_counts};
+pub(super) use node::node_specs;
 
 use super::{ClusterSpec, Scenario, Size, Span};
 use crate::etcd::EtcdSpec;
 use crate::world::read::{name, text};
 
 /// The version of the capture format that this program writes, and the newest that it reads.
-pub const FORMAT: u32 = 1;
+pub const FORMAT_VERSION: u32 = 1;
 
 /// One line of a capture file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub enum Line {
     /// A Kubernetes object. In a pod template, a spec number takes the place of the spec.
     Object(Value),
     /// A group of pods that share their metadata and spec.
-    Pods(Pods),
+    Pods(PodGroup),
 }
 
 /// Describes the source and content of a capture.
@@ -76,7 +76,7 @@ pub struct Spec {
 
 /// A group of pods that share their metadata and spec.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Pods {
+pub struct PodGroup {
     /// The shared `metadata`: namespace, labels, annotations and owner.
     pub metadata: Value,
     /// The number of the shared spec.
@@ -90,12 +90,12 @@ pub struct Pod(
     pub String,
     pub String,
     pub String,
-    #[serde(default, skip_serializing_if = "Option::is_none")] pub Option<Box<Unusual>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] pub Option<Box<PodOverrides>>,
 );
 
 /// The fields of a pod that differ from those of a running, Ready pod.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Unusual {
+pub struct PodOverrides {
     /// Additional `metadata`, such as a deletion timestamp or finalizers.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub metadata: Value,
@@ -109,7 +109,7 @@ pub struct Unusual {
 pub struct Capture {
     pub header: Header,
     pub objects: Vec<Value>,
-    pub pods: Vec<Pods>,
+    pub pods: Vec<PodGroup>,
     pub specs: Vec<Arc<Value>>,
 }
 
@@ -125,25 +125,28 @@ impl Capture {
     /// Returns a message if a line is invalid, the header is missing, or the number of lines is wrong.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut capture = Self::default();
-        let mut found = 0;
+        let mut line_count = 0;
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
             if line.trim() == "{" {
                 return Err(format!(
                     "line {number} is no whole object: each line has to be one, and an editor has spread them"
                 ));
             }
-            found += 1;
+            line_count += 1;
             let line: Line = serde_json::from_str(line)
                 .map_err(|error| format!("line {number} is not one of a captured cluster: {error}"))?;
-            capture.take(line).map_err(|why| format!("line {number}: {why}"))?;
+            capture.add_line(line).map_err(|message| format!("line {number}: {message}"))?;
         }
         if capture.header.format == 0 {
             return Err("it does not begin with a line about the capture".to_owned());
         }
         let lines = capture.header.lines;
-        if lines > 0 && found != lines + 1 {
-            let what = if found > lines { "something was added" } else { "it was cut" };
-            return Err(format!("{what}: {lines} lines should follow the first, and {} do", found - 1));
+        if lines > 0 && line_count != lines + 1 {
+            let problem = if line_count > lines { "something was added" } else { "it was cut" };
+            return Err(format!(
+                "{problem}: {lines} lines should follow the first, and {} do",
+                line_count - 1
+            ));
         }
         // Pods come last and every cluster has some, so a file without pods is truncated.
         if lines == 0 && capture.pods.is_empty() && capture.of_kind("Pod").next().is_none() {
@@ -152,11 +155,11 @@ impl Capture {
         Ok(capture)
     }
 
-    fn take(&mut self, line: Line) -> Result<(), String> {
+    fn add_line(&mut self, line: Line) -> Result<(), String> {
         match line {
-            Line::Capture(header) if header.format > FORMAT || header.format == 0 => {
+            Line::Capture(header) if header.format > FORMAT_VERSION || header.format == 0 => {
                 return Err(format!(
-                    "it has format {}, and this program reads up to {FORMAT}: a newer pitstop wrote it",
+                    "it has format {}, and this program reads up to {FORMAT_VERSION}: a newer pitstop wrote it",
                     header.format
                 ));
             }
@@ -167,7 +170,7 @@ impl Capture {
             Line::Spec(spec) if spec.number == self.specs.len() => self.specs.push(Arc::new(spec.is)),
             Line::Spec(spec) => return Err(format!("spec {} is out of order", spec.number)),
             Line::Object(mut object) => {
-                if let Some(number) = self.fill_in(&mut object) {
+                if let Some(number) = self.resolve_specs(&mut object) {
                     return Err(format!("there is no spec {number} before it"));
                 }
                 self.objects.push(object);
@@ -182,7 +185,7 @@ impl Capture {
 
     /// Replaces the spec numbers in an object's pod templates with the specs. Returns the first number that has no
     /// spec, if any.
-    pub fn fill_in(&self, object: &mut Value) -> Option<u64> {
+    pub fn resolve_specs(&self, object: &mut Value) -> Option<u64> {
         for pointer in ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec"] {
             let Some(slot) = object.pointer_mut(pointer) else { continue };
             let Some(number) = slot.as_u64() else { continue };
@@ -203,29 +206,29 @@ impl Capture {
     }
 
     /// Returns the total number of pods in all groups.
-    pub fn count(&self) -> usize {
+    pub fn pod_count(&self) -> usize {
         self.pods.iter().map(|pods| pods.each.len()).sum()
     }
 
     /// Converts the capture into a scenario.
-    pub fn scenario(self) -> Scenario {
+    pub fn into_scenario(self) -> Scenario {
         let first = self.of_kind("Node").next();
         let info = |field: &str| {
-            let found = first.map_or("", |node| text(node, &format!("/status/nodeInfo/{field}")));
-            Some(found.to_owned()).filter(|found| !found.is_empty())
+            let value = first.map_or("", |node| text(node, &format!("/status/nodeInfo/{field}")));
+            Some(value.to_owned()).filter(|value| !value.is_empty())
         };
-        let usual = ClusterSpec::default();
+        let defaults = ClusterSpec::default();
         let cluster = ClusterSpec {
             version: self.header.version.clone(),
-            etcd: self.etcd_version().unwrap_or(usual.etcd),
-            kernel: info("kernelVersion").unwrap_or(usual.kernel),
-            os: info("osImage").unwrap_or(usual.os),
-            runtime: info("containerRuntimeVersion").unwrap_or(usual.runtime),
-            age: Span(usual.age.0),
+            etcd: self.etcd_version().unwrap_or(defaults.etcd),
+            kernel: info("kernelVersion").unwrap_or(defaults.kernel),
+            os: info("osImage").unwrap_or(defaults.os),
+            runtime: info("containerRuntimeVersion").unwrap_or(defaults.runtime),
+            age: Span(defaults.age.0),
         };
-        let words = format!("a copy of {}, taken {}", self.header.context, self.header.taken);
+        let description = format!("a copy of {}, taken {}", self.header.context, self.header.taken);
         Scenario {
-            description: words,
+            description: description,
             size: Size { control_planes: 0, workers: 0, pods: 0, zones: 0 },
             cluster,
             // The real database size is unknown, and a small one is fast to read.
@@ -237,7 +240,7 @@ impl Capture {
 
     /// Returns the etcd version from the image tag of an etcd pod.
     fn etcd_version(&self) -> Option<String> {
-        let is_member = |pods: &&Pods| text(&pods.metadata, "/labels/component") == "etcd";
+        let is_member = |pods: &&PodGroup| text(&pods.metadata, "/labels/component") == "etcd";
         let spec = &self.specs[self.pods.iter().find(is_member)?.spec];
         let (_, tag) = text(spec, "/containers/0/image").rsplit_once(':')?;
         let version = tag.trim_start_matches('v').split('-').next()?;
@@ -246,18 +249,18 @@ impl Capture {
 
     /// Returns the components of kubeadm's static pods, by node. The simulated kubelets recreate these pods.
     fn kubeadm_pods(&self) -> BTreeMap<&str, BTreeSet<&str>> {
-        let mut found: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for pods in self.pods.iter().filter(|pods| pod::is_of_kubeadm(pods)) {
-            for one in &pods.each {
-                found.entry(&one.1).or_default().insert(text(&pods.metadata, "/labels/component"));
+        let mut components: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for pods in self.pods.iter().filter(|pods| pod::is_kubeadm_static(pods)) {
+            for captured in &pods.each {
+                components.entry(&captured.1).or_default().insert(text(&pods.metadata, "/labels/component"));
             }
         }
-        found
+        components
     }
 }
 
 /// Derives a UID from an object's kind, namespace and name, so that references in the file do not need one.
-fn uid(kind: &str, namespace: &str, name: &str) -> String {
+fn derive_uid(kind: &str, namespace: &str, name: &str) -> String {
     use sha2::{Digest, Sha256};
     let digest: String = Sha256::digest(format!("{kind}/{namespace}/{name}"))
         .iter()
@@ -268,16 +271,16 @@ fn uid(kind: &str, namespace: &str, name: &str) -> String {
 }
 
 /// Sets the UID of each owner reference in `metadata` to the owner's derived UID.
-fn name_owners(metadata: &mut Value, namespace: &str) {
+fn set_owner_uids(metadata: &mut Value, namespace: &str) {
     for owner in metadata["ownerReferences"].as_array_mut().into_iter().flatten() {
         let kind = text(owner, "/kind").to_owned();
-        let home = if kind == "Node" { "" } else { namespace };
-        owner["uid"] = uid(&kind, home, text(owner, "/name")).into();
+        let owner_namespace = if kind == "Node" { "" } else { namespace };
+        owner["uid"] = derive_uid(&kind, owner_namespace, text(owner, "/name")).into();
     }
 }
 
-fn uid_of(object: &Value) -> String {
-    uid(text(object, "/kind"), text(object, "/metadata/namespace"), name(object))
+fn object_uid(object: &Value) -> String {
+    derive_uid(text(object, "/kind"), text(object, "/metadata/namespace"), name(object))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Capture, Pod, Pods};
+use super::{Capture, Pod, PodGroup};
 use crate::store::clock;
 use crate::world::context::Context;
 use crate::world::nodes::pod_prefix;
@@ -12,11 +12,11 @@ use crate::world::pods::{self, BEHAVIOUR};
 use crate::world::read::{condition, is_ready, items, phase, text};
 
 /// A pod that has been unready for this long is assumed to stay unready.
-const SETTLED: Duration = Duration::from_mins(10);
-const FOR_EVER: &str = "3650d";
+const STUCK_THRESHOLD: Duration = Duration::from_mins(10);
+const FOREVER: &str = "3650d";
 
 /// Returns `true` if the group consists of kubeadm's static pods.
-pub(super) fn is_of_kubeadm(pods: &Pods) -> bool {
+pub(super) fn is_kubeadm_static(pods: &PodGroup) -> bool {
     let component = text(&pods.metadata, "/labels/component");
     let is_named = |pod: &Pod| pod.0 == format!("{component}-{}", pod.1);
     !component.is_empty()
@@ -26,7 +26,7 @@ pub(super) fn is_of_kubeadm(pods: &Pods) -> bool {
 }
 
 /// Builds a Pod object. `number` is the pod's position on its node, which determines its IP address.
-pub(super) fn object(
+pub(super) fn build_pod(
     context: &Context,
     metadata: &Value,
     spec: &Value,
@@ -34,25 +34,25 @@ pub(super) fn object(
     number: usize,
     capture: &Capture,
 ) -> Value {
-    let Pod(name, node, created, unusual) = pod;
+    let Pod(name, node, created, overrides) = pod;
     let mut metadata = metadata.clone();
     metadata["name"] = name.clone().into();
     metadata["creationTimestamp"] = created.clone().into();
     let mut object = json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } });
-    pods::complete_spec(context, &mut object["spec"]);
+    pods::apply_defaults(context, &mut object["spec"]);
     if !node.is_empty() {
         object["spec"]["nodeName"] = node.clone().into();
     }
-    let status = unusual.as_ref().map_or(&Value::Null, |unusual| &unusual.status);
+    let status = overrides.as_ref().map_or(&Value::Null, |overrides| &overrides.status);
     let host = context.machines.get(node).map_or("", |machine| machine.address());
     let address = if object["spec"]["hostNetwork"] == true {
         host.to_owned()
     } else {
-        let place = context.places.get(node).copied().unwrap_or_default();
-        format!("{}.{}", pod_prefix(place), 2 + number % 250)
+        let index = context.node_indexes.get(node).copied().unwrap_or_default();
+        format!("{}.{}", pod_prefix(index), 2 + number % 250)
     };
     if status.is_null() {
-        pods::run(&mut object, host, &address, created);
+        pods::set_running(&mut object, host, &address, created);
         pods::set_ready(&mut object, true, created);
     } else {
         object["status"] = status.clone();
@@ -61,10 +61,10 @@ pub(super) fn object(
             object["status"]["podIP"] = address.clone().into();
             object["status"]["podIPs"] = json!([{ "ip": address }]);
         }
-        keep_as_it_is(&mut object, &capture.header.taken);
+        preserve_failure(&mut object, &capture.header.taken);
     }
-    if let Some(more) = unusual.as_ref().and_then(|unusual| unusual.metadata.as_object()) {
-        for (field, value) in more {
+    if let Some(extra_metadata) = overrides.as_ref().and_then(|overrides| overrides.metadata.as_object()) {
+        for (field, value) in extra_metadata {
             object["metadata"][field] = value.clone();
         }
     }
@@ -73,24 +73,25 @@ pub(super) fn object(
 }
 
 /// Annotates a crash-looping or long-unready pod so that it does not recover in the simulation.
-fn keep_as_it_is(pod: &mut Value, taken: &str) {
-    let waits = |status: &Value| text(status, "/state/waiting/reason") == "CrashLoopBackOff";
-    let behaves = if items(pod, "/status/containerStatuses").iter().any(waits) {
+fn preserve_failure(pod: &mut Value, taken: &str) {
+    let is_crash_looping = |status: &Value| text(status, "/state/waiting/reason") == "CrashLoopBackOff";
+    let behavior = if items(pod, "/status/containerStatuses").iter().any(is_crash_looping) {
         ("crash", "true")
-    } else if is_ready(pod) || !matches!(phase(pod), "Running" | "Pending") || !has_been_so(pod, taken) {
+    } else if is_ready(pod) || !matches!(phase(pod), "Running" | "Pending") || !is_stuck(pod, taken) {
         return;
     } else if phase(pod) == "Running" {
-        ("ready", FOR_EVER)
+        ("ready", FOREVER)
     } else {
-        ("start", FOR_EVER)
+        ("start", FOREVER)
     };
-    pod["metadata"]["annotations"][format!("{BEHAVIOUR}{}", behaves.0)] = behaves.1.into();
+    pod["metadata"]["annotations"][format!("{BEHAVIOUR}{}", behavior.0)] = behavior.1.into();
 }
 
-fn has_been_so(pod: &Value, taken: &str) -> bool {
+fn is_stuck(pod: &Value, taken: &str) -> bool {
     let changed = condition(pod, "Ready").map_or("", |ready| text(ready, "/lastTransitionTime"));
     let since = if changed.is_empty() { text(pod, "/metadata/creationTimestamp") } else { changed };
-    let length =
+    let elapsed =
         clock::parse(taken).zip(clock::parse(since)).map(|(taken, since)| taken.duration_since(since));
-    length.is_some_and(|length| length.as_secs() >= SETTLED.as_secs().try_into().unwrap_or_default())
+    elapsed
+        .is_some_and(|elapsed| elapsed.as_secs() >= STUCK_THRESHOLD.as_secs().try_into().unwrap_or_default())
 }

@@ -25,7 +25,7 @@ async fn evict(cluster: &Cluster, pod: &Value) -> u16 {
     cluster.router().oneshot(request).await.unwrap().status().as_u16()
 }
 
-fn to_be_moved(cluster: &Cluster, node: &str) -> Vec<Object> {
+fn evictable_pods(cluster: &Cluster, node: &str) -> Vec<Object> {
     let mut pods = cluster.store().list(&PODS, None);
     pods.retain(|pod| {
         let is_daemon = controller_of(pod).is_some_and(|owner| owner["kind"] == "DaemonSet");
@@ -40,20 +40,20 @@ fn all_ready(cluster: &Cluster) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_and_rebooted_worker_leaves_everything_well() {
-    let cluster = Cluster::start(Scenario::named("default").unwrap(), Pace::default()).unwrap();
+async fn all_pods_recover_after_drain_and_reboot() {
+    let cluster = Cluster::start(Scenario::built_in("default").unwrap(), Pace::default()).unwrap();
     cluster.world().act(Action::Cordon { node: "worker-1".into() }).await;
-    assert!(!to_be_moved(&cluster, "worker-1").is_empty());
-    let mut refusals = 0;
+    assert!(!evictable_pods(&cluster, "worker-1").is_empty());
+    let mut rejections = 0;
     for _ in 0..600 {
-        let left = to_be_moved(&cluster, "worker-1");
-        if left.is_empty() {
+        let remaining = evictable_pods(&cluster, "worker-1");
+        if remaining.is_empty() {
             break;
         }
-        for pod in left.iter().filter(|pod| !is_deleting(pod)) {
+        for pod in remaining.iter().filter(|pod| !is_deleting(pod)) {
             match evict(&cluster, pod).await {
                 201 => {}
-                429 => refusals += 1,
+                429 => rejections += 1,
                 other => panic!("{other} for {}", Key::of(pod)),
             }
         }
@@ -63,7 +63,7 @@ async fn a_drained_and_rebooted_worker_leaves_everything_well() {
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    assert!(to_be_moved(&cluster, "worker-1").is_empty());
+    assert!(evictable_pods(&cluster, "worker-1").is_empty());
     let machine = cluster.machine("worker-1").unwrap().clone();
     let before = machine.boot_id();
     machine.reboot();
@@ -73,12 +73,12 @@ async fn a_drained_and_rebooted_worker_leaves_everything_well() {
     assert_ne!(machine.boot_id(), before);
     cluster.world().act(Action::Uncordon { node: "worker-1".into() }).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert!(all_ready(&cluster), "{refusals} refusals on the way");
+    assert!(all_ready(&cluster), "{rejections} refusals on the way");
 }
 
 #[tokio::test(start_paused = true)]
-async fn blocked_pods_are_refused_as_the_server_refuses_them() {
-    let cluster = Cluster::start(Scenario::named("tight-budgets").unwrap(), Pace::default()).unwrap();
+async fn eviction_status_codes_match_api_server() {
+    let cluster = Cluster::start(Scenario::built_in("tight-budgets").unwrap(), Pace::default()).unwrap();
     for (namespace, app, code) in [
         ("billing", "invoice-api", 429),
         ("billing", "ledger", 429),
@@ -96,7 +96,7 @@ async fn blocked_pods_are_refused_as_the_server_refuses_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scenario_scripts_faults_of_the_api() {
+async fn scenario_events_inject_api_faults() {
     let text = "[size]\ncontrol_planes = 1\nworkers = 1\n[[workload]]\nkind = \"Pod\"\nnamespace = \"a\"\nname = \"x\"\n\
                 [[event]]\nat = \"10s\"\naction = { do = \"webhook\", name = \"drain.example.net\", message = \"later\" }\n\
                 [[event]]\nat = \"20s\"\naction = { do = \"clear-faults\" }\n\

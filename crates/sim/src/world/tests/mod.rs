@@ -24,20 +24,20 @@ use crate::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS, Resource};
 use crate::store::{Object, Store};
 
 /// A populated store with running controllers, which stop when the harness is dropped.
-pub struct Bench {
+pub struct Harness {
     pub store: Store,
     pub machines: Vec<Machine>,
     pub world: World,
     pub quorum: watch::Sender<bool>,
-    _end: DropGuard,
+    _cancel_guard: DropGuard,
 }
 
 /// Starts a cluster with one control-plane node and two workers, plus the scenario TOML in `text`.
-pub fn small(text: &str) -> Bench {
-    bench(&Scenario::parse(&format!("[size]\ncontrol_planes = 1\nworkers = 2\n{text}")).unwrap(), 1.0)
+pub fn small_cluster(text: &str) -> Harness {
+    start_cluster(&Scenario::parse(&format!("[size]\ncontrol_planes = 1\nworkers = 2\n{text}")).unwrap(), 1.0)
 }
 
-pub fn bench(scenario: &Scenario, speed: f64) -> Bench {
+pub fn start_cluster(scenario: &Scenario, speed: f64) -> Harness {
     let (pace, cancel) = (Pace::new(speed), CancellationToken::new());
     let machines: Vec<Machine> =
         scenario.machines().into_iter().map(|spec| Machine::new(spec, pace, cancel.clone())).collect();
@@ -46,10 +46,10 @@ pub fn bench(scenario: &Scenario, speed: f64) -> Bench {
     let (quorum, receiver) = watch::channel(true);
     let faults = crate::api::faults::Faults::new();
     let world = start(store.clone(), &machines, scenario, pace, receiver, faults.clone(), cancel.clone());
-    Bench { store, machines, world, quorum, _end: cancel.drop_guard() }
+    Harness { store, machines, world, quorum, _cancel_guard: cancel.drop_guard() }
 }
 
-impl Bench {
+impl Harness {
     pub fn machine(&self, name: &str) -> &Machine {
         self.machines.iter().find(|machine| machine.name() == name).unwrap()
     }
@@ -68,7 +68,7 @@ impl Bench {
         self.get(&POD_DISRUPTION_BUDGETS, namespace, name)
     }
 
-    pub fn allowed(&self, namespace: &str, name: &str) -> i64 {
+    pub fn disruptions_allowed(&self, namespace: &str, name: &str) -> i64 {
         self.budget(namespace, name)["status"]["disruptionsAllowed"].as_i64().unwrap()
     }
 
@@ -79,15 +79,15 @@ impl Bench {
         pods
     }
 
-    pub fn active(&self, namespace: &str, app: &str) -> Vec<Object> {
+    pub fn active_pods(&self, namespace: &str, app: &str) -> Vec<Object> {
         self.pods(namespace, app).into_iter().filter(|pod| is_active(pod)).collect()
     }
 
-    pub fn ready(&self, namespace: &str, app: &str) -> usize {
-        self.active(namespace, app).iter().filter(|pod| is_ready(pod)).count()
+    pub fn ready_count(&self, namespace: &str, app: &str) -> usize {
+        self.active_pods(namespace, app).iter().filter(|pod| is_ready(pod)).count()
     }
 
-    pub fn change(
+    pub fn modify(
         &self,
         resource: &'static Resource,
         namespace: &str,
@@ -99,24 +99,24 @@ impl Bench {
 
     pub fn delete_pod(&self, pod: &Object) {
         let key = Key::of(pod);
-        self.store.delete(&PODS, &key.namespace, &key.name, &crate::store::Deletion::default()).unwrap();
+        self.store.delete(&PODS, &key.namespace, &key.name, &crate::store::DeleteOptions::default()).unwrap();
     }
 
     /// Waits until `predicate` is true, checking after each store change, and returns the elapsed time. Panics after an
     /// hour.
-    pub async fn until(&self, what: &str, holds: impl Fn(&Bench) -> bool) -> Duration {
-        let began = Instant::now();
+    pub async fn wait_until(&self, description: &str, predicate: impl Fn(&Harness) -> bool) -> Duration {
+        let start = Instant::now();
         let mut changes = self.store.subscribe(None).unwrap();
         let wait = async {
-            while !holds(self) {
+            while !predicate(self) {
                 changes.next().await;
             }
         };
-        assert!(timeout(Duration::from_hours(1), wait).await.is_ok(), "never: {what}");
-        began.elapsed()
+        assert!(timeout(Duration::from_hours(1), wait).await.is_ok(), "never: {description}");
+        start.elapsed()
     }
 
-    pub async fn pass(&self, seconds: u64) {
+    pub async fn sleep_secs(&self, seconds: u64) {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
     }
 

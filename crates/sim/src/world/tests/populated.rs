@@ -7,7 +7,7 @@ use crate::scenario::BUILT_IN;
 use crate::store::resources::{ENDPOINT_SLICES, LEASES, VOLUME_ATTACHMENTS};
 use crate::world::read::{is_terminal, items, node_of, phase};
 
-fn populated(scenario: &Scenario) -> Store {
+fn populated_store(scenario: &Scenario) -> Store {
     let machines: Vec<Machine> = scenario
         .machines()
         .into_iter()
@@ -19,11 +19,11 @@ fn populated(scenario: &Scenario) -> Store {
 }
 
 #[tokio::test]
-async fn every_built_in_scenario_is_settled() {
+async fn built_in_scenarios_start_in_steady_state() {
     for (name, _) in BUILT_IN {
         let parameters = if *name == "big" { "big:workers=10,pods=60" } else { name };
-        let scenario = Scenario::named(parameters).unwrap();
-        let store = populated(&scenario);
+        let scenario = Scenario::built_in(parameters).unwrap();
+        let store = populated_store(&scenario);
         for pod in store.list(&PODS, None) {
             let key = Key::of(&pod);
             // This workload has four replicas for three nodes, so one is meant to be unschedulable.
@@ -31,7 +31,7 @@ async fn every_built_in_scenario_is_settled() {
                 continue;
             }
             assert!(!node_of(&pod).is_empty(), "{name}: {key} is not bound: {}", pod["status"]);
-            let crashes = crate::world::pods::crashes(&pod);
+            let crashes = crate::world::pods::is_crash_looping(&pod);
             let is_lost = scenario.node_specs().iter().any(|node| node.off && node.name == node_of(&pod));
             assert_eq!(
                 is_ready(&pod),
@@ -60,8 +60,8 @@ async fn every_built_in_scenario_is_settled() {
 }
 
 #[tokio::test]
-async fn the_default_scenario_is_as_promised() {
-    let store = populated(&Scenario::named("default").unwrap());
+async fn default_scenario_has_expected_objects() {
+    let store = populated_store(&Scenario::built_in("default").unwrap());
     let pods = store.list(&PODS, None);
     assert!((38..=46).contains(&pods.len()), "{} pods", pods.len());
     for budget in store.list(&POD_DISRUPTION_BUDGETS, None) {
@@ -77,17 +77,17 @@ async fn the_default_scenario_is_as_promised() {
     assert!(items(&etcd, "/spec/containers/0/command").contains(&"--name=cp-2".into()));
     let slice = store.get(&ENDPOINT_SLICES, "default", "kubernetes").unwrap();
     assert_eq!(items(&slice, "/endpoints").len(), 3);
-    let spread: std::collections::BTreeSet<String> = pods
+    let postgres_nodes: std::collections::BTreeSet<String> = pods
         .iter()
         .filter(|pod| pod["metadata"]["labels"]["app"] == "postgres")
         .map(|pod| node_of(pod).to_owned())
         .collect();
-    assert_eq!(spread.len(), 3);
+    assert_eq!(postgres_nodes.len(), 3);
 }
 
 #[tokio::test]
-async fn tight_budgets_block_each_in_its_way() {
-    let store = populated(&Scenario::named("tight-budgets").unwrap());
+async fn tight_budgets_scenario_allows_no_disruptions() {
+    let store = populated_store(&Scenario::built_in("tight-budgets").unwrap());
     let status = |namespace: &str, name: &str| {
         store.get(&POD_DISRUPTION_BUDGETS, namespace, name).unwrap()["status"].clone()
     };
@@ -117,8 +117,8 @@ async fn tight_budgets_block_each_in_its_way() {
 }
 
 #[tokio::test]
-async fn a_machine_off_from_the_start_has_lost_its_node() {
-    let store = populated(&Scenario::named("one-member-down").unwrap());
+async fn machine_that_starts_powered_off_is_unreachable() {
+    let store = populated_store(&Scenario::built_in("one-member-down").unwrap());
     let node = store.get(&NODES, "", "cp-3").unwrap();
     let taints: Vec<&str> = items(&node, "/spec/taints").iter().map(|taint| text(taint, "/key")).collect();
     assert!(taints.contains(&"node.kubernetes.io/unreachable"), "{taints:?}");

@@ -1,0 +1,237 @@
+//! Schedules replacement pods in a simulated drain and explains why some are unschedulable.
+
+use super::Replacement;
+use super::health::{Health, predict_health};
+use super::simulation::DrainSimulation;
+use crate::ids::Text;
+use crate::placement::Obstacle;
+use crate::pod::PodRow;
+use crate::text::pluralize;
+use std::collections::{BTreeMap, HashMap};
+
+/// A replacement pod that has not been scheduled yet.
+pub(super) struct PendingPod<'a> {
+    /// The ID of the pod that it replaces.
+    pub origin: usize,
+    pub row: &'a PodRow,
+    pub was_ready: bool,
+    /// The reason why it is pending, or `None` if the scheduler's filters rejected every node.
+    pub reason: Option<String>,
+}
+
+/// The reason why a replacement could not be scheduled.
+pub(super) enum Unscheduled {
+    /// Scheduling is retried after any change. Holds the reason, unless it is the scheduler's filters.
+    Retry(Option<String>),
+    /// No node fits until capacity is freed.
+    NoCapacity,
+    /// Required information is missing, so retrying does not help.
+    Unknown(&'static str),
+}
+
+/// Replacements that need not be retried in the current state.
+#[derive(Default)]
+pub(super) struct ParkedPods<'a> {
+    /// Each pod and its missing information, by the ID of the pod it replaces. `None` means that no node fits.
+    pods: HashMap<usize, (&'a PodRow, Option<&'static str>)>,
+    by_namespace: HashMap<&'a Text, Vec<usize>>,
+    awaiting_capacity: Vec<PendingPod<'a>>,
+    /// The capacity generation at which the last pod was parked.
+    generation: u64,
+}
+
+impl<'a> ParkedPods<'a> {
+    fn insert(&mut self, pending: &PendingPod<'a>, unknown: Option<&'static str>) {
+        self.pods.insert(pending.origin, (pending.row, unknown));
+        self.by_namespace.entry(&pending.row.key.namespace).or_default().push(pending.origin);
+    }
+
+    /// Parks a replacement permanently because information is missing.
+    pub(super) fn park_unknown(&mut self, pending: &PendingPod<'a>, reason: &'static str) {
+        self.insert(pending, Some(reason));
+    }
+
+    /// Parks a replacement until the capacity generation changes.
+    pub(super) fn park_until_capacity(&mut self, pending: PendingPod<'a>, generation: u64) {
+        self.insert(&pending, None);
+        self.awaiting_capacity.push(pending);
+        self.generation = generation;
+    }
+
+    /// Removes and returns the replacements that wait for capacity, if any was freed since they were parked.
+    pub(super) fn release(&mut self, generation: u64) -> Vec<PendingPod<'a>> {
+        if self.awaiting_capacity.is_empty() || self.generation == generation {
+            return Vec::new();
+        }
+        self.pods.retain(|_, (_, unknown)| unknown.is_some());
+        let pods = &self.pods;
+        self.by_namespace.values_mut().for_each(|ids| ids.retain(|origin| pods.contains_key(origin)));
+        std::mem::take(&mut self.awaiting_capacity)
+    }
+
+    /// Returns `true` if the replacement of the pod `origin` is parked.
+    pub(super) fn contains(&self, origin: usize) -> bool {
+        self.pods.contains_key(&origin)
+    }
+
+    /// Returns the parked replacements in `namespace`, with the IDs of the pods they replace.
+    pub(super) fn in_namespace(&self, namespace: &Text) -> impl Iterator<Item = (usize, &'a PodRow)> {
+        let ids = self.by_namespace.get(namespace).into_iter().flatten();
+        ids.filter_map(|origin| Some((*origin, self.pods.get(origin)?.0)))
+    }
+}
+
+/// Caches scheduling failures by owner UID, since the pods of one owner fail for the same reason.
+#[derive(Default)]
+pub(super) struct UnschedulableCache<'a> {
+    reasons: HashMap<&'a str, String>,
+    /// The capacity generation at which no node fit the owner's pods.
+    full_at: HashMap<&'a str, u64>,
+}
+
+impl<'a> DrainSimulation<'a, '_> {
+    /// Schedules a replacement, or returns the reason why it cannot be scheduled.
+    pub(super) fn schedule(&mut self, pending: &PendingPod<'a>) -> Result<(), Unscheduled> {
+        let row = pending.row;
+        // Pods of one owner have the same requirements, but those with inter-pod rules may fit once other pods have
+        // moved.
+        let owner = row.owner.as_ref().map(|owner| owner.uid.as_str());
+        let is_plain = row.rules.is_none() && row.claims.is_empty() && !row.tolerates_cordon;
+        if let Some(owner) = owner.filter(|_| is_plain)
+            && self.unschedulable.full_at.get(owner) == Some(&self.space.capacity_generation())
+        {
+            return Err(Unscheduled::NoCapacity);
+        }
+        if let Some(missing) = self.input.missing_information(row, self.space.has_limited_volumes(row)) {
+            self.is_uncertain = true;
+            if !self.assumptions.recovers {
+                return Err(Unscheduled::Unknown(missing));
+            }
+        }
+        if let Some(why) = self.stuck_predecessor(row) {
+            self.lost.push(row);
+            self.replacement_outcomes.insert(pending.origin, Replacement::Behind { why });
+            return Ok(());
+        }
+        if self.has_unready_predecessor(row) {
+            self.is_uncertain = true;
+            if !self.assumptions.recovers {
+                let why = "a pod of its StatefulSet with a lower number is not Ready".to_owned();
+                return Err(Unscheduled::Retry(Some(why)));
+            }
+        }
+        let returns = row.tolerates_cordon && self.space.fits_any(row, &self.targets);
+        let target = self.space.select_node(row, self.assumptions.spreads, &self.targets);
+        self.is_uncertain |= returns && target.is_some();
+        if returns && (target.is_none() || !self.assumptions.recovers) {
+            let why = "it tolerates the cordon, and may be placed on this node again".to_owned();
+            self.replacement_outcomes.insert(pending.origin, Replacement::Returns { why });
+            return Ok(());
+        }
+        let Some(target) = target else {
+            let Some(owner) = owner.filter(|_| is_plain) else { return Err(Unscheduled::Retry(None)) };
+            self.unschedulable.full_at.insert(owner, self.space.capacity_generation());
+            return Err(Unscheduled::NoCapacity);
+        };
+        let id = self.add_replacement(row, target);
+        self.replacement_outcomes.insert(pending.origin, Replacement::Elsewhere);
+        let kind = row.owner.as_ref().map_or("", |owner| owner.kind.as_str());
+        let is_builtin = matches!(kind, "ReplicaSet" | "StatefulSet" | "ReplicationController" | "Job");
+        let health = match predict_health(row, None, self.input.now) {
+            _ if pending.was_ready && !is_builtin => {
+                Health::Uncertain(format!("whether its controller ({kind}) creates another is unknown"))
+            }
+            _ if pending.was_ready => Health::Ready,
+            Health::Stuck(why) if self.has_ready_sibling(row) => Health::Uncertain(why),
+            other => other,
+        };
+        self.apply_health(id, row, health);
+        Ok(())
+    }
+
+    /// Returns `true` if another pod of the same owner is Ready, which suggests that a replacement may not share this
+    /// pod's problem.
+    fn has_ready_sibling(&self, row: &PodRow) -> bool {
+        let Some(owner) = &row.owner else { return false };
+        let is_sibling = |other: &PodRow| {
+            other.key != row.key
+                && other.owner.as_ref().is_some_and(|other_owner| other_owner.uid == owner.uid)
+        };
+        let mut residents = self.space.pods_in(&row.key.namespace);
+        residents.any(|(id, other)| self.is_ready(id) && is_sibling(other.row))
+    }
+
+    /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order and would
+    /// wait for it.
+    fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
+        let (owner, ordinal) = stateful_set_ordinal(row)?;
+        let mut residents = self.space.pods_in(&row.key.namespace);
+        residents.find_map(|(id, other)| {
+            let is_earlier = stateful_set_ordinal(other.row)
+                .is_some_and(|(uid, other_ordinal)| uid == owner && other_ordinal < ordinal);
+            if !is_earlier || self.is_ready(id) || self.replacements.contains(&id) {
+                return None;
+            }
+            match predict_health(other.row, self.space.node(other.node_index), self.input.now) {
+                Health::Stuck(why) => Some(format!("{} comes first, and is {why}", other.row.key.name)),
+                _ => None,
+            }
+        })
+    }
+
+    /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays ordered
+    /// creation.
+    fn has_unready_predecessor(&self, row: &PodRow) -> bool {
+        let Some((owner, ordinal)) = stateful_set_ordinal(row) else { return false };
+        let is_lower = |other: &PodRow| {
+            stateful_set_ordinal(other)
+                .is_some_and(|(uid, other_ordinal)| uid == owner && other_ordinal < ordinal)
+        };
+        let mut residents = self.space.pods_in(&row.key.namespace);
+        self.pending.iter().any(|pending| is_lower(pending.row))
+            || self.parked.in_namespace(&row.key.namespace).any(|(_, other)| is_lower(other))
+            || residents.any(|(id, other)| is_lower(other.row) && !self.is_ready(id))
+    }
+
+    /// Explains why the replacement of the pod `origin` has not been scheduled.
+    pub(super) fn unschedulable_reason(&mut self, origin: usize) -> String {
+        let row = if let Some((row, unknown)) = self.parked.pods.get(&origin) {
+            if let Some(message) = unknown {
+                return (*message).to_owned();
+            }
+            row
+        } else {
+            let Some(pending) = self.pending.iter().find(|pending| pending.origin == origin) else {
+                return String::new();
+            };
+            if let Some(message) = &pending.reason {
+                return message.clone();
+            }
+            pending.row
+        };
+        let owner = row.owner.as_ref().map(|owner| owner.uid.as_str()).filter(|_| row.rules.is_none());
+        if let Some(cached) = owner.and_then(|owner| self.unschedulable.reasons.get(owner)) {
+            return cached.clone();
+        }
+        let reason = describe_obstacles(&self.space.feasible_nodes(row).1);
+        if let Some(owner) = owner {
+            self.unschedulable.reasons.insert(owner, reason.clone());
+        }
+        reason
+    }
+}
+
+/// Returns the owner UID and ordinal of a StatefulSet pod.
+fn stateful_set_ordinal(pod: &PodRow) -> Option<(&str, u32)> {
+    let owner = pod.owner.as_ref().filter(|owner| owner.kind == "StatefulSet")?;
+    let ordinal = pod.key.name.rsplit_once('-')?.1.parse().ok()?;
+    Some((&owner.uid, ordinal))
+}
+
+/// Formats scheduling obstacles, such as `none of 6 nodes takes it: 3 cordoned, 2 short of CPU, 1 tainted dedicated`.
+fn describe_obstacles(obstacles: &BTreeMap<Obstacle, usize>) -> String {
+    let total: usize = obstacles.values().sum();
+    let parts: Vec<String> =
+        obstacles.iter().map(|(obstacle, nodes)| format!("{nodes} {}", obstacle.describe())).collect();
+    format!("none of {} takes it: {}", pluralize(total, "node"), parts.join(", "))
+}

@@ -1,0 +1,45 @@
+//! Guards the node runs of a rolling update. Each gets a permit for its own node and starts only while no control-plane
+//! node is down.
+
+use super::reboot::recovery_hint;
+use super::{GuardInput, Permit, deny_unsafe_reboot};
+use crate::failure::{Failure, FailureKind};
+use crate::ids::NodeName;
+use crate::plan::Kind;
+
+impl Permit {
+    /// Derives the permit for one node run from a rolling update's permit. Fails if the node is not part of it or
+    /// `kind` does not drain.
+    pub fn for_node_run(&self, kind: Kind, node: &NodeName) -> Result<Self, Failure> {
+        let is_node_run = kind.rules().drains && kind != Kind::Roll;
+        if self.kind != Kind::Roll || !is_node_run || !self.nodes.contains(node) {
+            let message = format!("no permit for {kind} of {node}: it was given for {}", self.kind);
+            return Err(Failure::new(FailureKind::Denied, message));
+        }
+        Ok(Self {
+            kind,
+            nodes: vec![node.clone()],
+            resolve: None,
+            by: self.by.clone(),
+            accept: self.accept.clone(),
+        })
+    }
+}
+
+/// Fails if the run for `node` must not start now. With `outage`, a planned control-plane outage is allowed.
+pub fn check_node_run(node: &NodeName, input: GuardInput<'_>, outage: bool) -> Result<(), Failure> {
+    deny_unsafe_reboot(node, input, outage)?;
+    let Some(cluster) = input.listed_cluster() else {
+        return Err(Failure::new(FailureKind::Denied, "the nodes are unknown"));
+    };
+    match cluster.unready_control_plane(node) {
+        None => Ok(()),
+        Some(down) => {
+            let message = format!(
+                "the turn of {node} does not begin: a control-plane node, {}, is away (not Ready)",
+                down.name
+            );
+            Err(Failure::new(FailureKind::Denied, message).with_hint(recovery_hint(&down.name)))
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Per-step simulation results, displayed next to the steps of the real run.
+
+use super::{Rehearsal, RehearsedBlock, SimulatedRun, StepRecord};
+use crate::ids::NodeName;
+use crate::plan::{Plan, StepKind};
+use crate::time::{format_duration, seconds};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// PDB blocks shorter than this are not reported.
+const MIN_REPORTED_BLOCK: Duration = Duration::from_secs(10);
+
+/// The simulated duration and outcome of one step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SimulatedResult {
+    /// The time at which the cluster state was captured, in RFC 3339 format.
+    pub taken: String,
+    #[serde(rename = "took_seconds", with = "seconds")]
+    pub took: Duration,
+    /// The failure message, or an empty string if the step succeeded.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub failed: String,
+    /// One description for each PDB that blocked the step.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocks: Vec<String>,
+    /// The results of the nested steps, if this step is a node run of a roll.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<RehearsedStep>,
+}
+
+/// The simulated result of one step within a node run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RehearsedStep {
+    pub step: StepKind,
+    #[serde(rename = "said")]
+    pub result: SimulatedResult,
+}
+
+impl SimulatedResult {
+    fn is_notable(&self) -> bool {
+        self.took >= Duration::from_secs(1) || !self.failed.is_empty()
+    }
+
+    /// Formats the duration, any PDB blocks and the failure message as one line.
+    pub fn describe(&self) -> String {
+        let mut parts = vec![format_duration(self.took)];
+        parts.extend(self.blocks.iter().cloned());
+        if !self.failed.is_empty() {
+            parts.push(format!("failed: {}", self.failed));
+        }
+        parts.join("; ")
+    }
+}
+
+impl Rehearsal {
+    /// Attaches the simulated results to the steps of `plan`. Steps that succeeded in under a second get none.
+    pub fn annotate_plan(&self, plan: &mut Plan) {
+        for step in &mut plan.steps {
+            step.rehearsed = self.step_result(step.node.as_ref(), step.kind).map(Box::new);
+        }
+    }
+
+    fn step_result(&self, node: Option<&NodeName>, kind: StepKind) -> Option<SimulatedResult> {
+        let span = self.play.step(node, kind)?;
+        let mut result = self.summarize(span);
+        if !result.is_notable() {
+            return None;
+        }
+        if kind == StepKind::NodeRun {
+            let node_steps =
+                self.play.steps.iter().filter(|step| step.node.as_ref() == node && step.step != kind);
+            let node_steps = node_steps.map(|node_steps| RehearsedStep {
+                step: node_steps.step,
+                result: self.summarize(node_steps),
+            });
+            result.steps = node_steps.filter(|part| part.result.is_notable()).collect();
+        }
+        Some(result)
+    }
+
+    fn summarize(&self, span: &StepRecord) -> SimulatedResult {
+        let blocks = blocks_during(&self.play, span)
+            .map(|block| format!("{} blocks for {}", block.budget, format_duration(block.lasted)));
+        SimulatedResult {
+            taken: self.taken.clone(),
+            took: span.took,
+            failed: if span.well { String::new() } else { span.message.clone() },
+            blocks: blocks.collect(),
+            steps: Vec::new(),
+        }
+    }
+}
+
+/// Returns the reportable PDB blocks that began on the step's node while the step was running.
+fn blocks_during<'a>(
+    play: &'a SimulatedRun,
+    span: &'a StepRecord,
+) -> impl Iterator<Item = &'a RehearsedBlock> {
+    let end = span.at + span.took;
+    play.blocks.iter().filter(move |block| {
+        let is_during_step = block.at >= span.at && block.at <= end;
+        Some(&block.node) == span.node.as_ref() && is_during_step && block.lasted >= MIN_REPORTED_BLOCK
+    })
+}
+
+/// Copies the simulated results for `node` from a roll's plan to the plan of that node's own run.
+pub fn inherit_results(roll_plan: &Plan, node: &NodeName, plan: &mut Plan) {
+    let node_step = roll_plan
+        .steps
+        .iter()
+        .find(|step| step.kind == StepKind::NodeRun && step.node.as_ref() == Some(node));
+    let Some(result) = node_step.and_then(|node_step| node_step.rehearsed.as_ref()) else { return };
+    for step in &mut plan.steps {
+        let part = result.steps.iter().rfind(|part| part.step == step.kind);
+        step.rehearsed = part.map(|part| Box::new(part.result.clone()));
+    }
+}

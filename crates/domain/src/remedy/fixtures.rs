@@ -1,0 +1,149 @@
+//! Test fixtures: a healthy Deployment under a PDB, and helpers that degrade it.
+
+use super::facts::{Autoscaler, BudgetFacts, CoveredPod, Rollout, Strategy, Workload};
+use super::managers::Ownership;
+use super::size;
+use crate::budget::{Amount, BudgetConstraint, BudgetRow, UnhealthyPolicy};
+use crate::change::{BudgetSpec, ObjectKey};
+use crate::ids::BudgetKey;
+use crate::node::NodeRow;
+use crate::pod::{PodPhase, sample};
+use crate::selector::Selector;
+use crate::time::Stamp;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The current time in all fixtures.
+pub const NOW: Stamp = Stamp(1_000_000_000);
+
+/// Builds a worker node.
+pub fn node(name: &str, cordoned: bool) -> NodeRow {
+    NodeRow {
+        name: name.into(),
+        uid: format!("uid-{name}"),
+        roles: vec!["worker".into()],
+        cordoned,
+        pod_capacity: None,
+        ..crate::node::sample()
+    }
+}
+
+/// Builds an object key in the `shop` namespace.
+pub fn key(api_version: &str, kind: &str, name: &str) -> ObjectKey {
+    ObjectKey {
+        api_version: api_version.into(),
+        kind: kind.into(),
+        namespace: "shop".into(),
+        name: name.into(),
+        uid: format!("uid-{name}"),
+    }
+}
+
+/// Builds the fully rolled out Deployment `web`.
+pub fn deployment(replicas: i32) -> Workload {
+    let quarter = Amount::Percent(25);
+    Workload {
+        key: key("apps/v1", "Deployment", "web"),
+        ownership: Ownership::default(),
+        replicas: Some(replicas),
+        is_scalable: true,
+        strategy: Strategy::Rolling { surge: quarter, unavailable: quarter },
+        rollout: Rollout {
+            generation: 1,
+            observed: 1,
+            replicas,
+            updated: replicas,
+            available: replicas,
+            ..Rollout::default()
+        },
+        has_probe: true,
+        mounts_claims: false,
+        has_anti_affinity: false,
+        autoscaler: Ok(None),
+        uids: vec!["rs".into()],
+    }
+}
+
+/// Builds an autoscaler for `web`.
+pub fn autoscaler(min: Option<i32>, max: i32) -> Autoscaler {
+    let key = key("autoscaling/v2", "HorizontalPodAutoscaler", "web");
+    Autoscaler { key, min, max, ownership: Ownership::default() }
+}
+
+/// Builds a Deployment with `replicas` healthy pods under a PDB. The first pod runs on `worker-1`, which is cordoned.
+pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
+    let desired = size::desired_healthy(demand, replicas);
+    let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
+    let pods = (1..=replicas).map(|number| {
+        let mut row = sample("shop", &format!("web-{number}"));
+        row.labels = labels.clone().into();
+        row.node = Some(format!("worker-{number}").as_str().into());
+        row.created = Some(Stamp(NOW.0 - 3_600_000));
+        CoveredPod {
+            row: row.into(),
+            is_target: number == 1,
+            pins: Vec::new(),
+            resource_version: String::new(),
+        }
+    });
+    let budget = BudgetRow {
+        key: BudgetKey { namespace: "shop".into(), name: "web".into() },
+        uid: "uid-budget".into(),
+        demand,
+        selector: Selector { labels: labels.clone(), ..Selector::default() }.into(),
+        unhealthy: UnhealthyPolicy::default(),
+        allowed: (replicas - desired).max(0),
+        healthy: replicas,
+        desired,
+        expected: replicas,
+        generation: 1,
+        observed: 1,
+        disrupted: Vec::new(),
+        sync_failed: None,
+    };
+    let nodes = [node("worker-1", true), node("worker-2", false), node("worker-3", false)];
+    BudgetFacts {
+        now: NOW,
+        spec: BudgetSpec { demand, unhealthy: None },
+        ownership: Ownership::default(),
+        pods: pods.collect(),
+        finished_pods: Vec::new(),
+        other_budgets: Vec::new(),
+        workloads: Ok(vec![deployment(replicas)]),
+        nodes: Ok(nodes.into_iter().collect()),
+        controller_lease_age: Ok(Duration::from_secs(2)),
+        is_namespace_terminating: Ok(false),
+        server_minor: Ok(34),
+        candidate_nodes: Ok(vec!["worker-2".into(), "worker-3".into()]),
+        peers: Vec::new(),
+        node_impact: Ok(super::impact::NodeImpact::default()),
+        budget,
+    }
+}
+
+/// Puts the pod at `index` into `CrashLoopBackOff`.
+pub fn crash_pod(facts: &mut BudgetFacts, index: usize) {
+    let row = &mut facts.pods[index].row;
+    row.ready = false;
+    row.restarts = 17;
+    row.waiting = Some("CrashLoopBackOff".into());
+    facts.budget.healthy -= 1;
+    recompute_allowed(facts);
+}
+
+/// Makes the pod at `index` pending and unschedulable.
+pub fn make_unschedulable(facts: &mut BudgetFacts, index: usize) {
+    let row = &mut facts.pods[index].row;
+    row.ready = false;
+    row.node = None;
+    row.phase = PodPhase::Pending;
+    row.waiting = Some("Unschedulable: 0/3 nodes are available".into());
+    facts.pods[index].is_target = false;
+    facts.budget.healthy -= 1;
+    recompute_allowed(facts);
+}
+
+/// Recomputes the allowed disruptions from the healthy and desired counts.
+pub fn recompute_allowed(facts: &mut BudgetFacts) {
+    facts.budget.allowed = (facts.budget.healthy - facts.budget.desired).max(0);
+}

@@ -1,0 +1,148 @@
+//! Determines which controllers and deployment tools may revert a change to an object.
+
+use crate::pod::Owner;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A tool that reapplies objects from its own source of truth.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DeployTool {
+    ArgoCd,
+    Flux,
+    /// Helm without Argo CD or Flux, which only rewrites objects at the next release.
+    Helm,
+}
+
+impl DeployTool {
+    /// Returns the tool's display name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ArgoCd => "Argo CD",
+            Self::Flux => "Flux",
+            Self::Helm => "Helm",
+        }
+    }
+
+    /// Returns whether the tool reconciles continuously and so reverts manual changes.
+    pub fn reverts_changes(self) -> bool {
+        !matches!(self, Self::Helm)
+    }
+
+    fn from_manager(manager: &str) -> Option<Self> {
+        match manager {
+            _ if manager.starts_with("argocd") || manager.starts_with("argo-cd") => Some(Self::ArgoCd),
+            "kustomize-controller" | "helm-controller" | "flux" => Some(Self::Flux),
+            "helm" | "Helm" => Some(Self::Helm),
+            _ => None,
+        }
+    }
+}
+
+/// An object's controller, field managers and tracking tools.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Ownership {
+    /// The owner reference with `controller: true`.
+    pub controller: Option<Owner>,
+    /// Field managers by field path (such as `spec.replicas`), in `managedFields` order.
+    pub managers: BTreeMap<String, Vec<String>>,
+    /// The tools that track the object, each with its name for the object's source.
+    pub trackers: BTreeMap<DeployTool, String>,
+}
+
+/// A deployment tool that manages a field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FieldManager {
+    pub tool: DeployTool,
+    /// The tool's name for the object's source. May be empty.
+    pub source: String,
+    pub evidence: String,
+}
+
+impl Ownership {
+    /// Returns the deployment tool that manages one of `fields`, according to `managedFields`.
+    ///
+    /// A tool that only tracks the object is ignored, because Argo CD and Flux do not touch fields that their source
+    /// leaves unset.
+    pub fn manager_of(&self, fields: &[&str]) -> Option<FieldManager> {
+        fields.iter().find_map(|field| {
+            let mut manager = self.managers.get(*field)?.iter().rev();
+            let (tool, manager) =
+                manager.find_map(|manager| Some((DeployTool::from_manager(manager)?, manager)))?;
+            // A Helm field manager on an object that Flux tracks is Flux.
+            let tool = match (tool, self.trackers.contains_key(&DeployTool::Flux)) {
+                (DeployTool::Helm, true) => DeployTool::Flux,
+                (tool, _) => tool,
+            };
+            Some(FieldManager {
+                tool,
+                source: self.trackers.get(&tool).cloned().unwrap_or_default(),
+                evidence: format!("{field} is managed by {manager}"),
+            })
+        })
+    }
+
+    /// Returns the tools that track the object but do not manage `fields`.
+    pub fn other_trackers(&self, fields: &[&str]) -> Vec<DeployTool> {
+        let manager = self.manager_of(fields).map(|manager| manager.tool);
+        self.trackers.keys().copied().filter(|tool| Some(*tool) != manager).collect()
+    }
+
+    /// Returns the object's controller unless it is a built-in kind.
+    pub fn operator(&self) -> Option<&Owner> {
+        self.controller.as_ref().filter(|owner| !owner.is_builtin())
+    }
+}
+
+impl FieldManager {
+    /// Returns the command that suspends reconciliation, or an empty string for Helm.
+    pub fn suspend_command(&self, namespace: &str) -> String {
+        let name = if self.source.is_empty() { "NAME" } else { &self.source };
+        match self.tool {
+            DeployTool::ArgoCd => format!("argocd app set {name} --sync-policy none"),
+            DeployTool::Flux => format!("flux suspend kustomization {name} -n {namespace}  # or helmrelease"),
+            DeployTool::Helm => String::new(),
+        }
+    }
+}
+
+/// Labels that hold a member's role. A PDB that selects only the primary covers a single pod by design.
+const ROLE_LABELS: &[&str] =
+    &["cnpg.io/instanceRole", "role", "spilo-role", "cluster-role", "postgres-operator.crunchydata.com/role"];
+
+/// Returns the role in `labels` if it denotes a primary or leader.
+pub fn primary_role(labels: &BTreeMap<String, String>) -> Option<&str> {
+    let role = ROLE_LABELS.iter().find_map(|label| labels.get(*label))?;
+    matches!(role.as_str(), "primary" | "master" | "leader").then_some(role)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn managed_by(field: &str, managers: &[&str]) -> Ownership {
+        let managers = managers.iter().map(|name| (*name).to_owned()).collect();
+        Ownership { managers: BTreeMap::from([(field.to_owned(), managers)]), ..Ownership::default() }
+    }
+
+    #[test]
+    fn tool_matches_only_fields_it_manages() {
+        let replicas = managed_by("spec.replicas", &["kubectl-client-side-apply", "argocd-controller"]);
+        let manager = replicas.manager_of(&["spec.replicas"]).unwrap();
+        assert_eq!((manager.tool, manager.tool.reverts_changes()), (DeployTool::ArgoCd, true));
+        assert_eq!(manager.evidence, "spec.replicas is managed by argocd-controller");
+        assert_eq!(replicas.manager_of(&["spec.template"]), None);
+        assert_eq!(managed_by("spec.replicas", &["kubectl-scale"]).manager_of(&["spec.replicas"]), None);
+        let mut helm = managed_by("spec.replicas", &["helm"]);
+        assert_eq!(helm.manager_of(&["spec.replicas"]).unwrap().tool, DeployTool::Helm);
+        helm.trackers.insert(DeployTool::Flux, "shop".into());
+        assert_eq!(helm.manager_of(&["spec.replicas"]).unwrap().tool, DeployTool::Flux);
+        assert_eq!(helm.manager_of(&["spec.replicas"]).unwrap().source, "shop");
+    }
+
+    #[test]
+    fn recognizes_primary_role_labels() {
+        let labels = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
+        assert_eq!(primary_role(&labels("spilo-role", "master")), Some("master"));
+        assert_eq!(primary_role(&labels("role", "frontend")), None);
+    }
+}

@@ -1,0 +1,83 @@
+//! Determines which of the requested nodes a roll excludes.
+//!
+//! A node that someone took out of service is excluded so that the roll does not return it to service.
+
+use super::RollAction;
+use crate::cluster::ClusterState;
+use crate::ids::NodeName;
+use crate::node::NodeRow;
+use serde::{Deserialize, Serialize};
+
+/// A requested node that a roll does not service, and the reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExcludedNode {
+    pub node: NodeName,
+    pub why: String,
+}
+
+impl ExcludedNode {
+    /// Formats the exclusion for the run log.
+    pub fn describe(&self) -> String {
+        format!("{} is left alone: {}", self.node, self.why)
+    }
+}
+
+/// Returns the workers that cannot be serviced or were already out of service.
+///
+/// If that would exclude every requested node, the selection is taken as intentional and only those that cannot be
+/// serviced are returned.
+pub fn excluded_nodes(action: &RollAction, nodes: &[NodeName], cluster: &ClusterState) -> Vec<ExcludedNode> {
+    if *action == RollAction::DrainOnly {
+        return Vec::new();
+    }
+    let workers = || {
+        nodes
+            .iter()
+            .filter(|node| !cluster.hosts_control_plane_or_etcd(node))
+            .filter_map(|node| cluster.nodes.get(node))
+    };
+    let list = |reason: &dyn Fn(&NodeRow) -> Option<String>| -> Vec<ExcludedNode> {
+        workers().filter_map(|row| Some(ExcludedNode { node: row.name.clone(), why: reason(row)? })).collect()
+    };
+    let unserviceable =
+        |row: &NodeRow| unsupported_os_reason(row).or_else(|| machine_deployment_reason(action, row));
+    let all = list(&|row| unserviceable(row).or_else(|| out_of_service_reason(row)));
+    if all.len() < nodes.len() { all } else { list(&unserviceable) }
+}
+
+/// Excludes KubeOne workers from in-place upgrades, because the next machine would have the old version again.
+fn machine_deployment_reason(action: &RollAction, row: &NodeRow) -> Option<String> {
+    let RollAction::Upgrade(upgrade) = action else { return None };
+    row.labels.contains_key("machine-controller/owned-by").then(|| {
+        let patch =
+            serde_json::json!({"spec": {"template": {"spec": {"versions": {"kubelet": upgrade.to.without_prefix()}}}}});
+        let command = crate::cmd!(
+            "kubectl -n kube-system patch machinedeployments.cluster.k8s.io NAME --type merge -p {}",
+            patch
+        );
+        format!(
+            "its MachineDeployment makes it, and new machines with the version that stands there: {command}"
+        )
+    })
+}
+
+fn unsupported_os_reason(row: &NodeRow) -> Option<String> {
+    row.is_windows().then(|| "it runs Windows, which pitstop does not service".to_owned())
+}
+
+fn out_of_service_reason(row: &NodeRow) -> Option<String> {
+    if !row.is_ready() {
+        return Some("it was not Ready before this run".to_owned());
+    }
+    manual_cordon_reason(row).map(|reason| format!("{reason} before this run"))
+}
+
+/// Describes the node's cordon if it was set manually. A cordon from an earlier pitstop run is ignored so that the work
+/// can continue.
+pub fn manual_cordon_reason(row: &NodeRow) -> Option<String> {
+    let note = row.cordon.as_ref();
+    (row.cordoned && note.is_none_or(|note| note.run.is_none())).then(|| {
+        let by = note.map(|note| format!(" by {}", note.holder)).unwrap_or_default();
+        format!("it was cordoned{by}")
+    })
+}

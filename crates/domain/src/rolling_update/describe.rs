@@ -1,0 +1,285 @@
+//! Formats one-line descriptions of a rolling update, its nodes and its outcome.
+
+use super::observe::FORGET_AFTER;
+use super::phase::NodePhase;
+use super::{NodeTracker, RollEnd, RollPace, RollStage, RollingUpdate, UpdateTarget};
+use crate::text::pluralize;
+use crate::time::{Stamp, format_duration};
+
+/// Formats the time of day in UTC, such as `14:32`.
+pub fn format_hour_minute(at: Stamp) -> String {
+    let minutes = at.0.div_euclid(60_000).rem_euclid(1440);
+    format!("{:02}:{:02}", minutes / 60, minutes % 60)
+}
+
+impl RollingUpdate {
+    /// Returns the header text, such as `rolling 4/12, ends about 14:32`. Without a running update, returns only a
+    /// notice about recent crashes, if any.
+    pub fn headline(&self, now: Stamp) -> Option<String> {
+        if !self.is_rolling() || !self.is_roll() {
+            return self.describe_crashes();
+        }
+        if self.is_tentative() {
+            return Some(self.describe_recent_activity());
+        }
+        let (done, total) = self.progress();
+        Some(match self.pace(now) {
+            RollPace::Stuck(stall) => {
+                format!("rolling {done}/{total}, stuck {}", format_duration(now.since(stall.since)))
+            }
+            _ => format!("rolling {done}/{total}{}", self.eta_suffix(now)),
+        })
+    }
+
+    /// Formats a suffix such as `, ends about 14:32`, or returns an empty string if there is no estimate.
+    pub fn eta_suffix(&self, now: Stamp) -> String {
+        self.estimate(now).map_or_else(
+            |_| String::new(),
+            |estimate| format!(", ends about {}", format_hour_minute(estimate.ends)),
+        )
+    }
+
+    /// Describes recent crashes if more than one node was affected.
+    fn describe_crashes(&self) -> Option<String> {
+        let now = self.seen.unwrap_or_default();
+        let is_recent = |track: &&NodeTracker| track.done_at.is_some_and(|at| now.since(at) < FORGET_AFTER);
+        let crashed = self.tracks.values().filter(|track| track.updates > 0 && track.has_crashed());
+        let number = crashed.filter(is_recent).count();
+        (number > 1).then(|| format!("{} rebooted by themselves lately", pluralize(number, "node")))
+    }
+
+    /// Describes the recent updates, such as `2 nodes were rebooted lately`.
+    pub fn describe_recent_activity(&self) -> String {
+        let number = self.touched_nodes().count();
+        let were = if number == 1 { "was" } else { "were" };
+        let verb = match self.aim {
+            UpdateTarget::Rebooted => "rebooted",
+            UpdateTarget::Replaced => "replaced",
+            UpdateTarget::Turned => "drained",
+            _ => "serviced",
+        };
+        format!("{} {were} {verb} lately", pluralize(number, "node"))
+    }
+
+    /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
+    pub fn describe_counts(&self) -> String {
+        let parts = self
+            .counts()
+            .into_iter()
+            .map(|progress| format!("{} {}/{}", progress.role.label(), progress.done, progress.total));
+        parts.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Describes the actual or estimated end, such as `about 14:32, 15:10 if slow`, or why there is no estimate.
+    pub fn describe_eta(&self, now: Stamp) -> String {
+        if let RollStage::Ended { at, .. } = self.stage {
+            return format!("{}: {}", format_hour_minute(at), self.describe_outcome());
+        }
+        if self.is_tentative() {
+            return "unknown; nothing says that more nodes follow".to_owned();
+        }
+        let blocked = matches!(self.pace(now), RollPace::Stuck(_));
+        match self.estimate(now) {
+            Ok(estimate) => {
+                let condition = if blocked { " if unblocked now" } else { "" };
+                let late = format_hour_minute(estimate.late);
+                let slow = if late == format_hour_minute(estimate.ends) {
+                    String::new()
+                } else {
+                    format!(", {late} if slow")
+                };
+                format!("about {}{condition}{slow} ({})", format_hour_minute(estimate.ends), estimate.basis)
+            }
+            Err(reason) => reason,
+        }
+    }
+
+    /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m`.
+    pub fn describe_outcome(&self) -> String {
+        let RollStage::Ended { began, at, how } = self.stage else { return "it is not over".to_owned() };
+        let (done, total) = self.progress();
+        let span = format_duration(at.since(began));
+        let names = |phase: NodePhase| {
+            let all = self.in_phase(phase);
+            let listed = all.iter().take(3).map(|track| {
+                let since = track.entered.map(|at| format!(" (since {}Z)", at.time_of_day()));
+                format!("{}{}", track.name, since.unwrap_or_default())
+            });
+            let listed = listed.collect::<Vec<_>>().join(", ");
+            let more = all.len().saturating_sub(3);
+            if more > 0 { format!("{listed} and {more} more") } else { listed }
+        };
+        let failed = match self.in_phase(NodePhase::Failed).len() {
+            0 => String::new(),
+            number => format!("; {} failed: {}", pluralize(number, "node"), names(NodePhase::Failed)),
+        };
+        let progress = format!("{done} of {} in {span}", pluralize(total, "node"));
+        match how {
+            RollEnd::Complete => format!("complete: {progress}"),
+            RollEnd::Failed => format!("ended with failures: {progress}{failed}"),
+            RollEnd::Stopped => {
+                let remaining = self.in_phase(NodePhase::Waiting).len();
+                let were = if self.knows_pending_nodes() { "are left" } else { "not done" };
+                format!("stopped: {progress}; {} {were}{failed}", pluralize(remaining, "node"))
+            }
+        }
+    }
+
+    /// Describes the node versions while no update is running.
+    pub fn describe_idle(&self) -> String {
+        let members = self.members();
+        let nodes = pluralize(members.len(), "node");
+        let mut versions: Vec<(&str, usize)> = Vec::new();
+        for track in &members {
+            match versions.iter_mut().find(|(version, _)| *version == track.now.version) {
+                Some((_, number)) => *number += 1,
+                None => versions.push((&track.now.version, 1)),
+            }
+        }
+        match versions.as_slice() {
+            [] => "no nodes are known yet".to_owned(),
+            [(version, _)] => {
+                let crashes = self.describe_crashes().map(|text| format!("; {text}")).unwrap_or_default();
+                format!("no rolling update: {nodes}, all at {version}{crashes}")
+            }
+            mixed => {
+                let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));
+                let mixed = mixed.collect::<Vec<_>>().join(", ");
+                format!("versions are mixed ({mixed}), and no node is being updated")
+            }
+        }
+    }
+
+    /// Describes what a node is waiting for or, once it is done, what changed. May be empty.
+    pub fn status_detail(&self, track: &NodeTracker, now: Stamp) -> String {
+        match track.phase {
+            NodePhase::Waiting => describe_waiting(track),
+            NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),
+            NodePhase::Down | NodePhase::Failed => self.describe_down(track, now),
+            NodePhase::Back | NodePhase::Ready if track.lapses > 0 => describe_flapping(track),
+            NodePhase::Back => {
+                let changes = track.baseline.describe_changes(&track.now);
+                format!("not Ready yet: {changes}{}", self.typical_duration_suffix(track))
+            }
+            NodePhase::Ready => match &track.marks.at_work {
+                Some(mark) => mark.clone(),
+                None if track.holder.is_none() => "takes pods again; the last check runs".to_owned(),
+                None => "still cordoned".to_owned(),
+            },
+            NodePhase::Done => {
+                let mut text = track.start.describe_changes(&track.now);
+                if track.flaps > 0 {
+                    text = format!("flapped {}; {text}", format_times(track.flaps));
+                }
+                if let Some(old) = &track.replaces {
+                    text = format!("for {old}: {text}");
+                }
+                text
+            }
+        }
+    }
+
+    fn describe_down(&self, track: &NodeTracker, now: Stamp) -> String {
+        if let (NodePhase::Failed, Some(mark)) = (track.phase, &track.marks.failed) {
+            return mark.clone();
+        }
+        let status = if track.is_gone {
+            "removed".to_owned()
+        } else if track.baseline.differs_from(&track.now) {
+            format!("not Ready: {}", track.baseline.describe_changes(&track.now))
+        } else {
+            let state = match track.readiness {
+                crate::node::Readiness::Unknown => "its kubelet is silent",
+                _ => "NotReady",
+            };
+            state.to_owned()
+        };
+        let prefix = match track.phase {
+            NodePhase::Failed => {
+                let downtime = track.spent.get(&NodePhase::Down).copied().unwrap_or_default();
+                format!("did not come back for {}: ", format_duration(downtime + track.time_in_phase(now)))
+            }
+            _ => String::new(),
+        };
+        let suffix = match self.phase_duration(NodePhase::Down) {
+            Some((median, _)) if track.is_gone => {
+                format!("; the new node usually takes {}", format_duration(median))
+            }
+            None if track.is_gone => "; a new node is to come".to_owned(),
+            _ => self.typical_duration_suffix(track),
+        };
+        format!("{prefix}{status}{suffix}")
+    }
+
+    /// Formats a suffix such as `, usually 45s`.
+    fn typical_duration_suffix(&self, track: &NodeTracker) -> String {
+        let phase = if track.phase == NodePhase::Failed { NodePhase::Down } else { track.phase };
+        self.phase_duration(phase)
+            .map(|(median, _)| format!(", usually {}", format_duration(median)))
+            .unwrap_or_default()
+    }
+}
+
+/// Describes how often the node lost readiness after returning.
+pub(super) fn describe_flapping(track: &NodeTracker) -> String {
+    let prefix = if track.phase == NodePhase::Ready { "Ready now, but " } else { "" };
+    format!("{prefix}stopped being Ready {} since its return", format_times(track.lapses))
+}
+
+fn describe_waiting(track: &NodeTracker) -> String {
+    if track.was_ill {
+        return "was not Ready before the roll".to_owned();
+    }
+    if let Some(mark) = &track.marks.to_come {
+        return mark.clone();
+    }
+    if track.was_cordoned {
+        return "was cordoned before the roll".to_owned();
+    }
+    match (track.flaps, track.took) {
+        (0, None) => String::new(),
+        (0, Some(_)) => "came back unchanged".to_owned(),
+        (flaps, _) => format!("flapped {}", format_times(flaps)),
+    }
+}
+
+fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
+    let load = &track.load;
+    if !load.is_known {
+        return "its pods are unknown".to_owned();
+    }
+    let pods = |number: u64, verb: (&str, &str)| {
+        let verb = if number == 1 { verb.0 } else { verb.1 };
+        format!("{} {verb}", pluralize(usize::try_from(number).unwrap_or(usize::MAX), "pod"))
+    };
+    if let Some(block) = &load.block {
+        let is_fully_blocked = load.free == 0 && load.leaving == 0;
+        let span = now.since(block.since);
+        let since =
+            if span.as_secs() > 0 { format!(" for {}", format_duration(span)) } else { String::new() };
+        let text =
+            if load.free > 0 { format!("will be blocked by {}", block.cause()) } else { block.describe() };
+        return match (is_fully_blocked, load.leaving) {
+            (true, _) => format!("{text}{since}"),
+            (false, 0) => text,
+            (false, terminating) => format!("{text}{since}; {}", pods(terminating, ("leaves", "leave"))),
+        };
+    }
+    if load.leaving > 0 {
+        let grace = match load.grace_ends {
+            Some(end) if end > now => format!(", grace up to {}", format_duration(end.since(now))),
+            _ => ", grace over".to_owned(),
+        };
+        return format!("{}{grace}", pods(load.leaving, ("leaves", "leave")));
+    }
+    match (track.phase, load.left) {
+        (NodePhase::Draining, 0) => "drained, waits for its restart".to_owned(),
+        (_, 0) => "nothing has to move".to_owned(),
+        (_, remaining) => pods(remaining, ("has to move", "have to move")),
+    }
+}
+
+/// Formats a count as `once` or `N times`.
+pub(super) fn format_times(number: u32) -> String {
+    if number == 1 { "once".to_owned() } else { format!("{number} times") }
+}

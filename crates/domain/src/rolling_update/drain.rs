@@ -1,0 +1,168 @@
+//! Tracks the pods that remain on a draining node and the PDBs that block them.
+//!
+//! Kubernetes does not record refused evictions, so a block is inferred: the pod must be evicted, is not terminating,
+//! and the API server would refuse its eviction.
+
+use crate::budget::BudgetRow;
+use crate::cluster::ClusterState;
+use crate::eviction;
+use crate::ids::{BudgetKey, NodeName, PodKey};
+use crate::operators::{AllowsEviction, find_budget_manager};
+use crate::pod::PodRow;
+use crate::time::Stamp;
+use serde::{Deserialize, Serialize};
+
+const MAX_LISTED_PODS: usize = 5;
+
+/// A PDB that blocks the eviction of pods on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockingBudget {
+    pub budget: BudgetKey,
+    /// A second PDB that selects the same pod, in which case eviction always fails.
+    pub second: Option<BudgetKey>,
+    /// The PDB's `desiredHealthy`.
+    pub needs: i32,
+    /// The PDB's `currentHealthy`.
+    pub has: i32,
+    /// The number of blocked pods.
+    pub held: u64,
+    /// The first few blocked pods.
+    pub pods: Vec<PodKey>,
+    pub since: Stamp,
+    /// The reason why waiting will not help, or `None` if it might.
+    pub never: Option<String>,
+}
+
+impl BlockingBudget {
+    /// Describes the block, such as `blocked by shop/web (needs 3, has 3)`.
+    pub fn describe(&self) -> String {
+        format!("blocked by {}", self.cause())
+    }
+
+    /// Names the blocking budgets, with the reason.
+    pub(super) fn cause(&self) -> String {
+        match &self.second {
+            Some(second) => format!("{} and {second}, which cover the same pod", self.budget),
+            None => format!("{} (needs {}, has {})", self.budget, self.needs, self.has),
+        }
+    }
+}
+
+/// The pods that a drain must evict from one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainProgress {
+    /// Whether pods and PDBs could be read, so that the counts are current.
+    #[serde(default)]
+    pub is_known: bool,
+    /// The highest number of pods to evict since the node's update began.
+    pub total: u64,
+    /// The number of pods still on the node.
+    pub left: u64,
+    /// The number of remaining pods that are terminating.
+    pub leaving: u64,
+    /// The number of remaining pods that are neither blocked nor terminating.
+    pub free: u64,
+    /// The latest end of a terminating pod's grace period.
+    pub grace_ends: Option<Stamp>,
+    /// The pod that is furthest past its grace period, and when that period ended.
+    pub lingering: Option<(PodKey, Stamp)>,
+    pub block: Option<BlockingBudget>,
+}
+
+impl DrainProgress {
+    /// Returns the number of pods that have left the node.
+    pub fn evicted(&self) -> u64 {
+        self.total.saturating_sub(self.left)
+    }
+
+    /// Returns the blocking PDB if the counts are current and no other pod can be evicted.
+    pub fn blocking(&self) -> Option<&BlockingBudget> {
+        self.block.as_ref().filter(|_| self.free == 0 && self.is_known)
+    }
+
+    /// Marks the counts as outdated because pods or PDBs cannot be read.
+    #[must_use]
+    pub fn into_unknown(self) -> Self {
+        Self { is_known: false, ..self }
+    }
+
+    /// Recomputes the progress from `cluster`, carrying over the total and the start of an ongoing block.
+    #[must_use]
+    pub fn refreshed(&self, node: &NodeName, now: Stamp, cluster: &ClusterState) -> Self {
+        let mut progress = Self { is_known: true, total: self.total, ..Self::default() };
+        let mut blocked: Vec<(&PodRow, &BudgetRow, Option<&BudgetRow>)> = Vec::new();
+        for pod in cluster.pods().on_node(node).iter().filter(|pod| pod.needs_eviction()) {
+            progress.left += 1;
+            if let Some(deadline) = pod.deleting {
+                progress.leaving += 1;
+                progress.grace_ends = progress.grace_ends.max(Some(deadline));
+                if progress.lingering.as_ref().is_none_or(|(_, earliest)| deadline < *earliest)
+                    && deadline < now
+                {
+                    progress.lingering = Some((pod.key.clone(), deadline));
+                }
+                continue;
+            }
+            match blocking_budgets(pod, cluster) {
+                Some((budget, second)) => blocked.push((pod, budget, second)),
+                None => progress.free += 1,
+            }
+        }
+        progress.total = progress.total.max(progress.left);
+        progress.block = main_block(&blocked, self.block.as_ref(), now, cluster);
+        progress
+    }
+}
+
+/// Returns the PDB that would refuse the pod's eviction, and a second PDB if one overlaps.
+fn blocking_budgets<'a>(
+    pod: &'a PodRow,
+    cluster: &'a ClusterState,
+) -> Option<(&'a BudgetRow, Option<&'a BudgetRow>)> {
+    let budgets: Vec<&BudgetRow> = cluster.budgets_covering(pod).collect();
+    match eviction::check(pod, &budgets) {
+        Ok(()) => None,
+        Err(_) => budgets.first().map(|first| (*first, budgets.get(1).copied())),
+    }
+}
+
+/// Selects the block to report, preferring permanent blocks and then the PDB that blocks the most pods.
+fn main_block(
+    blocked: &[(&PodRow, &BudgetRow, Option<&BudgetRow>)],
+    previous: Option<&BlockingBudget>,
+    now: Stamp,
+    cluster: &ClusterState,
+) -> Option<BlockingBudget> {
+    let may_be_released = |budget: &BudgetRow| {
+        let (pod, ..) = blocked.iter().find(|(_, other, _)| other.key == budget.key)?;
+        let keeper =
+            find_budget_manager(pod, cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod))?;
+        Some(matches!(keeper.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally))
+    };
+    let permanent_reason = |budget: &BudgetRow, second: Option<&BudgetRow>| match second {
+        Some(_) => Some("two budgets cover the same pod: its eviction is always refused".to_owned()),
+        None => budget.permanent_block_reason().filter(|_| may_be_released(budget) != Some(true)),
+    };
+    let blocked_count = |key: &BudgetKey| blocked.iter().filter(|(_, budget, _)| budget.key == *key).count();
+    let (_, budget, second) = blocked.iter().max_by_key(|(_, budget, second)| {
+        (
+            permanent_reason(budget, *second).is_some(),
+            blocked_count(&budget.key),
+            std::cmp::Reverse(&budget.key),
+        )
+    })?;
+    let blocked_pods: Vec<&PodRow> =
+        blocked.iter().filter(|(_, other, _)| other.key == budget.key).map(|(pod, ..)| *pod).collect();
+    let since =
+        previous.filter(|previous| previous.budget == budget.key).map_or(now, |previous| previous.since);
+    Some(BlockingBudget {
+        budget: budget.key.clone(),
+        second: second.map(|second| second.key.clone()),
+        needs: budget.desired,
+        has: budget.healthy,
+        held: blocked_pods.len() as u64,
+        pods: blocked_pods.iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect(),
+        since,
+        never: permanent_reason(budget, *second),
+    })
+}

@@ -1,0 +1,60 @@
+//! Interprets the labels, annotations and taints that update tools put on a node.
+
+use crate::change::SCHEDULED_TAINT;
+use crate::mark::{Meaning, NodeMark};
+use serde::{Deserialize, Serialize};
+
+/// The update markers on one node, grouped by meaning.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateMarkers {
+    /// The marker that schedules the node for an update.
+    pub to_come: Option<String>,
+    /// The marker of a running update.
+    pub at_work: Option<String>,
+    /// The marker of a failed update.
+    pub failed: Option<String>,
+    /// Whether the node has the taint that a pitstop roll puts on all of its nodes at the start.
+    pub is_listed: bool,
+    /// Whether the node is being removed permanently by a scale-down.
+    pub is_surplus: bool,
+}
+
+impl UpdateMarkers {
+    /// Groups a node's markers by meaning, ignoring those unrelated to updates.
+    pub fn classify(marks: &[NodeMark], taints: &[String]) -> Self {
+        let first = |meanings: &[Meaning]| {
+            marks.iter().find(|mark| meanings.contains(&mark.meaning)).map(ToString::to_string)
+        };
+        let is_listed = taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT));
+        let pitstop_marker = || is_listed.then(|| "pitstop: its turn is to come".to_owned());
+        Self {
+            to_come: first(&[Meaning::ToCome, Meaning::Wanted]).or_else(pitstop_marker),
+            at_work: first(&[Meaning::AtWork]),
+            failed: first(&[Meaning::Failed]),
+            is_listed,
+            is_surplus: marks.iter().any(|mark| mark.meaning == Meaning::Surplus),
+        }
+    }
+
+    /// Returns the name of the tool that set the markers, which is the text before the colon.
+    pub fn tool(&self) -> Option<&str> {
+        let marker = self.at_work.as_ref().or(self.to_come.as_ref()).or(self.failed.as_ref())?;
+        Some(marker.split(':').next().unwrap_or(marker))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classifies_markers_by_meaning() {
+        let texts =
+            ["kops: scheduled for update", "cluster-autoscaler: to be deleted", "Cluster API: paused"];
+        let marks = UpdateMarkers::classify(&texts.map(NodeMark::from), &[]);
+        assert_eq!(marks.to_come.as_deref(), Some("kops: scheduled for update"));
+        assert_eq!((marks.tool(), marks.is_surplus), (Some("kops"), true));
+        assert!(UpdateMarkers::classify(&["Karpenter: disrupted".into()], &[]).at_work.is_some());
+        assert_eq!(UpdateMarkers::classify(&["Cluster API: paused".into()], &[]), UpdateMarkers::default());
+    }
+}

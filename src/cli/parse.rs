@@ -1,0 +1,169 @@
+//! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
+
+use super::{Action, Cli};
+use crate::domain::version::Version;
+use crate::headless::print_notice;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgAction, Command, CommandFactory, FromArgMatches, ValueEnum};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::Path;
+
+impl Cli {
+    /// Builds the clap command, treating empty environment variables as unset.
+    pub fn build_command() -> Command {
+        let ignore_empty_env = |arg: clap::Arg| {
+            let variable = arg.get_env().and_then(std::env::var_os);
+            if variable.is_some_and(|value| value.is_empty()) {
+                arg.env(clap::builder::Resettable::Reset)
+            } else {
+                arg
+            }
+        };
+        Self::command().mut_args(ignore_empty_env)
+    }
+
+    /// Parses `args`, which start with the program name.
+    ///
+    /// # Errors
+    /// Fails if the arguments are invalid or request help.
+    pub fn parse_args(args: &[OsString]) -> Result<Self, clap::Error> {
+        let mut command = Self::build_command();
+        let program = args.first().and_then(|arg| Path::new(arg).file_name());
+        if program.is_some_and(|name| name.to_string_lossy().starts_with("kubectl-")) {
+            command = command.bin_name("kubectl pitstop");
+        }
+        let has_unicode_dash = |arg: &&str| arg.starts_with(['\u{2013}', '\u{2014}', '\u{2212}']);
+        if let Some(arg) =
+            args.iter().take_while(|arg| *arg != "--").filter_map(|arg| arg.to_str()).find(has_unicode_dash)
+        {
+            let flag = arg.trim_start_matches(|ch: char| !ch.is_ascii_alphanumeric());
+            let text = format!("{arg} begins with a long dash: type --{flag}");
+            return Err(command.error(ErrorKind::UnknownArgument, text));
+        }
+        let mut matches = command.try_get_matches_from_mut(normalize_args(args, &command))?;
+        let cli = Self::from_arg_matches_mut(&mut matches)?;
+        Ok(Self { command: cli.command.map(super::CliCommand::expand_shorthand), ..cli })
+    }
+}
+
+/// Returns the long names of all boolean flags of `command` and its subcommands.
+fn boolean_flags(command: &Command) -> BTreeSet<&str> {
+    let is_switch = |arg: &&clap::Arg| matches!(arg.get_action(), ArgAction::SetTrue);
+    let flags = command.get_arguments().filter(is_switch).filter_map(clap::Arg::get_long);
+    flags.chain(command.get_subcommands().flat_map(boolean_flags)).collect()
+}
+
+/// Rewrites kubectl-style arguments into a form that clap accepts.
+///
+/// `--flag=true` becomes `--flag`. `--flag=false` removes any earlier `--flag` and adds `--no-flag` if that exists.
+/// Deprecated flags are replaced with their current names.
+fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
+    let booleans = boolean_flags(command);
+    let mut out: Vec<OsString> = Vec::with_capacity(args.len());
+    let mut args = args.iter();
+    for arg in args.by_ref() {
+        if arg == "--" {
+            out.push(arg.clone());
+            break;
+        }
+        // Accept `upgrade v1.35.1` without `--to`, as the console does.
+        let is_version = |arg: &OsString| {
+            arg.to_str().is_some_and(|arg| arg.starts_with('v') && arg.parse::<Version>().is_ok())
+        };
+        if is_version(arg)
+            && out.iter().any(|arg| arg == "upgrade")
+            && out.last().is_some_and(|last| last != "--to")
+        {
+            out.push("--to".into());
+        }
+        let long = arg.to_str().and_then(|arg| arg.strip_prefix("--")).unwrap_or_default();
+        let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
+        let name = match name {
+            "delete-local-data" => {
+                print_notice("--delete-local-data is called --delete-emptydir-data now");
+                "delete-emptydir-data"
+            }
+            name => name,
+        };
+        let flag = OsString::from(format!("--{name}"));
+        match (booleans.contains(name), value.map(match_bool)) {
+            (true, None | Some(Some(true))) => out.push(flag),
+            (true, Some(Some(false))) => {
+                out.retain(|earlier| *earlier != flag);
+                let opposite = format!("no-{name}");
+                if booleans.contains(opposite.as_str()) {
+                    out.push(format!("--{opposite}").into());
+                }
+            }
+            _ => out.push(arg.clone()),
+        }
+    }
+    out.extend(args.cloned());
+    out
+}
+
+/// The spellings of `true` that kubectl accepts.
+pub(super) const TRUE: [&str; 6] = ["1", "t", "T", "true", "TRUE", "True"];
+/// The spellings of `false` that kubectl accepts.
+pub(super) const FALSE: [&str; 6] = ["0", "f", "F", "false", "FALSE", "False"];
+
+fn match_bool(value: &str) -> Option<bool> {
+    TRUE.contains(&value).then_some(true).or(FALSE.contains(&value).then_some(false))
+}
+
+/// Parses a boolean flag value in any spelling that kubectl accepts.
+pub(super) fn parse_bool(value: &str) -> Result<bool, String> {
+    match_bool(value).ok_or_else(|| "write true or false".to_owned())
+}
+
+/// Formats a clap error as one line, with a suggestion if there is one and a pointer to `--help`.
+pub fn format_usage_error(error: &clap::Error, args: &[OsString]) -> String {
+    let text = error.to_string();
+    let first: Vec<&str> = text.split("\n\n").next().unwrap_or_default().split_whitespace().collect();
+    let mut message = first.join(" ");
+    if let Some(args) = suggest_fix(error) {
+        message.push_str("; ");
+        message.push_str(&args);
+    }
+    format!("{message} ({} --help lists what may be given)", command_path(args, error))
+}
+
+/// Returns the program name and the recognized subcommands in `args`, such as `pitstop runs show`.
+fn command_path(args: &[OsString], error: &clap::Error) -> String {
+    let unknown = match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(arg)) => arg.as_str(),
+        _ => "",
+    };
+    let (definition, mut names) = (Cli::command(), vec!["pitstop"]);
+    let mut command = &definition;
+    for arg in args.iter().skip(1).take_while(|arg| *arg != unknown) {
+        if let Some(found) = command.find_subcommand(arg) {
+            names.push(found.get_name());
+            command = found;
+        }
+    }
+    names.join(" ")
+}
+
+/// Suggests a fix for a usage error.
+fn suggest_fix(error: &clap::Error) -> Option<String> {
+    let context_value = |kind| match error.get(kind) {
+        Some(ContextValue::String(value)) => Some(value.clone()),
+        // clap lists the closest match last.
+        Some(ContextValue::Strings(values)) => values.last().cloned(),
+        _ => None,
+    };
+    let invalid_arg = context_value(ContextKind::InvalidArg).unwrap_or_default();
+    if error.kind() == ErrorKind::UnknownArgument && matches!(invalid_arg.as_str(), "-A" | "--all-namespaces")
+    {
+        return Some("a node is in no namespace, and a drain moves the pods of all".to_owned());
+    }
+    let command = context_value(ContextKind::InvalidSubcommand).unwrap_or_default();
+    if Action::from_str(&command, true).is_ok() {
+        return Some(format!("write: {}", crate::cmd!("pitstop run {}", command)));
+    }
+    let suggestions =
+        [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::SuggestedValue];
+    Some(format!("did you mean {}?", suggestions.into_iter().find_map(context_value)?))
+}

@@ -1,0 +1,125 @@
+//! Turns TOML parse errors into actionable messages.
+
+use crate::domain::decode::diagnose_paste_artifact;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::typo::did_you_mean;
+use std::path::Path;
+
+/// The names of the tables under `[cluster.X]`.
+const CLUSTER_SUBTABLES: [&str; 13] = [
+    "etcd",
+    "ssh",
+    "reboot",
+    "replace",
+    "upgrade",
+    "around",
+    "command",
+    "bmc",
+    "snapshot",
+    "timing",
+    "window",
+    "probe",
+    "component",
+];
+
+/// User-facing replacements for the Rust type names in serde's messages.
+const TYPE_DESCRIPTIONS: [(&str, &str); 5] = [
+    ("expected a sequence", "expected a list: [ … ]"),
+    ("expected u16", "expected a whole number"),
+    ("expected u32", "expected a whole number"),
+    ("expected u64", "expected a whole number"),
+    ("expected struct", "expected a table:"),
+];
+
+/// Converts a TOML error to a `Failure` with the file, line, cause and a suggested fix.
+pub(super) fn explain_error(text: &str, path: &Path, error: &toml::de::Error) -> Failure {
+    let start = error.span().map_or(0, |span| span.start.min(text.len()));
+    let line_number = text.as_bytes()[..start].split(|byte| *byte == b'\n').count();
+    let line = text.lines().nth(line_number - 1).unwrap_or_default();
+    let message = TYPE_DESCRIPTIONS
+        .iter()
+        .fold(error.message().trim_end().replace('\n', " "), |text, (type_name, description)| {
+            text.replace(type_name, description)
+        });
+    let failure = |message: &str| {
+        Failure::new(FailureKind::Local, format!("{}:{line_number}: {message}", path.display()))
+    };
+    if let Some(description) = diagnose_paste_artifact(line) {
+        return failure(&description);
+    }
+    let is_misplaced = message.starts_with("unknown field") || message.starts_with("invalid type: map");
+    if let Some(quoted) = quote_dotted_name(line).filter(|_| is_misplaced) {
+        return failure(&message).with_hint(format!("a name with dots needs quotes: {quoted}"));
+    }
+    if let Some((key, suggestion)) = misspelled_key(&message) {
+        return failure(&format!("there is no key {key}: {suggestion}"));
+    }
+    failure(&message).with_hint("the sample configuration lists every key: pitstop info --sample-config")
+}
+
+/// Extracts the unknown key from a serde message, along with a suggestion based on the valid keys that the message
+/// lists.
+fn misspelled_key(message: &str) -> Option<(&str, String)> {
+    let mut names = message.strip_prefix("unknown field")?.split('`').skip(1).step_by(2);
+    let key = names.next()?;
+    Some((key, did_you_mean(key, names)?))
+}
+
+/// Returns `line` with its dotted context or key name quoted, or `None` if it has no unquoted dotted name.
+fn quote_dotted_name(line: &str) -> Option<String> {
+    let line = line.trim();
+    if let Some(path) = line.strip_prefix("[cluster.").and_then(|rest| rest.split(']').next()) {
+        let names: Vec<&str> = path.split('.').collect();
+        let end = names
+            .iter()
+            .rposition(|name| CLUSTER_SUBTABLES.contains(name))
+            .filter(|index| *index > 0)
+            .unwrap_or(names.len());
+        let suffix: String = names[end..].iter().map(|name| format!(".{name}")).collect();
+        let needs_quotes = end > 1 && !path.contains(['"', '\'']);
+        return needs_quotes.then(|| format!("[cluster.\"{}\"{suffix}]", names[..end].join(".")));
+    }
+    let (name, value) = line.split_once('=')?;
+    let name = name.trim();
+    let needs_quotes = name.contains('.') && !name.contains(['"', '\'', '[', '#']);
+    needs_quotes.then(|| format!("\"{name}\" = {}", value.trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::parse;
+    use std::path::Path;
+
+    #[test]
+    fn errors_explain_the_cause() {
+        for (text, line, expected) in [
+            ("theme = “dark”\n", 1, "“ is a curly quote"),
+            ("theme = ‘dark’\n", 1, "‘ is a curly quote"),
+            ("[cluster.\"*\".ssh]\nuser\u{a0}= \"ops\"\n", 2, "no-break space"),
+            (
+                "[cluster.prod.k8s.example.org.ssh]\nuser = \"ops\"\n",
+                1,
+                "[cluster.\"prod.k8s.example.org\".ssh]",
+            ),
+            (
+                "[cluster.k8s.example.org]\nmaintenance_namespace = \"x\"\n",
+                1,
+                "[cluster.\"k8s.example.org\"]",
+            ),
+            (
+                "[cluster.x.ssh.addresses]\nn1.example.org = \"10.0.0.1\"\n",
+                2,
+                "\"n1.example.org\" = \"10.0.0.1\"",
+            ),
+            ("```toml\ntheme = \"dark\"\n```\n", 1, "without the lines of ```"),
+            ("# “quoted”\nthemes = 1\n", 2, "there is no key themes: did you mean theme?"),
+            ("colour = 1\n", 1, "--sample-config"),
+        ] {
+            let error = parse(text, Path::new("c.toml")).expect_err(text).to_line();
+            assert!(
+                error.starts_with(&format!("c.toml:{line}: ")) && error.contains(expected),
+                "{text}: {error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Runs the background tasks of one cluster connection: watches, etcd polling and host probes.
+
+use super::probe;
+use crate::backend::etcd::observe_etcd;
+use crate::backend::kube::{Cluster, observe};
+use crate::console::msg::{Msg, UnfinishedRun};
+use crate::domain::access;
+use crate::domain::etcd::EtcdUpdate;
+use crate::domain::feed::{Liveness, Observation, Source};
+use crate::domain::ids::{Generation, NodeName, RunId};
+use crate::domain::leftover::LeftoverState;
+use crate::domain::node::NodeRow;
+use crate::domain::table::Table;
+use crate::engine::leftovers::verify;
+use crate::engine::node_cache::restore;
+use crate::engine::{Backends, journal, locate_etcd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+const ETCD_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const ACCESS_POLL_INTERVAL: Duration = Duration::from_mins(5);
+const ACCESS_RETRY_DELAY: Duration = Duration::from_secs(5);
+const ACTORS_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The delay before retrying leftover changes that could not be verified.
+const LEFTOVER_RETRY_DELAY: Duration = Duration::from_secs(5);
+const PROBE_QUEUE_CAPACITY: usize = 1024;
+
+/// A connection to a cluster. Dropping it cancels its background tasks.
+pub(super) struct ClusterConnection {
+    pub(super) backends: Backends,
+    probes: Option<mpsc::Sender<NodeRow>>,
+    generation: Generation,
+    cancel: CancellationToken,
+    /// Whether a task is currently locating the etcd members.
+    is_locating: Arc<AtomicBool>,
+    _cancel_guard: DropGuard,
+}
+
+impl ClusterConnection {
+    /// Starts the background tasks, which tag their messages with `generation` and send them to `tx`.
+    pub(super) fn open(backends: Backends, generation: Generation, tx: &mpsc::Sender<Msg>) -> Self {
+        let cancel = CancellationToken::new();
+        let observations = observe(&backends.cluster, generation, cancel.child_token());
+        tokio::spawn(forward_observations(observations, generation, tx.clone()));
+        match &backends.etcd {
+            Some(etcd) => {
+                // Covers the case where the API server is unreachable from the start.
+                restore(&backends);
+                let updates = observe_etcd(etcd.clone(), ETCD_POLL_INTERVAL, cancel.child_token());
+                tokio::spawn(forward_etcd_updates(updates, generation, tx.clone()));
+            }
+            None => report_absent(tx, generation, Source::Etcd, "not to be reached, by the configuration"),
+        }
+        let token = cancel.child_token();
+        let access_task = poll_permissions(backends.cluster.clone(), generation, tx.clone());
+        tokio::spawn(async move { token.run_until_cancelled(access_task).await });
+        let token = cancel.child_token();
+        let actors_task = poll_actors(backends.cluster.clone(), generation, tx.clone());
+        tokio::spawn(async move { token.run_until_cancelled(actors_task).await });
+        let probes = if let Some(hosts) = &backends.hosts {
+            let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
+            probe::spawn(hosts.clone(), generation, probe_rx, tx.clone(), cancel.child_token());
+            let prompts_task = super::hosts::forward_prompts(hosts.watch_prompts(), generation, tx.clone());
+            let token = cancel.child_token();
+            tokio::spawn(async move {
+                let _ = token.run_until_cancelled(prompts_task).await;
+            });
+            Some(probe_tx)
+        } else {
+            report_absent(tx, generation, Source::Ssh, "not to be used, by the configuration");
+            None
+        };
+        Self {
+            backends,
+            probes,
+            generation,
+            is_locating: Arc::default(),
+            cancel: cancel.clone(),
+            _cancel_guard: cancel.drop_guard(),
+        }
+    }
+
+    /// Queries the power state of `node` in the background.
+    pub(super) fn query_power(&self, node: NodeName, tx: &mpsc::Sender<Msg>) {
+        let bmc = self.backends.settings.service.bmc.get(&node).cloned();
+        super::hosts::spawn_power_query(bmc, self.generation, node, tx.clone());
+    }
+
+    /// Checks in the background which of the nodes need a reboot. Does nothing without SSH.
+    pub(super) fn query_reboot_need(&self, rows: Vec<NodeRow>, tx: &mpsc::Sender<Msg>) {
+        if let Some(hosts) = &self.backends.hosts {
+            super::hosts::spawn_reboot_need_query(
+                hosts.clone(),
+                self.generation,
+                rows,
+                tx.clone(),
+                self.cancel.child_token(),
+            );
+        }
+    }
+
+    /// Verifies in the background the leftover changes of the unfinished runs in this context.
+    pub(super) fn verify_unfinished_runs(&self, unfinished: &[UnfinishedRun], tx: &mpsc::Sender<Msg>) {
+        let in_context = unfinished.iter().filter(|run| run.context == self.backends.settings.context);
+        let runs: Vec<RunId> = in_context.map(|run| run.run.clone()).collect();
+        let (backends, tx, token) = (self.backends.clone(), tx.clone(), self.cancel.child_token());
+        tokio::spawn(async move { token.run_until_cancelled(poll_leftovers(backends, runs, tx)).await });
+    }
+
+    /// Passes the current nodes to the etcd client, and locates the members first if necessary.
+    pub(super) fn nodes_changed(&self, rows: &Table<NodeRow>) {
+        let Some(etcd) = &self.backends.etcd else { return };
+        let may_host_etcd = |row: &&NodeRow| row.hosts_control_plane_or_etcd() || etcd.may_host(&row.name);
+        if etcd.needs_discovery() && !self.is_locating.swap(true, Ordering::AcqRel) {
+            let (backends, rows, flag) = (self.backends.clone(), rows.clone(), Arc::clone(&self.is_locating));
+            tokio::spawn(async move {
+                let rows: Vec<NodeRow> = rows.values().cloned().collect();
+                locate_etcd(&backends, &rows).await;
+                flag.store(false, Ordering::Release);
+            });
+        } else {
+            // Only nodes that may host etcd matter, so worker churn does not affect the client.
+            etcd.set_nodes(&rows.values().filter(may_host_etcd).cloned().collect::<Vec<_>>());
+        }
+    }
+
+    /// Queues a probe for the host's boot time. If the queue is full, the probe is dropped and the boot time stays
+    /// unknown.
+    pub(super) fn probe(&self, row: NodeRow) {
+        if let Some(probes) = &self.probes {
+            let _ = probes.try_send(row);
+        }
+    }
+}
+
+fn report_absent(tx: &mpsc::Sender<Msg>, generation: Generation, source: Source, reason: &str) {
+    let tx = tx.clone();
+    let msg = Msg::Source(generation, source, Liveness::Absent(reason.to_owned()));
+    tokio::spawn(async move {
+        let _ = tx.send(msg).await;
+    });
+}
+
+/// Forwards watch observations to the event loop.
+///
+/// Table changes must not be lost, so they wait for channel capacity. Events are dropped and counted when the channel
+/// is nearly full.
+async fn forward_observations(
+    mut observations: mpsc::Receiver<Observation>,
+    generation: Generation,
+    tx: mpsc::Sender<Msg>,
+) {
+    let mut dropped = 0;
+    while let Some(observation) = observations.recv().await {
+        if matches!(observation, Observation::Event(_)) && tx.capacity() < tx.max_capacity() / 4 {
+            dropped += 1;
+            continue;
+        }
+        if dropped > 0 && tx.send(Msg::LogDropped(std::mem::take(&mut dropped))).await.is_err() {
+            return;
+        }
+        if tx.send(Msg::Seen(generation, observation)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Polls the user's RBAC permissions, which can change while the console is open.
+async fn poll_permissions(cluster: Cluster, generation: Generation, tx: mpsc::Sender<Msg>) {
+    loop {
+        let permissions = cluster.review_permissions(access::all()).await;
+        let delay = if permissions.is_ok() { ACCESS_POLL_INTERVAL } else { ACCESS_RETRY_DELAY };
+        if let Ok(permissions) = permissions
+            && tx.send(Msg::Access(generation, permissions)).await.is_err()
+        {
+            return;
+        }
+        tokio::time::sleep(delay).await;
+    }
+}
+
+async fn poll_actors(cluster: Cluster, generation: Generation, tx: mpsc::Sender<Msg>) {
+    loop {
+        let (actors, error) = cluster.detect_rolling_updates().await;
+        let msg = Msg::Actors(generation, actors, error.map(|error| error.to_failure()));
+        if tx.send(msg).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(ACTORS_POLL_INTERVAL).await;
+    }
+}
+
+/// Verifies the leftover changes of `runs`, retrying those whose state is unknown.
+async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Sender<Msg>) {
+    while !runs.is_empty() {
+        let mut unresolved = Vec::new();
+        for run in runs {
+            let Ok(record) = journal::find(&backends.settings.state_dir, Some(run.as_str())) else {
+                continue;
+            };
+            let leftovers = verify(&backends, &record).await;
+            let is_unresolved =
+                leftovers.iter().any(|leftover| matches!(leftover.now, Some(LeftoverState::Unknown(_))));
+            if tx.send(Msg::Stands(run.clone(), leftovers)).await.is_err() {
+                return;
+            }
+            if is_unresolved {
+                unresolved.push(run);
+            }
+        }
+        runs = unresolved;
+        tokio::time::sleep(LEFTOVER_RETRY_DELAY).await;
+    }
+}
+
+async fn forward_etcd_updates(
+    mut updates: mpsc::Receiver<EtcdUpdate>,
+    generation: Generation,
+    tx: mpsc::Sender<Msg>,
+) {
+    while let Some(updates) = updates.recv().await {
+        let msg = match updates {
+            EtcdUpdate::Hosts(hosts) => Msg::Seen(generation, Observation::EtcdHosts(hosts)),
+            EtcdUpdate::View(view) => Msg::Etcd(generation, view),
+            EtcdUpdate::Liveness(liveness) => Msg::Source(generation, Source::Etcd, liveness),
+        };
+        if tx.send(msg).await.is_err() {
+            return;
+        }
+    }
+}

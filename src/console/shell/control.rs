@@ -1,0 +1,92 @@
+//! Terminal operations other than drawing cells: the clipboard, notifications and synchronized updates.
+
+use super::{input, terminal};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use std::io::{self, Write};
+
+/// Controls terminal features that the ratatui backend does not cover.
+pub trait TerminalControl {
+    /// Copies `text` to the clipboard.
+    fn copy(&mut self, text: &str) -> io::Result<()>;
+
+    /// Writes raw escape sequences, such as a bell, a title or a notification.
+    fn write_escapes(&mut self, escapes: &str) -> io::Result<()>;
+
+    /// Releases the terminal to another program.
+    fn suspend(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Reclaims the terminal after `suspend`.
+    fn resume(&mut self, _has_mouse: bool) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Marks the start or end of a frame.
+    fn mark_frame(&mut self, mark: FrameBoundary) -> io::Result<()>;
+}
+
+/// The start or end of a synchronized update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FrameBoundary {
+    Begin,
+    End,
+}
+
+/// The terminal on standard output.
+///
+/// The clipboard is set with OSC 52, which also works over SSH. Frames use synchronized updates (mode 2026) to prevent
+/// tearing. Terminals ignore the sequences they do not support.
+pub(super) struct Stdout;
+
+impl TerminalControl for Stdout {
+    fn copy(&mut self, text: &str) -> io::Result<()> {
+        write_stdout(&osc52(text))
+    }
+
+    fn write_escapes(&mut self, escapes: &str) -> io::Result<()> {
+        write_stdout(escapes)
+    }
+
+    fn suspend(&mut self) -> io::Result<()> {
+        input::pause();
+        terminal::restore();
+        Ok(())
+    }
+
+    fn resume(&mut self, has_mouse: bool) -> io::Result<()> {
+        let result = terminal::enable_modes(has_mouse);
+        input::resume();
+        result
+    }
+
+    fn mark_frame(&mut self, boundary: FrameBoundary) -> io::Result<()> {
+        write_stdout(match boundary {
+            FrameBoundary::Begin => "\x1b[?2026h",
+            FrameBoundary::End => "\x1b[?2026l",
+        })
+    }
+}
+
+fn write_stdout(text: &str) -> io::Result<()> {
+    let mut out = io::stdout();
+    out.write_all(text.as_bytes())?;
+    out.flush()
+}
+
+fn osc52(text: &str) -> String {
+    format!("\x1b]52;c;{}\x07", STANDARD.encode(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn osc52_encodes_control_characters() {
+        assert_eq!(osc52("cp-1"), "\x1b]52;c;Y3AtMQ==\x07");
+        let hostile = osc52("\x1b[2J\x07");
+        assert_eq!(hostile.matches('\x07').count(), 1, "{hostile:?}");
+    }
+}

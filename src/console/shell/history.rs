@@ -1,0 +1,130 @@
+//! Loads the run history and unfinished runs from the journals.
+
+use crate::console::history::{PastRun, RunHistory};
+use crate::console::msg::{Msg, UnfinishedRun};
+use crate::console::view::title_of;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::plan::StepKind;
+use crate::domain::resume::resume_blocker;
+use crate::domain::review::{TakeoverReview, TakeoverReviews};
+use crate::domain::run::{Outcome, StepState};
+use crate::domain::undo::{plan_undo, summarize_changes};
+use crate::engine::journal::{self, Record};
+use crate::engine::simulations::past_upgrades;
+use crate::engine::{Backends, remote_runs, spec};
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The number of most recent runs to read.
+const MAX_RUNS: usize = 50;
+
+/// Reads the most recent journals in `state_dir`. Typical step durations use only the runs in `context`.
+pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
+    let mut history = RunHistory { upgrades: past_upgrades(state_dir), ..RunHistory::default() };
+    let mut durations: Vec<(StepKind, Vec<Duration>)> = Vec::new();
+    for record in journal::list_all(state_dir).into_iter().flatten().take(MAX_RUNS) {
+        let Some(view) = &record.view else { continue };
+        let ended = view.steps.iter().filter(|_| record.header.context == context);
+        for step in ended {
+            let StepState::Ended(Outcome::Done(_) | Outcome::Warned(_), took) = &step.state else { continue };
+            match durations.iter_mut().find(|(kind, _)| *kind == step.step.kind) {
+                Some((_, samples)) => samples.push(*took),
+                None => durations.push((step.step.kind, vec![*took])),
+            }
+        }
+        history.runs.push(PastRun {
+            run: record.header.run.clone(),
+            title: title_of(view),
+            context: record.header.context.clone(),
+            state: record.state(),
+            at: record.header.at,
+            took: view.ended.map(|ended| ended.since(view.started)),
+        });
+    }
+    history.usual = durations
+        .into_iter()
+        .filter_map(|(kind, mut durations)| {
+            durations.sort_unstable();
+            Some((kind, *durations.get(durations.len() / 2)?))
+        })
+        .collect();
+    history
+}
+
+/// Summarizes a run that failed or never finished.
+pub fn unfinished_run(record: &Record) -> UnfinishedRun {
+    let _target = record.command_target().enter();
+    let view = record.view.as_ref();
+    let step = view.and_then(|view| Some(view.steps.get(view.current()?)?.step.kind.label()));
+    let stopped_at = step.map(|step| format!("stopped at {step}, ")).unwrap_or_default();
+    let holder = &record.last_header().holder;
+    let plan = view.map(plan_undo).unwrap_or_default();
+    let steps = plan.steps.iter().map(|step| format!("{} ({})", step.what, step.command));
+    UnfinishedRun {
+        run: record.header.run.clone(),
+        brief: view.map(summarize_changes).unwrap_or_default(),
+        description: format!("{stopped_at}in {}, by {holder}", record.header.context),
+        left: record.describe_leftovers(),
+        now: Vec::new(),
+        at: record.header.at,
+        context: record.header.context.clone(),
+        holder: holder.clone(),
+        request: record.request(),
+        reboot_requested: record.may_have_sent_request(),
+        undo: steps.chain(plan.remaining).collect(),
+        obstacle: view
+            .map_or_else(|| Some("it was killed before it did anything".to_owned()), resume_blocker),
+        reviews: None,
+    }
+}
+
+/// Describes a run that comes from the in-cluster copy, including what the user must review or why it cannot be resumed.
+fn reviewed_run(backends: &Backends, record: &Record) -> UnfinishedRun {
+    let mut run = unfinished_run(record);
+    let resume = spec::review(backends, record, false).unwrap_or_else(|failure| {
+        run.obstacle.get_or_insert(failure.to_line());
+        TakeoverReview::default()
+    });
+    let abort = spec::review(backends, record, true).unwrap_or_default();
+    UnfinishedRun { reviews: Some(Box::new(TakeoverReviews { resume, abort })), ..run }
+}
+
+/// Checks that the dialog showed the current review of an imported run. If not, updates the console's entry and fails, so that
+/// the user confirms again. Returns the notes about a local run, which the dialog does not show.
+pub(super) async fn check_reviewed(
+    backends: &Backends,
+    record: &Record,
+    aborts: bool,
+    tx: &mpsc::Sender<Msg>,
+) -> Result<Vec<String>, Failure> {
+    let review = spec::review(backends, record, aborts)?;
+    let needs_review = record.is_imported() || !review.unapproved.is_empty();
+    if !needs_review {
+        return Ok(review.details);
+    }
+    if record.approval == Some(review.digest) {
+        return Ok(Vec::new());
+    }
+    drop(tx.send(Msg::Unfinished(vec![reviewed_run(backends, record)])).await);
+    let message = format!("run {} has details that you have not reviewed", record.header.run);
+    Err(Failure::new(FailureKind::Denied, message).with_hint("open the run again to review and confirm them"))
+}
+
+/// Sends the event loop the runs that other machines have abandoned.
+pub(super) async fn report_remote_unfinished(backends: Backends, tx: mpsc::Sender<Msg>) {
+    let Ok(remote) = remote_runs::list_runs(&backends).await else { return };
+    let local = journal::list(&backends.settings.state_dir);
+    let mut abandoned = Vec::new();
+    for mut record in remote_runs::merge_runs(local, remote).into_iter().flatten() {
+        remote_runs::watch_holder(&backends, &mut record, drop).await;
+        if record.is_imported() && record.is_unsettled() && record.header.context == backends.settings.context
+        {
+            abandoned.push(reviewed_run(&backends, &record));
+        }
+    }
+    if !abandoned.is_empty() {
+        // Sending only fails if the console has already quit.
+        let _ = tx.send(Msg::Unfinished(abandoned)).await;
+    }
+}

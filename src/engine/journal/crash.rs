@@ -1,0 +1,30 @@
+//! Crash injection for testing resumption, available in debug builds only.
+//!
+//! A process started with `PITSTOP_DIE_AT=TEXT` kills itself with SIGKILL as soon as the first journal line containing
+//! the text is on disk. If `&` separates several texts, the line must contain all of them.
+
+/// Returns whether `line` matches `PITSTOP_DIE_AT`. Always `false` in release builds.
+pub(super) fn is_triggered_by(line: &[u8]) -> bool {
+    #[cfg(debug_assertions)]
+    {
+        let text = std::env::var("PITSTOP_DIE_AT").unwrap_or_default();
+        let line = String::from_utf8_lossy(line);
+        !text.is_empty() && text.split('&').all(|part| line.contains(part))
+    }
+    #[cfg(not(debug_assertions))]
+    {
+        let _ = line;
+        false
+    }
+}
+
+/// Kills the process if `line` matches `PITSTOP_DIE_AT`.
+pub(super) fn kill_if_triggered(line: &[u8]) {
+    if !is_triggered_by(line) {
+        return;
+    }
+    let killed = std::process::Command::new("kill").arg("-9").arg(std::process::id().to_string()).status();
+    // SIGKILL cannot be caught, so this is reached only if `kill` could not be run.
+    tracing::error!("the process should be dead now: {killed:?}");
+    std::process::abort();
+}

@@ -1,0 +1,99 @@
+//! Sends notifications about a headless run to the webhook and, if stderr is a terminal, to the terminal.
+//!
+//! Delivery never blocks the run. Failures are logged.
+
+use crate::backend::notifier::Notifier;
+use crate::domain::notice::{Notice, for_change, headline, is_urgent};
+use crate::domain::run::{RunChange, RunView};
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+use tokio::task::{AbortHandle, JoinSet};
+
+/// How long to wait for pending notifications once the run has ended.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends notifications and updates the terminal title for one run.
+pub(super) struct RunNotifier {
+    notifier: Notifier,
+    context: String,
+    is_terminal: bool,
+    title: String,
+    deliveries: JoinSet<()>,
+    /// The delayed notification for a waiting step. It is canceled if the run continues first.
+    delayed: Option<AbortHandle>,
+}
+
+impl RunNotifier {
+    pub(super) fn new(notifier: Notifier, context: String) -> Self {
+        let is_terminal = std::io::stderr().is_terminal();
+        Self {
+            notifier,
+            context,
+            is_terminal,
+            title: String::new(),
+            deliveries: JoinSet::new(),
+            delayed: None,
+        }
+    }
+
+    /// Handles a run event. `run` must already reflect `change`.
+    pub(super) fn handle_change(&mut self, run: &RunView, change: &RunChange) {
+        if matches!(
+            change,
+            RunChange::State { .. } | RunChange::StepStarted { .. } | RunChange::Finished { .. }
+        ) && let Some(delayed) = self.delayed.take()
+        {
+            delayed.abort();
+        }
+        self.set_title(&format!("{} - {} - pitstop", headline(run), self.context));
+        let Some(notice) =
+            for_change(run, &self.context, change).filter(|notice| self.notifier.is_enabled_for(notice))
+        else {
+            return;
+        };
+        let delay = if is_urgent(&notice, run) { Duration::ZERO } else { self.notifier.after };
+        let (notifier, is_terminal) = (self.notifier.clone(), self.is_terminal);
+        let is_delayed = !delay.is_zero();
+        let task = self.deliveries.spawn(async move {
+            tokio::time::sleep(delay).await;
+            deliver(&notifier, is_terminal, &notice).await;
+        });
+        if is_delayed {
+            self.delayed = Some(task);
+        }
+    }
+
+    fn set_title(&mut self, title: &str) {
+        if self.is_terminal && self.title != title {
+            title.clone_into(&mut self.title);
+            self.notifier.title_sequence(title).iter().for_each(|escape| write_escapes(escape));
+        }
+    }
+
+    /// Cancels the delayed notification and waits up to `FLUSH_TIMEOUT` for the others.
+    pub(super) async fn finish(mut self) {
+        if let Some(delayed) = self.delayed.take() {
+            delayed.abort();
+        }
+        let join_all = async { while self.deliveries.join_next().await.is_some() {} };
+        if tokio::time::timeout(FLUSH_TIMEOUT, join_all).await.is_err() {
+            tracing::warn!("the run ended before a notice was sent");
+        }
+    }
+}
+
+async fn deliver(notifier: &Notifier, is_terminal: bool, notice: &Notice) {
+    if is_terminal {
+        write_escapes(&notifier.escape_sequences(notice));
+    }
+    if let Err(failure) = notifier.post(notice).await {
+        tracing::warn!("the notice was not sent: {failure}");
+        super::print_notice(&format!("the notice was not sent: {failure}"));
+    }
+}
+
+/// Writes escape sequences to stderr, ignoring errors.
+fn write_escapes(escapes: &str) {
+    let mut out = std::io::stderr().lock();
+    drop(out.write_all(escapes.as_bytes()).and_then(|()| out.flush()));
+}

@@ -1,0 +1,213 @@
+//! Executes a run on the simulated cluster with an automatic operator, which confirms every step and records where a
+//! person would have had to intervene.
+
+use super::monitor::ClusterMonitor;
+use super::sandbox::RehearsalCluster;
+use crate::backend::clock;
+use crate::domain::config::Policy;
+use crate::domain::failure::{Failure, FailureKind};
+use crate::domain::guard::{Confirmation, GuardInput, Request, grant};
+use crate::domain::ids::{BudgetKey, OpId};
+use crate::domain::plan::Kind;
+use crate::domain::rehearsal::{Listener, RehearsedBlock, SimulatedRun};
+use crate::domain::remedy::{Met, Remedy};
+use crate::domain::run::{Outcome, RunChange, RunCommand, RunEvent, RunState, RunView, StepState};
+use crate::domain::time::format_duration;
+use crate::engine::{Backends, PlanInput, Run, plan, resolve, start};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// How long a PDB must block before it is analyzed for remedies.
+const BLOCK_THRESHOLD: Duration = Duration::from_secs(10);
+const BLOCK_POLL_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_RUN_DURATION: Duration = Duration::from_hours(24);
+/// How long to keep observing the cluster after the run ends.
+const SETTLE_TIME: Duration = Duration::from_mins(2);
+const MAX_REMEDIES: usize = 2;
+const MAX_DECISIONS: usize = 400;
+
+/// The remedies that can be applied before a run starts.
+const PREVENTIVE_REMEDIES: [Remedy; 6] = [
+    Remedy::Capacity,
+    Remedy::HandOver,
+    Remedy::Narrow,
+    Remedy::Surge,
+    Remedy::AllowUnhealthy,
+    Remedy::Relax,
+];
+
+/// Responds to a simulated run in place of a user.
+struct AutoOperator<'a> {
+    backends: &'a Backends,
+    run: Run,
+    view: Option<RunView>,
+    listener: Listener,
+    remedies: BTreeMap<BudgetKey, Vec<String>>,
+    decisions: usize,
+}
+
+/// Simulates `request` on `sim` and returns the result.
+pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> Result<SimulatedRun, Failure> {
+    let backends = &sim.backends;
+    let input = PlanInput::fetch(backends).await?;
+    let policy = Policy { context: backends.settings.context.clone(), ..Policy::default() };
+    let permit = grant(
+        &policy,
+        request,
+        GuardInput::from_cluster(&input.cluster),
+        Confirmation::Flag { context: None },
+    )?;
+    let store = sim.cluster.store().clone();
+    let (stop, stopped) = oneshot::channel();
+    let watch = tokio::spawn(ClusterMonitor::new(&store).run(store, stopped));
+    let run = start(backends.clone(), plan(request, &input), permit, OpId(1), true);
+    let operator = AutoOperator {
+        backends,
+        run,
+        view: None,
+        listener: Listener::default(),
+        remedies: BTreeMap::new(),
+        decisions: 0,
+    };
+    let (listener, remedies) = operator.drive().await;
+    sleep(SETTLE_TIME).await;
+    // The watch may already have ended with the simulated cluster.
+    let _ = stop.send(());
+    let watch = watch.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))?;
+    let (unplaced, budgets) = watch.finish();
+    let (took, state) = listener.end().unwrap_or((MAX_RUN_DURATION, RunState::Interrupted));
+    let blocks = listener.blocks.into_iter();
+    let blocks = blocks.map(|block| RehearsedBlock { avoid: suggest_prevention(&block, &remedies), ..block });
+    let mut blocks: Vec<RehearsedBlock> = blocks.filter(|block| !block.lasted.is_zero()).collect();
+    blocks.sort_by_key(|block| block.at);
+    Ok(SimulatedRun {
+        state,
+        took,
+        steps: listener.steps,
+        blocks,
+        unplaced,
+        budgets,
+        person: listener.interventions,
+    })
+}
+
+/// Suggests how to avoid `block`. If it resolved over time, suggests a pause during which the node would keep serving.
+fn suggest_prevention(block: &RehearsedBlock, remedies: &BTreeMap<BudgetKey, Vec<String>>) -> Vec<String> {
+    let mut suggestions = remedies.get(&block.budget).cloned().unwrap_or_default();
+    if block.ended && block.lasted >= BLOCK_THRESHOLD {
+        let (pause, node) = (format_duration(block.lasted), &block.node);
+        suggestions.push(format!("a pause of {pause} before {node}: it serves meanwhile"));
+    } else if !block.ended && suggestions.is_empty() {
+        suggestions
+            .push(format!("{} tells all ways out", crate::cmd!("pitstop plan resolve {}", block.budget)));
+    }
+    suggestions
+}
+
+impl AutoOperator<'_> {
+    async fn drive(mut self) -> (Listener, BTreeMap<BudgetKey, Vec<String>>) {
+        let deadline = Instant::now() + MAX_RUN_DURATION;
+        let mut next_poll = Instant::now() + BLOCK_POLL_INTERVAL;
+        loop {
+            tokio::select! {
+                biased;
+                event = self.run.events.recv() => match event {
+                    Some(event) => self.handle_event(&event).await,
+                    None => break,
+                },
+                () = sleep_until(next_poll) => {
+                    self.analyze_blocks().await;
+                    next_poll = Instant::now() + BLOCK_POLL_INTERVAL;
+                }
+            }
+            if Instant::now() > deadline {
+                self.run.cancel.cancel();
+            }
+        }
+        (self.listener, self.remedies)
+    }
+
+    async fn handle_event(&mut self, event: &RunEvent) {
+        self.listener.handle_event(event);
+        match &mut self.view {
+            Some(view) => view.apply(event),
+            None => self.view = RunView::from_first_event(event),
+        }
+        if let RunChange::State {
+            state: state @ (RunState::Waiting | RunState::Paused | RunState::Failed),
+            ..
+        } = &event.change
+            && let Some(command) = self.decide(*state, event)
+        {
+            // The send fails only if the run has already ended.
+            let _ = self.run.commands.send(command).await;
+        }
+    }
+
+    /// Chooses the command that continues a waiting or failed run, and records any intervention that a person would
+    /// have made.
+    fn decide(&mut self, state: RunState, event: &RunEvent) -> Option<RunCommand> {
+        let view = self.view.as_ref()?;
+        let (inner, current) = view.decision_target();
+        let (outer_index, step) = (view.current()?, inner.steps.get(current?)?);
+        self.decisions += 1;
+        if step.is_undo {
+            return Some(RunCommand::Confirm(outer_index));
+        }
+        let (reason, suggestions) = match &step.state {
+            StepState::Ended(Outcome::Failed(failure), _) => (failure.message.clone(), failure.hint.clone()),
+            _ => (inner.held.clone().or_else(|| view.held.clone()).unwrap_or_default(), None),
+        };
+        let (node, kind) = (step.step.node.clone(), step.step.kind);
+        let is_exhausted = self.decisions > MAX_DECISIONS;
+        let command = match state {
+            _ if is_exhausted => None,
+            // Skip the failed node and continue with the others.
+            RunState::Failed if view.kind == Kind::Roll && inner.id != view.id => Some(RunCommand::Skip),
+            RunState::Failed => None,
+            _ => Some(RunCommand::Automatic),
+        };
+        if !reason.is_empty() {
+            self.listener.record_intervention(
+                event.at,
+                node,
+                kind,
+                reason,
+                suggestions.into_iter().collect(),
+            );
+        }
+        if command.is_none() {
+            // Close the command channel so that the run ends in its failed state.
+            self.run.commands = tokio::sync::mpsc::channel(1).0;
+        }
+        command
+    }
+
+    /// Looks up remedies for each PDB that has blocked for at least `BLOCK_THRESHOLD`.
+    async fn analyze_blocks(&mut self) {
+        let lasting =
+            self.listener.open_blocks(clock::now()).filter(|(lasted, _)| *lasted >= BLOCK_THRESHOLD);
+        let blocked: Vec<(BudgetKey, Vec<String>)> =
+            lasting.map(|(_, block)| (block.budget.clone(), block.pods.clone())).collect();
+        for (budget, pods) in blocked {
+            if self.remedies.contains_key(&budget) {
+                continue;
+            }
+            let names: Vec<String> =
+                pods.iter().filter_map(|pod| Some(pod.split_once('/')?.1.to_owned())).collect();
+            // A pod that has since been evicted needs no remedy.
+            let Ok(analysis) = resolve::diagnose_budget(&self.backends.cluster, &budget, &names).await else {
+                continue;
+            };
+            let offers = analysis.offers.iter().filter(|offer| {
+                PREVENTIVE_REMEDIES.contains(&offer.remedy)
+                    && offer.conditions.iter().all(|condition| condition.met != Met::No)
+            });
+            let remedies =
+                offers.take(MAX_REMEDIES).map(|offer| format!("{}: {}", offer.remedy.name(), offer.title));
+            self.remedies.insert(budget, remedies.collect());
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Checks user-facing strings against the wording rules in `docs/contributing.md`.
+
+use super::literals::{Literal, literals, production_files};
+use std::fmt::Write as _;
+
+/// Phrases that are hard to read under pressure, each with its replacement. The list comes from `docs/contributing.md`.
+const BANNED_PHRASES: [(&str, &str); 12] = [
+    ("by itself", "automatically"),
+    ("not known", "unknown"),
+    ("anew", "again"),
+    ("put back", "undo"),
+    ("puts back", "restores"),
+    ("try again", "retry"),
+    ("tried again", "retried"),
+    ("left out", "skipped"),
+    ("go on with", "resume"),
+    ("cannot be told", "unknown"),
+    ("by now", "now"),
+    ("wants", "needs"),
+];
+
+/// Run with `cargo test --test architecture wording -- --nocapture` to print every message and its location.
+#[test]
+fn messages_avoid_banned_phrases() {
+    let mut report = String::new();
+    for (file, source) in production_files() {
+        for Literal { line, text: message, .. } in
+            literals(&source).into_iter().filter(|part| part.text.contains(' '))
+        {
+            println!("{}:{line}: {message}", file.display());
+            let is_exempt = EXEMPT_PATHS.iter().any(|exempt| file.starts_with(exempt));
+            for (phrase, replacement) in
+                BANNED_PHRASES.iter().filter(|(phrase, _)| !is_exempt && contains_phrase(&message, phrase))
+            {
+                writeln!(report, "{}:{line}: {phrase:?}, say {replacement:?}: {message}", file.display())
+                    .unwrap();
+            }
+        }
+    }
+    assert!(report.is_empty(), "\n{report}");
+}
+
+/// Exempt paths, whose strings are written to journals and read back.
+const EXEMPT_PATHS: [&str; 4] = [
+    "crates/domain/src/change.rs",
+    "crates/domain/src/change",
+    "crates/domain/src/plan.rs",
+    "src/engine/journal/earlier.rs",
+];
+
+/// Returns whether `text` contains `phrase` as whole words.
+fn contains_phrase(text: &str, phrase: &str) -> bool {
+    let is_word_char = |ch: Option<char>| ch.is_some_and(|ch| ch.is_alphanumeric() || "_{}".contains(ch));
+    text.match_indices(phrase).any(|(pos, _)| {
+        !is_word_char(text[..pos].chars().next_back())
+            && !is_word_char(text[pos + phrase.len()..].chars().next())
+    })
+}

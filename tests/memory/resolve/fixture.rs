@@ -1,0 +1,171 @@
+//! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI does.
+
+use crate::test_env::TestEnv;
+use pitstop::domain::config::{DrainOptions, Policy};
+use pitstop::domain::guard::{Confirmation, GuardInput, Permit, Request, grant};
+use pitstop::domain::ids::{BudgetKey, NodeName, OpId};
+use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::remedy::{Analysis, Remedy, Resolution};
+use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
+use pitstop::engine::resolve::diagnose_budget;
+use pitstop::engine::{PlanInput, Run, plan, start};
+use pitstop::sim::store::Resource;
+use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+pub const SCENARIO: &str = "tight-budgets";
+
+pub fn parse_key(text: &str) -> BudgetKey {
+    let (namespace, name) = text.split_once('/').expect("NAMESPACE/NAME");
+    BudgetKey { namespace: namespace.into(), name: name.into() }
+}
+
+pub struct Fixture {
+    pub env: TestEnv,
+}
+
+impl Fixture {
+    pub fn new() -> Self {
+        Self { env: TestEnv::new(SCENARIO) }
+    }
+
+    pub fn object(&self, resource: &'static Resource, text: &str) -> Value {
+        let key = parse_key(text);
+        let found = self.env.sim.store().get(resource, &key.namespace, &key.name);
+        Value::clone(&found.unwrap_or_else(|| panic!("{text} is not there")))
+    }
+
+    pub fn budget_spec(&self, text: &str) -> Value {
+        self.object(&POD_DISRUPTION_BUDGETS, text)["spec"].clone()
+    }
+
+    pub fn modify_budget(&self, text: &str, change: impl FnOnce(&mut Value)) {
+        let key = parse_key(text);
+        let store = self.env.sim.store();
+        store.modify(&POD_DISRUPTION_BUDGETS, &key.namespace, &key.name, change).expect("the budget");
+    }
+
+    pub fn replicas(&self, text: &str) -> Value {
+        self.object(&DEPLOYMENTS, text)["spec"]["replicas"].clone()
+    }
+
+    /// Returns the pods with this `app` label that are not terminating.
+    pub fn pods(&self, namespace: &str, app: &str) -> Vec<Value> {
+        let pods = self.env.sim.store().list(&PODS, Some(namespace));
+        let is_match = |pod: &&std::sync::Arc<Value>| {
+            pod["metadata"]["labels"]["app"] == app && pod["metadata"]["deletionTimestamp"].is_null()
+        };
+        pods.iter().filter(is_match).map(|pod| Value::clone(pod)).collect()
+    }
+
+    /// Cordons the node of the application's first pod and returns the node's name.
+    pub fn cordon_node_of(&self, namespace: &str, app: &str) -> String {
+        let pod = self.pods(namespace, app).into_iter().next().expect("a pod");
+        let node = pod["spec"]["nodeName"].as_str().expect("placed").to_owned();
+        self.env
+            .sim
+            .store()
+            .modify(&NODES, "", &node, |node| node["spec"]["unschedulable"] = json!(true))
+            .expect("the node");
+        node
+    }
+
+    pub async fn diagnose(&self, budget: &str) -> Analysis {
+        diagnose_budget(&self.env.backends.cluster, &parse_key(budget), &[]).await.expect("a diagnosis")
+    }
+
+    pub async fn permit(&self, request: &Request) -> (PlanInput, Permit) {
+        let facts = PlanInput::fetch(&self.env.backends).await.expect("facts");
+        let guard_input = GuardInput::from_cluster(&facts.cluster);
+        let confirmation = Confirmation::Flag { context: None };
+        let permit = grant(&Policy::default(), request, guard_input, confirmation).expect("a permit");
+        (facts, permit)
+    }
+
+    /// Diagnoses `budget` and starts `remedy`, as the CLI does.
+    pub async fn start_remedy(&self, budget: &str, remedy: Remedy) -> Run {
+        let resolution = self.choose(budget, remedy).await;
+        self.start_resolution(resolution).await
+    }
+
+    pub async fn choose(&self, budget: &str, remedy: Remedy) -> Resolution {
+        let analysis = self.diagnose(budget).await;
+        let offer = analysis.offer(remedy).unwrap_or_else(|| panic!("{remedy} is not offered"));
+        assert!(offer.is_runnable(), "{remedy}: {:?}", offer.first_unmet());
+        analysis.choose(remedy)
+    }
+
+    pub async fn start_resolution(&self, resolution: Resolution) -> Run {
+        let remedy = resolution.remedy;
+        let mut nodes: Vec<NodeName> = resolution.targets.iter().map(|target| target.node.clone()).collect();
+        nodes.dedup();
+        let disable_eviction = remedy == Remedy::DisableEviction;
+        let request = Request {
+            drain: DrainOptions { disable_eviction, ..DrainOptions::default() },
+            resolve: Some(resolution),
+            ..Request::new(Kind::Resolve, nodes)
+        };
+        let (facts, permit) = self.permit(&request).await;
+        start(self.env.backends.clone(), plan(&request, &facts), permit, OpId(1), false)
+    }
+
+    /// Runs `remedy` to completion.
+    pub async fn run_remedy(&self, budget: &str, remedy: Remedy) -> RunView {
+        let run = self.start_remedy(budget, remedy).await;
+        run_to_end(run, |_| {}).await
+    }
+
+    /// Returns the successful writes to the API server, each as its verb, its resource or subresource, and the `spec`
+    /// of its body.
+    pub fn write_requests(&self) -> Vec<String> {
+        let history = self.env.sim.store().audit_log();
+        history
+            .iter()
+            .filter(|line| line.code < 300)
+            .map(|line| {
+                let segments: Vec<&str> = line.path.rsplit('/').take(2).collect();
+                let is_subresource = matches!(segments[0], "eviction" | "scale");
+                let target = if is_subresource { segments[0].to_owned() } else { segments[1].to_owned() };
+                let spec = if line.body["spec"].is_null() {
+                    String::new()
+                } else {
+                    format!(" {}", line.body["spec"])
+                };
+                format!("{} {target}{spec}", line.verb)
+            })
+            .collect()
+    }
+}
+
+/// Consumes a run's events until it ends, passing each change to `on_change`. A failed run is neither retried nor
+/// aborted.
+pub async fn run_to_end(mut run: Run, mut on_change: impl FnMut(&RunChange)) -> RunView {
+    let mut view: Option<RunView> = None;
+    loop {
+        let event = tokio::time::timeout(Duration::from_hours(1), run.events.recv()).await;
+        let Some(event) = event.expect("the run hangs") else { break };
+        match &mut view {
+            Some(view) => view.apply(&event),
+            None => view = RunView::from_first_event(&event),
+        }
+        on_change(&event.change);
+        if matches!(event.change, RunChange::State { state: RunState::Failed, .. }) {
+            run.commands = tokio::sync::mpsc::channel(1).0;
+        }
+    }
+    view.expect("a run")
+}
+
+pub fn outcome(view: &RunView, kind: StepKind) -> &Outcome {
+    let step = view.steps.iter().find(|step| step.step.kind == kind).expect("the step");
+    match &step.state {
+        StepState::Ended(outcome, _) => outcome,
+        state => panic!("{kind:?} is {state:?}"),
+    }
+}
+
+pub fn assert_done(view: &RunView) {
+    assert_eq!(view.state, RunState::Done, "{:#?}", view.steps);
+    assert!(view.left.is_empty() && view.temporary_changes.is_empty(), "{:?}", view.left);
+}

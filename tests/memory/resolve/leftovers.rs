@@ -1,0 +1,223 @@
+//! Tests that the temporary changes left by a killed process can be reverted from its journal.
+
+use super::fixture::{Fixture, assert_done, outcome, run_to_end};
+use pitstop::domain::change::TemporaryChange;
+use pitstop::domain::config::Policy;
+use pitstop::domain::guard::{Confirmation, GuardInput, PermitPurpose, Request, grant_for};
+use pitstop::domain::ids::OpId;
+use pitstop::domain::leftover::LeftoverState;
+use pitstop::domain::plan::{Kind, Plan, StepKind};
+use pitstop::domain::remedy::Remedy;
+use pitstop::domain::run::{Outcome, RunChange, RunState, RunView};
+use pitstop::domain::state_diff::StateDiff;
+use pitstop::domain::undo::plan_undo;
+use pitstop::engine::{change_status, journal, resume, start};
+use pitstop::sim::api::faults::Connection;
+use pitstop::sim::scenario::Span;
+use serde_json::json;
+use std::time::Duration;
+
+/// Simulates a process killed during `remedy` and returns its journal. The API is down when the run is cancelled, so
+/// nothing can be reverted.
+async fn interrupt_remedy(fixture: &Fixture, budget: &str, remedy: Remedy) -> journal::Record {
+    interrupt_remedy_with_stall(fixture, budget, remedy, None).await
+}
+
+/// Like `interrupt_remedy`, but stalls the disruption controller for `length`, or indefinitely if it is `None`.
+async fn interrupt_remedy_with_stall(
+    fixture: &Fixture,
+    budget: &str,
+    remedy: Remedy,
+    length: Option<Span>,
+) -> journal::Record {
+    fixture.env.sim.act(pitstop::sim::scenario::Action::StallDisruptionController { length }).await;
+    let run = fixture.start_remedy(budget, remedy).await;
+    let cancel = run.cancel.clone();
+    let faults = fixture.env.sim.faults().clone();
+    let view = run_to_end(run, |change| {
+        if matches!(change, RunChange::TemporaryChanges { changes: borrowed } if !borrowed.is_empty()) {
+            let (faults, cancel) = (faults.clone(), cancel.clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                faults.set_connection(Connection::Down);
+                cancel.cancel();
+            });
+        }
+    })
+    .await;
+    assert_eq!(view.state, RunState::Interrupted);
+    assert_eq!(view.left.len(), 1, "{:?}", view.left);
+    fixture.env.sim.faults().set_connection(Connection::Open);
+    let records = journal::list(&fixture.env.backends.settings.state_dir);
+    records.into_iter().next().expect("a journal").expect("readable")
+}
+
+/// Reverts the temporary changes recorded in a journal, as an abort does.
+async fn revert_from_journal(fixture: &Fixture, record: &journal::Record) -> RunView {
+    let view = record.view.clone().expect("a view");
+    let steps = plan_undo(&view).steps;
+    assert_eq!(steps.iter().map(|step| step.kind).collect::<Vec<_>>(), [StepKind::Restore]);
+    let resolution = view.resolve.clone();
+    let request = Request { resolve: resolution.clone(), ..Request::new(Kind::Resolve, view.nodes.clone()) };
+    let (_, permit) = fixture.permit(&request).await;
+    let plan = Plan { resolve: resolution, ..Plan::new(Kind::Resolve, view.nodes, steps) };
+    run_to_end(start(fixture.env.backends.clone(), plan, permit, OpId(3), true), |_| {}).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn restores_leftover_relaxed_pdb_from_journal() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "ledger");
+    let spec = fixture.budget_spec("billing/ledger");
+    let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
+    assert_eq!(fixture.budget_spec("billing/ledger")["maxUnavailable"], 1, "it is still relaxed");
+    assert!(
+        record.describe_leftovers()[0].starts_with("budget billing/ledger asks for maxUnavailable 1"),
+        "{:?}",
+        record.describe_leftovers()
+    );
+    let view = revert_from_journal(&fixture, &record).await;
+    assert_eq!(view.state, RunState::Done, "{view:#?}");
+    assert_eq!(fixture.budget_spec("billing/ledger"), spec);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reverts_leftover_surge_from_journal() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "invoice-api");
+    let record = interrupt_remedy(&fixture, "billing/invoice-api", Remedy::Surge).await;
+    assert!(matches!(
+        &record.checkpoint.pending_reverts[..],
+        [TemporaryChange::OwnerScaled { before: 1, ours: 2, .. }]
+    ));
+    assert_eq!(fixture.replicas("billing/invoice-api"), 2);
+    revert_from_journal(&fixture, &record).await;
+    assert_eq!(fixture.replicas("billing/invoice-api"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_surge_keeps_original_replica_count() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "invoice-api");
+    let record = interrupt_remedy(&fixture, "billing/invoice-api", Remedy::Surge).await;
+    assert_eq!(fixture.replicas("billing/invoice-api"), 2);
+    let soon = Some(pitstop::sim::scenario::Span(Duration::from_secs(1)));
+    fixture.env.sim.act(pitstop::sim::scenario::Action::StallDisruptionController { length: soon }).await;
+    let (_, permit) = fixture.permit(&record.request()).await;
+    let run =
+        resume(fixture.env.backends.clone(), &record, permit, OpId(2), true).expect("it is gone on with");
+    let mut max_changes = 0;
+    let view = run_to_end(run, |change| {
+        if let RunChange::TemporaryChanges { changes: borrowed } = change {
+            max_changes = max_changes.max(borrowed.len());
+            let is_expected = |change: &TemporaryChange| {
+                matches!(change, TemporaryChange::OwnerScaled { before: 1, ours: 2, .. })
+            };
+            assert!(borrowed.iter().all(is_expected), "{borrowed:?}");
+        }
+    })
+    .await;
+    assert_done(&view);
+    assert_eq!((max_changes, fixture.replicas("billing/invoice-api")), (1, json!(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn revert_preserves_external_change() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "ledger");
+    let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
+    fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(2));
+    let view = revert_from_journal(&fixture, &record).await;
+    assert_eq!(fixture.budget_spec("billing/ledger")["maxUnavailable"], 2);
+    let Outcome::Done(message) = outcome(&view, StepKind::Restore) else { panic!("{view:#?}") };
+    assert!(message.contains("not touched"), "{message}");
+}
+
+/// Resumes or aborts the interrupted run from its journal, as another process would.
+async fn take_over(fixture: &Fixture, record: &journal::Record, permit_for: PermitPurpose) -> RunView {
+    let request = record.request();
+    let guard_input = GuardInput::default();
+    let confirmation = Confirmation::Flag { context: None };
+    let permit =
+        grant_for(permit_for, &Policy::default(), &request, guard_input, confirmation).expect("a permit");
+    let backends = fixture.env.backends.clone();
+    let run = if permit_for == PermitPurpose::Undo {
+        pitstop::engine::undo_run(backends, record, permit, OpId(2), true)
+    } else {
+        pitstop::engine::resume(backends, record, permit, OpId(2), true)
+    };
+    run_to_end(run.expect("taken up"), |_| {}).await
+}
+
+async fn leftover_states(fixture: &Fixture, record: &journal::Record) -> Vec<LeftoverState> {
+    let backends = &fixture.env.backends;
+    let leftovers =
+        change_status::verify(&backends.cluster, &backends.settings.lease_namespace, record).await;
+    leftovers.into_iter().filter_map(|leftover| leftover.now).collect()
+}
+
+fn find_difference<'a>(view: &'a RunView, subject: &str) -> &'a StateDiff {
+    let found = view.compared.iter().find(|entry| entry.what == subject);
+    found.unwrap_or_else(|| panic!("{subject} is not in {:?}", view.compared))
+}
+
+#[tokio::test(start_paused = true)]
+async fn abort_compares_pdbs_and_owners_with_original_state() {
+    for (budget, remedy, subject, original) in [
+        ("billing/ledger", Remedy::Relax, "budget billing/ledger", "maxUnavailable 0"),
+        ("billing/invoice-api", Remedy::Surge, "Deployment billing/invoice-api replicas", "1"),
+    ] {
+        let fixture = Fixture::new();
+        fixture.cordon_node_of("billing", budget.split_once('/').expect("two parts").1);
+        let record = interrupt_remedy(&fixture, budget, remedy).await;
+        assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::Still], "{budget}");
+        let view = take_over(&fixture, &record, PermitPurpose::Undo).await;
+        assert_eq!(view.state, RunState::Aborted, "{view:#?}");
+        let entry = find_difference(&view, subject);
+        assert!(entry.is_unchanged() && entry.found == original, "{entry:?}");
+        let records = journal::list(&fixture.env.backends.settings.state_dir);
+        let record = records.into_iter().flatten().next().expect("a journal");
+        assert!(!record.is_unsettled() && record.describe_leftovers().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reports_leftover_as_changed_reverted_or_unknown() {
+    let fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "ledger");
+    let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
+    fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(2));
+    assert!(
+        matches!(&leftover_states(&fixture, &record).await[..], [LeftoverState::Changed(message)] if message.contains('2'))
+    );
+    let view = take_over(&fixture, &record, PermitPurpose::Undo).await;
+    assert_eq!(find_difference(&view, "budget billing/ledger").left, "maxUnavailable 2");
+    fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(0));
+    assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::PutBack]);
+    fixture.env.sim.faults().set_connection(Connection::Down);
+    assert!(matches!(&leftover_states(&fixture, &record).await[..], [LeftoverState::Unknown(_)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_remedy_completes_and_reverts_temporary_changes() {
+    for (budget, remedy) in [("billing/ledger", Remedy::Relax), ("billing/invoice-api", Remedy::Surge)] {
+        let fixture = Fixture::new();
+        let app = budget.split_once('/').expect("two parts").1;
+        let node = fixture.cordon_node_of("billing", app);
+        let (spec, replicas) = (fixture.budget_spec(budget), fixture.replicas(budget));
+        let stalled = Some(Span(Duration::from_secs(20)));
+        let record = interrupt_remedy_with_stall(&fixture, budget, remedy, stalled).await;
+        let view = take_over(&fixture, &record, PermitPurpose::Resume { request_sent: false }).await;
+        assert_eq!(view.state, RunState::Done, "{budget}: {view:#?}");
+        assert!(view.left.is_empty() && view.temporary_changes.is_empty(), "{budget}: {:?}", view.left);
+        assert_eq!((fixture.budget_spec(budget), fixture.replicas(budget)), (spec, replicas), "{budget}");
+        let evictions =
+            fixture.write_requests().into_iter().filter(|change| change == "create eviction").count();
+        assert_eq!(evictions, 1, "{budget}: {:?}", fixture.write_requests());
+        assert!(
+            fixture.pods("billing", app).iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()),
+            "{budget}"
+        );
+        assert!(view.compared.iter().all(|entry| !entry.what.contains("billing") || entry.is_unchanged()));
+    }
+}

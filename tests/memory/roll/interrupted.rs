@@ -1,0 +1,365 @@
+//! Tests for rolls that are interrupted or stopped during a node run, or whose node fails its final check.
+
+use super::*;
+use pitstop::backend::clock::now;
+use pitstop::domain::failure::Failure;
+use pitstop::domain::guard::Permit;
+use pitstop::domain::time::Stamp;
+use pitstop::domain::upgrade::Upgrade;
+use pitstop::domain::window::{Window, Windows};
+use pitstop::engine::journal::Record;
+use pitstop::engine::{Backends, undo_run};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use std::path::PathBuf;
+
+/// The index of the drain step in a node run's plan.
+const DRAIN_STEP: usize = 6;
+
+fn node_step_started(index: usize) -> impl Fn(&RunChange) -> bool {
+    move |change| {
+        matches!(change, RunChange::Child { child, .. }
+            if matches!(child.change, RunChange::StepStarted { step, .. } if step == index))
+    }
+}
+
+fn is_request_sent(change: &RunChange) -> bool {
+    matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::RequestSent { .. }))
+}
+
+fn is_held(change: &RunChange) -> bool {
+    matches!(change, RunChange::Held { .. })
+}
+
+fn is_node_run(view: &RunView, step: usize) -> bool {
+    view.steps[step].step.kind == StepKind::NodeRun && !view.steps[step].is_undo
+}
+
+/// Cancels the roll and returns its journal.
+async fn interrupt(env: &TestEnv, roll: RollDriver) -> Record {
+    roll.run.cancel.cancel();
+    let (view, _) = roll.finish().await;
+    read_record(env, &view)
+}
+
+fn journal_path(env: &TestEnv, run: &str) -> PathBuf {
+    journal::directory(&env.backends.settings.state_dir).join(format!("{run}.jsonl"))
+}
+
+fn read_record(env: &TestEnv, view: &RunView) -> Record {
+    journal::read(&journal_path(env, view.id.as_str())).expect("its journal")
+}
+
+fn resume_roll(env: &TestEnv, backends: &Backends, record: &Record, is_automatic: bool) -> RollDriver {
+    let permit_for = PermitPurpose::Resume { request_sent: record.may_have_sent_request() };
+    take_over(env, record, permit_for, |permit| {
+        resume(backends.clone(), record, permit, OpId(2), is_automatic)
+    })
+}
+
+fn take_over(
+    env: &TestEnv,
+    record: &Record,
+    permit_for: PermitPurpose,
+    start_run: impl FnOnce(Permit) -> Result<Run, Failure>,
+) -> RollDriver {
+    let guard_input = GuardInput::default();
+    let permit =
+        grant_for(permit_for, &Policy::default(), &record.request(), guard_input, flag_confirmation())
+            .expect("a permit");
+    let stop = CancellationToken::new();
+    let watch = NodeWatcher::new(env.sim.store()).spawn(stop.clone());
+    let run = start_run(permit).expect("gone on with");
+    RollDriver { run, view: None, stop, watch }
+}
+
+/// Returns backends whose maintenance window opens only in six hours.
+fn backends_outside_window(env: &TestEnv) -> Backends {
+    let format_time = |millis: i64| {
+        let minutes = millis.div_euclid(60_000).rem_euclid(24 * 60);
+        format!("{:02}:{:02}", minutes / 60, minutes % 60)
+    };
+    let Stamp(millis) = now();
+    let (from, to) = (format_time(millis + 6 * 3_600_000), format_time(millis + 7 * 3_600_000));
+    let mut backends = env.backends.clone();
+    backends.settings.timing.windows = Windows(vec![Window::new(&[], &from, &to, "UTC").expect("a window")]);
+    backends
+}
+
+#[tokio::test(start_paused = true)]
+async fn preconfirmed_roll_pauses_when_resumed_outside_window() {
+    for is_reboot_requested in [false, true] {
+        let env = TestEnv::new("default");
+        let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+        if is_reboot_requested {
+            roll.wait_until(is_request_sent).await;
+        } else {
+            roll.wait_until(node_step_started(DRAIN_STEP)).await;
+        }
+        let record = interrupt(&env, roll).await;
+        let mut roll = resume_roll(&env, &backends_outside_window(&env), &record, is_reboot_requested);
+        let held = roll.wait_until(is_held).await;
+        assert!(format!("{held:?}").contains("window closed"), "{held:?}");
+        let (view, watch) = roll.finish().await;
+        assert_ne!(view.state, RunState::Done, "{}", describe_roll(&view));
+        assert_eq!(watch.reboots("worker-2") + watch.reboots("worker-3"), 0, "no other node is touched");
+        assert!(watch.unrestored_nodes().contains(&"worker-1"), "it is not even made schedulable");
+    }
+}
+
+/// A reason not to start another node must not stop the roll from following a kubeadm that is already running.
+#[tokio::test(start_paused = true)]
+async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
+    let env = TestEnv::new("default");
+    let upgrade = Upgrade { to: "v1.34.5".parse().expect("a version"), reboots: false };
+    let options = RollOptions { action: RollAction::Upgrade(upgrade), ..no_canary_options() };
+    let mut roll = RollDriver::start(&env, &["cp-1", "cp-2", "cp-3"], options, flag_confirmation()).await;
+    let has_note = |change: &RunChange, message: &str| {
+        matches!(change, RunChange::Child { child, .. }
+            if matches!(&child.change, RunChange::Noted { text, .. } if text.contains(message)))
+    };
+    roll.wait_until(|change| has_note(change, "Preparing for \"kube-apiserver")).await;
+    let record = interrupt(&env, roll).await;
+    assert!(record.may_have_sent_request(), "the guards let it go on");
+    let mut roll = resume_roll(&env, &env.backends, &record, true);
+    roll.wait_until(|change| has_note(change, "was begun before, and is followed")).await;
+    let node_run = roll
+        .view()
+        .roll
+        .as_ref()
+        .and_then(|roll| roll.node_runs.iter().find_map(|node_run| node_run.child.as_ref()));
+    let preflight = &node_run.expect("the run of the node").steps[0];
+    assert_eq!(preflight.attempts, 1, "no gate is read before");
+    let (view, _) = roll.finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+}
+
+/// An abort cannot stop kubeadm, so it waits and reports that the node is partially upgraded.
+#[tokio::test(start_paused = true)]
+async fn abort_waits_for_kubeadm_before_uncordoning() {
+    let env = TestEnv::new("default");
+    let upgrade = Upgrade { to: "v1.35.1".parse().expect("a version"), reboots: false };
+    let options = RollOptions { action: RollAction::Upgrade(upgrade), ..no_canary_options() };
+    let mut roll = RollDriver::start(&env, &["cp-2"], options, flag_confirmation()).await;
+    let is_preparing = |change: &RunChange| {
+        matches!(change, RunChange::Child { child, .. }
+            if matches!(&child.change, RunChange::Noted { text, .. } if text.contains("Preparing for \"kube-apiserver")))
+    };
+    roll.wait_until(is_preparing).await;
+    let record = interrupt(&env, roll).await;
+    let (hosts, row) = (
+        env.backends.hosts.clone().expect("SSH"),
+        env.backends.cluster.fetch_node(&"cp-2".into()).await.expect("cp-2"),
+    );
+    let count_blockers = async || hosts.check_readiness(&row).await.expect("asked").blocking().count();
+    assert_eq!(count_blockers().await, 1, "nobody may reboot it meanwhile");
+    let abort = |permit| undo_run(env.backends.clone(), &record, permit, OpId(2), true);
+    let (view, watch) = take_over(&env, &record, PermitPurpose::Undo, abort).finish().await;
+    assert_eq!(count_blockers().await, 0);
+    let node_run =
+        view.roll.as_ref().and_then(|roll| roll.node_runs[0].child.as_deref()).expect("the run of the node");
+    let undone: Vec<_> = node_run.steps.iter().filter(|step| step.is_undo).collect();
+    assert_eq!(
+        undone.iter().map(|step| step.step.kind).collect::<Vec<_>>(),
+        [StepKind::Kubeadm, StepKind::Uncordon]
+    );
+    assert!(
+        matches!(undone[0].state, StepState::Ended(_, took) if took > Duration::from_secs(10)),
+        "{undone:?}"
+    );
+    assert!(super::upgrade::component_versions(&env).1.contains(&"v1.35.1".to_owned()), "kubeadm has ended");
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert!(
+        view.left.iter().any(|leftover| leftover.contains("cp-2 is half upgraded to v1.35.1")),
+        "{:?}",
+        view.left
+    );
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn requeues_node_whose_run_had_not_started() {
+    let env = TestEnv::new("default");
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    loop {
+        let event = roll.next_event().await.expect("a turn begins");
+        if matches!(event.change, RunChange::StepStarted { step, .. } if is_node_run(roll.view(), step)) {
+            break;
+        }
+    }
+    let record = interrupt(&env, roll).await;
+    let queue = &record.view.as_ref().and_then(|view| view.roll.as_ref()).expect("a roll").queue;
+    assert_eq!(queue.len(), 2, "the first has begun");
+    let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(watch.order, WORKERS);
+    assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
+}
+
+/// The nodes had all started and failed before their reboots, so they are retried one at a time.
+#[tokio::test(start_paused = true)]
+async fn resumes_failed_control_plane_nodes_sequentially() {
+    let env = TestEnv::new("default");
+    let options = RollOptions { keep_going: true, ..no_canary_options() };
+    let nodes = ["cp-1", "cp-2", "cp-3"];
+    let mut roll = RollDriver::start(&env, &nodes, options, flag_confirmation()).await;
+    roll.wait_until(|change| matches!(change, RunChange::StepEnded { step: 4, .. })).await;
+    let cordon = RequestFilter {
+        verbs: vec!["patch".to_owned()],
+        resource: Some("nodes".to_owned()),
+        ..RequestFilter::default()
+    };
+    env.sim.faults().forbid(cordon);
+    let (view, _) = roll.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(nodes.iter().all(|node| matches!(node_outcome(&view, node), Outcome::Failed(_))));
+    env.sim.faults().clear();
+    let record = read_record(&env, &view);
+    let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert_eq!(watch.peak_control_planes, 1, "one after the other");
+    assert!(nodes.iter().all(|node| watch.reboots(node) == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stops_when_canary_ends_with_warning() {
+    let mut env = TestEnv::new("default");
+    env.backends.settings.timing.settle = Duration::from_mins(3);
+    let options = RollOptions { max_unavailable: "3".parse().expect("three"), ..RollOptions::default() };
+    let mut roll = RollDriver::start(&env, &WORKERS, options, flag_confirmation()).await;
+    roll.wait_until(node_step_started(14)).await;
+    env.sim.machine("worker-3").expect("a machine").power_off();
+    let held = roll.wait_until(is_held).await;
+    assert!(format!("{held:?}").contains("worker-1 ended with a warning"), "{held:?}");
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Interrupted, "{}", describe_roll(&view));
+    assert!(
+        matches!(node_outcome(&view, "worker-1"), Outcome::Warned(message) if message.contains("worker-3"))
+    );
+    assert_eq!(watch.reboots("worker-2"), 0, "the canary is not released");
+    let record = read_record(&env, &view);
+    let mut roll = resume_roll(&env, &env.backends, &record, true);
+    let held = roll.wait_until(is_held).await;
+    assert!(format!("{held:?}").contains("worker-3"), "{held:?}");
+}
+
+/// The node is postponed during its drain, and uncordoning it fails.
+#[tokio::test(start_paused = true)]
+async fn reports_failed_undo_of_postponed_node() {
+    let env = TestEnv::new("default");
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(node_step_started(DRAIN_STEP)).await;
+    let matching = RequestFilter {
+        verbs: vec!["patch".to_owned()],
+        resource: Some("nodes".to_owned()),
+        ..RequestFilter::default()
+    };
+    let rule =
+        Rule { matching, effect: Effect::Fail(500), times: None, duration: Some(Duration::from_mins(5)) };
+    env.sim.faults().add(rule);
+    let step = roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a turn");
+    roll.send(RunCommand::Postpone(step)).await;
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    assert!(
+        matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains("could not be undone")),
+        "{}",
+        describe_roll(&view)
+    );
+    assert_eq!(watch.order, ["worker-1"]);
+    assert!(view.left.iter().any(|leftover| leftover.contains("worker-1 is cordoned")), "{:?}", view.left);
+    // On resume, the undo finishes first and the node is then rolled from the start.
+    tokio::time::sleep(Duration::from_mins(5)).await;
+    let record = read_record(&env, &view);
+    let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
+    assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+    assert!(WORKERS.iter().all(|node| watch.reboots(node) == 1));
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumes_roll_interrupted_during_node_undo() {
+    for skips_node in [false, true] {
+        let env = TestEnv::new("default");
+        let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+        roll.wait_until(node_step_started(DRAIN_STEP)).await;
+        let step =
+            roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a turn");
+        let abort = RunCommand::ForNode { step, command: Box::new(RunCommand::Abort) };
+        roll.send(if skips_node { abort } else { RunCommand::Postpone(step) }).await;
+        roll.wait_until(|change| {
+            matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::Undoing { .. }))
+        })
+        .await;
+        let record = interrupt(&env, roll).await;
+        let (view, watch) = resume_roll(&env, &env.backends, &record, true).finish().await;
+        assert_eq!(view.state, RunState::Done, "{}", describe_roll(&view));
+        assert_eq!(watch.reboots("worker-1"), usize::from(!skips_node), "{}", describe_roll(&view));
+        assert_eq!(watch.reboots("worker-2") + watch.reboots("worker-3"), 2);
+        assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_repeat_node_with_unreadable_journal() {
+    let env = TestEnv::new("default");
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(is_request_sent).await;
+    let record = interrupt(&env, roll).await;
+    let node_run = &record.view.as_ref().and_then(|view| view.roll.as_ref()).expect("a roll").node_runs[0];
+    let path = journal_path(&env, node_run.run.as_ref().expect("its run").as_str());
+    let text = std::fs::read_to_string(&path).expect("its journal");
+    std::fs::write(&path, text.replacen("\"line\":\"event\"", "\"line\":\"evemt\"", 1)).expect("damaged");
+    let damaged = journal::read(&record.path).expect("the roll's is whole");
+    assert!(damaged.may_have_sent_request(), "nothing tells that it was not");
+    let (view, watch) = resume_roll(&env, &env.backends, &damaged, true).finish().await;
+    assert_eq!(view.state, RunState::Failed, "{}", describe_roll(&view));
+    let name = path.file_name().expect("a name").to_string_lossy().into_owned();
+    assert!(
+        matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains(&name))
+    );
+    assert!(WORKERS[1..].iter().all(|node| watch.reboots(node) == 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn handles_abort_before_node_run_starts() {
+    let env = TestEnv::new("default");
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(|change| matches!(change, RunChange::StepEnded { step: 4, .. })).await;
+    let matching = RequestFilter {
+        verbs: vec!["list".to_owned()],
+        resource: Some("nodes".to_owned()),
+        ..RequestFilter::default()
+    };
+    env.sim.faults().add(Rule::always(matching, Effect::DelayMs(5_000)));
+    loop {
+        let event = roll.next_event().await.expect("a turn begins");
+        if matches!(event.change, RunChange::StepStarted { step, .. } if is_node_run(roll.view(), step)) {
+            break;
+        }
+    }
+    roll.send(RunCommand::Abort).await;
+    loop {
+        let Some(event) = roll.next_event().await else { break };
+        assert!(!matches!(event.change, RunChange::NodeRunStarted { .. }), "{}", describe_roll(roll.view()));
+    }
+    assert_eq!(roll.view().state, RunState::Aborted, "{}", describe_roll(roll.view()));
+}
+
+/// Aborting an automatic roll requires confirmation of each undo step.
+#[tokio::test(start_paused = true)]
+async fn abort_ends_automatic_mode() {
+    let env = TestEnv::new("default");
+    let confirmation = Confirmation::Typed("3".to_owned());
+    let mut roll = RollDriver::start(&env, &WORKERS, no_canary_options(), confirmation).await;
+    roll.wait_until(node_step_started(DRAIN_STEP)).await;
+    roll.send(RunCommand::Abort).await;
+    roll.wait_until(|change| {
+        matches!(change, RunChange::State { state: RunState::Waiting, automatic: false })
+    })
+    .await;
+    let view = roll.view();
+    assert!(view.steps[view.current().expect("a step")].is_undo, "{}", describe_roll(view));
+    let (view, watch) = roll.finish().await;
+    assert_eq!(view.state, RunState::Aborted, "{}", describe_roll(&view));
+    assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+}

@@ -1,0 +1,104 @@
+//! Tests how a power cycle uses the maintenance lock. The real steps run on the simulated cluster, without a BMC.
+
+use crate::test_env::{HOLDER, TestEnv};
+use pitstop::domain::config::Policy;
+use pitstop::domain::guard::{Confirmation, GuardInput, Request, grant};
+use pitstop::domain::ids::OpId;
+use pitstop::domain::plan::{Kind, StepKind};
+use pitstop::domain::run::{Outcome, RunChange, RunState, RunView, StepState};
+use pitstop::engine::{PlanInput, plan, start};
+use pitstop::sim::store::resources::LEASES;
+use serde_json::json;
+
+async fn run_power_cycle(env: &TestEnv, node: &str) -> RunView {
+    let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
+    let request = Request::new(Kind::PowerCycle, vec![node.into()]);
+    let guard_input = GuardInput::from_cluster(&plan_input.cluster);
+    let confirmation = Confirmation::Typed(node.to_owned());
+    let permit = grant(&Policy::default(), &request, guard_input, confirmation).expect("a permit");
+    let locked = GuardInput { lock: Some("bob@there"), ..guard_input };
+    let denied = grant(&Policy::default(), &request, locked, Confirmation::Typed(node.to_owned()));
+    assert!(denied.expect_err("beside another's lock").message.contains("the maintenance lock is held"));
+    let mut run = start(env.backends.clone(), plan(&request, &plan_input), permit, OpId(1), true);
+    let mut view: Option<RunView> = None;
+    while let Some(event) = run.events.recv().await {
+        match &mut view {
+            Some(view) => view.apply(&event),
+            None => view = RunView::from_first_event(&event),
+        }
+        if matches!(event.change, RunChange::State { state: RunState::Failed, .. }) {
+            run.commands = tokio::sync::mpsc::channel(1).0;
+        }
+    }
+    view.expect("a run")
+}
+
+fn step_outcome(view: &RunView, kind: StepKind) -> Option<&Outcome> {
+    let step = view.steps.iter().find(|step| step.step.kind == kind)?;
+    match &step.state {
+        StepState::Ended(outcome, _) => Some(outcome),
+        _ => None,
+    }
+}
+
+fn create_lock(env: &TestEnv, holder: &str, node: &str) {
+    let store = env.sim.store();
+    let now = store.now_micro();
+    let lease = json!({
+        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+        "metadata": {
+            "name": "pitstop", "namespace": "kube-system",
+            "annotations": { "pitstop.dev/run": "reboot-1", "pitstop.dev/node": node, "pitstop.dev/step": "back" },
+        },
+        "spec": { "holderIdentity": holder, "leaseDurationSeconds": 3600, "renewTime": now, "acquireTime": now },
+    });
+    store.create(&LEASES, lease).expect("a lease");
+}
+
+fn block_on_paused(future: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    runtime.expect("a runtime").block_on(future);
+}
+
+#[test]
+fn control_plane_power_cycle_takes_lock() {
+    block_on_paused(async {
+        let env = TestEnv::new("default");
+        let view = run_power_cycle(&env, "cp-1").await;
+        assert!(matches!(step_outcome(&view, StepKind::Lock), Some(Outcome::Done(_))), "{view:#?}");
+        // No BMC is configured, so the step fails without changing anything and the lock is released.
+        let Some(Outcome::Failed(failure)) = step_outcome(&view, StepKind::Power) else {
+            panic!("{view:#?}")
+        };
+        assert!(failure.message.contains("no management controller"), "{failure}");
+        assert!(view.left.is_empty(), "{:?}", view.left);
+        let lease = env.backends.cluster.fetch_lease("kube-system").await.expect("readable");
+        assert!(lease.is_none(), "{lease:?}");
+        let view = run_power_cycle(&env, "worker-1").await;
+        assert!(step_outcome(&view, StepKind::Lock).is_none(), "a worker needs none");
+    });
+}
+
+#[test]
+fn power_cycle_shares_lock_only_with_own_run_on_same_node() {
+    block_on_paused(async {
+        for (holder, node) in [("bob@there", "cp-1"), (HOLDER, "cp-2")] {
+            let env = TestEnv::new("default");
+            create_lock(&env, holder, node);
+            let view = run_power_cycle(&env, "cp-1").await;
+            let Some(Outcome::Failed(failure)) = step_outcome(&view, StepKind::Lock) else {
+                panic!("{view:#?}")
+            };
+            assert!(failure.to_line().contains(holder), "{failure}");
+            assert!(step_outcome(&view, StepKind::Power).is_none(), "{view:#?}");
+        }
+        let env = TestEnv::new("default");
+        create_lock(&env, HOLDER, "cp-1");
+        let view = run_power_cycle(&env, "cp-1").await;
+        let Some(Outcome::Skipped(reason)) = step_outcome(&view, StepKind::Lock) else { panic!("{view:#?}") };
+        let message = reason.message();
+        assert!(message.contains("held for that node already"), "{message}");
+        assert!(matches!(step_outcome(&view, StepKind::Power), Some(Outcome::Failed(_))));
+        assert!(view.left.is_empty(), "it holds no lock: {:?}", view.left);
+    });
+}
